@@ -3,6 +3,7 @@ package controlplane
 import (
 	"context"
 
+	"tarn/controlplane/consensus"
 	"tarn/controlplane/gossip"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -31,3 +32,6 @@ func (n *Node) GossipOrders() *tarnv1.GossipOrders { return n.gossip.Orders(nil)
 
 // GossipAddr is where the ring reaches this node; empty until it does.
 func (n *Node) GossipAddr() string { return n.gossip.Ring().Addr() }
+
+// Consensus returns the node's part in the replicated log.
+func (n *Node) Consensus() *consensus.Node { return n.consensus }

@@ -24,52 +24,15 @@ import (
 // TestGossipMovesNothing: the ring says that a host is dead, then that two claim its
 // name, then that it left. Nothing is decided (test/faults.md, row 43).
 func TestGossipMovesNothing(t *testing.T) {
-	h := newHarness(t, 1)
-	h.leader()
-	h.nodes[0].stop(t)
-	cfg := h.nodes[0].cfg
-	key := bytes.Repeat([]byte{5}, 32)
-	cfg.Gossip = config.Gossip{Bind: "127.0.0.1:0", Profile: "local", KeyFile: filepath.Join(cfg.DataDir, "gossip.key")}
-	cfg.Hosts = controlplane.HostsConfig{TTL: time.Hour, ReportInterval: time.Minute} // silence is not what is tested
-	cfg.Socket, cfg.AdminSocket = again(t, cfg.Listen), socket(t)
-	if _, err := controlplane.New(cfg); err == nil || !strings.Contains(err.Error(), "needs a key") {
-		t.Fatalf("gossip without a key: %v", err)
-	}
-	if err := os.WriteFile(cfg.Gossip.KeyFile, key, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	h.nodes = nil
-	node := h.start(cfg)
-	h.leader()
+	h, node, key := gossiping(t)
 	id := uuid.NewString()
 	register(t, h, id)
 	// The last that a new leader writes of itself is how long to wait for leases.
 	h.await("the cluster is settled", func() bool { return node.Consensus().IsLeader() && node.View().LeaseWait() != 0 })
-	h.await("the node's part in the ring", func() bool { return node.GossipAddr() != "" })
 	before, index := hostRecord(t, node, id), node.View().Index()
 
-	ring := func() (stop func()) {
-		r, err := gossip.New(gossip.Config{
-			Bind: "127.0.0.1:0", Key: key, Label: "test", Profile: gossip.ProfileLocal, Logger: slog.New(slog.DiscardHandler),
-			Meta:  gossip.Meta{Role: gossip.RoleAgent, HostID: id, Zone: "z"},
-			Peers: func() []string { return []string{node.GossipAddr()} },
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		ctx, cancel := context.WithCancel(context.Background())
-		done := make(chan error, 1)
-		go func() { done <- r.Run(ctx) }()
-		h.await("it is in the ring", func() bool { return node.GossipSays(id) == gossip.StateAlive || r.Stats().Alive > 1 })
-		return func() {
-			cancel()
-			if err := <-done; err != nil {
-				t.Error(err)
-			}
-		}
-	}
-	first := ring()
-	twin := ring() // a second one with the same name, at another address
+	first := joinRing(t, h, node, key, id)
+	twin := joinRing(t, h, node, key, id) // a second one with the same name, at another address
 	twin()
 	first()
 	h.await("the ring takes it for dead", func() bool { return node.GossipSays(id) == gossip.StateFailed })
@@ -112,5 +75,90 @@ func register(t *testing.T, h *harness, id string) {
 	}})
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+// TestHostThatDoesNotAnswerIsKnown: long before hosts.ttl, without a change of its state, and
+// until it reports.
+func TestHostThatDoesNotAnswerIsKnown(t *testing.T) {
+	h, node, key := gossiping(t)
+	id := uuid.NewString()
+	register(t, h, id)
+	op, agent := h.as(identity.Subject{Role: identity.RoleOperator}), h.as(identity.Subject{Role: identity.RoleAgent, ID: id})
+	report := func(sequence uint64) {
+		req := &tarnv1.ReportRequest{HostId: id, SessionId: "one", Sequence: sequence, Full: true, Gossip: &tarnv1.GossipState{Running: sequence == 1}}
+		if _, err := agent.Agent.Report(t.Context(), req); err != nil {
+			t.Fatal(err)
+		}
+	}
+	shown := func() *tarnv1.Host {
+		host, err := op.Hosts.GetHost(t.Context(), &tarnv1.GetRequest{Id: id})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return host
+	}
+	stop := joinRing(t, h, node, key, id)
+	h.await("the leader has it in the ring", func() bool { return node.GossipSays(id) == gossip.StateAlive })
+	report(1)
+	if host := shown(); host.GetUnreachableAt() != nil {
+		t.Errorf("while it answers: %v", host)
+	}
+	stop()
+	h.await("it is unreachable", func() bool { return shown().GetUnreachableAt() != nil })
+	status, err := op.Operator.GetStatus(t.Context(), &tarnv1.GetStatusRequest{})
+	if err != nil || status.GetHostsDown() != 0 || !strings.Contains(strings.Join(status.GetProblems(), "\n"), "alpha does not answer") {
+		t.Errorf("status: %v, %v", status, err)
+	}
+	report(2)
+	if host := shown(); host.GetUnreachableAt() != nil {
+		t.Errorf("after a report: %v", host)
+	}
+}
+
+// gossiping starts a cluster of one node that is in a ring, and returns the ring's key.
+func gossiping(t *testing.T) (*harness, *runningNode, []byte) {
+	t.Helper()
+	h := newHarness(t, 1)
+	h.leader()
+	h.nodes[0].stop(t)
+	cfg := h.nodes[0].cfg
+	key := bytes.Repeat([]byte{5}, 32)
+	cfg.Gossip = config.Gossip{Bind: "127.0.0.1:0", Profile: "local", KeyFile: filepath.Join(cfg.DataDir, "gossip.key")}
+	cfg.Hosts = controlplane.HostsConfig{TTL: time.Hour, ReportInterval: time.Minute} // silence is not what is tested
+	cfg.Socket, cfg.AdminSocket = again(t, cfg.Listen), socket(t)
+	if _, err := controlplane.New(cfg); err == nil || !strings.Contains(err.Error(), "needs a key") {
+		t.Fatalf("gossip without a key: %v", err)
+	}
+	if err := os.WriteFile(cfg.Gossip.KeyFile, key, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	h.nodes = nil
+	node := h.start(cfg)
+	h.leader()
+	h.await("the node's part in the ring", func() bool { return node.GossipAddr() != "" })
+	return h, node, key
+}
+
+// joinRing is a host's part in the ring.
+func joinRing(t *testing.T, h *harness, node *runningNode, key []byte, id string) (stop func()) {
+	t.Helper()
+	r, err := gossip.New(gossip.Config{
+		Bind: "127.0.0.1:0", Key: key, Label: "test", Profile: gossip.ProfileLocal, Logger: slog.New(slog.DiscardHandler),
+		Meta:  gossip.Meta{Role: gossip.RoleAgent, HostID: id, Zone: "z"},
+		Peers: func() []string { return []string{node.GossipAddr()} },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan error, 1)
+	go func() { done <- r.Run(ctx) }()
+	h.await("it is in the ring", func() bool { return node.GossipSays(id) == gossip.StateAlive || r.Stats().Alive > 1 })
+	return func() {
+		cancel()
+		if err := <-done; err != nil {
+			t.Error(err)
+		}
 	}
 }

@@ -78,9 +78,6 @@ func New(cfg Config) (*Node, error) {
 // ID returns the node's identity.
 func (n *Node) ID() string { return n.id }
 
-// Consensus returns the node's part in the replicated log, for status.
-func (n *Node) Consensus() *consensus.Node { return n.consensus }
-
 // Registry is where the node's metrics are; main installs the libraries' sink on it.
 func (n *Node) Registry() *prometheus.Registry { return n.registry }
 

@@ -37,7 +37,7 @@ func (s *agentService) Register(ctx context.Context, req *tarnv1.RegisterRequest
 		return s.registered(stored), nil
 	}
 	// The log's machine does not know that these are output only, and needs no new version for it.
-	req.GetHost().AnotherLifeAt, req.GetHost().Refused = nil, nil
+	req.GetHost().AnotherLifeAt, req.GetHost().Refused, req.GetHost().UnreachableAt = nil, nil, nil
 	taken, err := s.admitMachine(req.GetHost())
 	if err != nil {
 		return nil, err

@@ -45,7 +45,7 @@ func (s *hosts) print(v *raftfsm.View, stored *tarnv1.Host, heard func() *observ
 	if seen, ok := s.Soft.Host(h.GetId()); ok {
 		h.LastReportAt, h.FenceClassNow, h.FenceTrouble = timestamppb.New(seen.At), seen.FenceClass, seen.FenceTrouble
 	}
-	h.AnotherLifeAt, h.Refused = nil, nil
+	h.AnotherLifeAt, h.Refused, h.UnreachableAt = nil, nil, s.unreachableAt(h)
 	if at, _ := s.Soft.OtherLife(h.GetId(), time.Now()); !at.IsZero() {
 		h.AnotherLifeAt = timestamppb.New(at)
 	}
@@ -59,6 +59,14 @@ func (s *hosts) print(v *raftfsm.View, stored *tarnv1.Host, heard func() *observ
 		h.DrainBlockers = reconcile.DrainBlockers(s.Policy, v, heard(), h.GetId())
 	}
 	return h
+}
+
+// unreachableAt is when a host failed the leader's probe; nil if it has reported since.
+func (c *core) unreachableAt(h *tarnv1.Host) *timestamppb.Timestamp {
+	if seen, ok := c.Soft.Host(h.GetId()); ok && !seen.Unreachable.IsZero() {
+		return timestamppb.New(seen.Unreachable)
+	}
+	return nil
 }
 
 // GetHost implements tarnv1connect.HostServiceHandler.

@@ -78,6 +78,9 @@ func (t *tally) machines() {
 		case h.GetState() == tarnv1.HostState_HOST_STATE_DOWN:
 			t.out.HostsDown++
 			t.problems.add(hostDown, "host %s is down: start its agent; if it is lost for good, `tarn host drain %[1]s` makes its replicas elsewhere", h.GetName())
+		case t.unreachableAt(h) != nil:
+			t.out.HostsUp++
+			t.problems.add(hostDown, "host %s does not answer at %s: look at its agent and its network", h.GetName(), h.GetGossipAddress())
 		default:
 			t.out.HostsUp++
 		}

@@ -21,9 +21,10 @@ import (
 var ErrNotRunning = errors.New("gossip is not running")
 
 const (
-	alonePause    = time.Second      // between attempts to find anybody
-	defaultRejoin = 30 * time.Second // between rounds over Config.Peers
-	selfChecks    = 3                // attempts to reach itself over UDP
+	alonePause    = time.Second            // between attempts to find anybody
+	defaultRejoin = 30 * time.Second       // between rounds over Config.Peers
+	selfChecks    = 3                      // attempts to reach itself over UDP
+	connectTime   = 750 * time.Millisecond // for the connection of Answers
 )
 
 // Ring is this host's part in the gossip. Its methods may be called at any time
@@ -35,8 +36,7 @@ type Ring struct {
 	meta  atomic.Pointer[[]byte]
 	ready chan struct{}
 	again chan struct{} // holds one: join all peers anew
-	// addr is this host's; memberlist's own copy is shared and changes. Not under mu, which
-	// Leave holds for as long as it waits.
+	// addr is this host's; memberlist's own copy is shared and changes.
 	addr atomic.Pointer[string]
 
 	mu   sync.Mutex // held over calls that must not overlap Shutdown
@@ -58,7 +58,7 @@ func New(cfg Config) (*Ring, error) {
 }
 
 // Run gossips until ctx ends, then returns nil. It may be called once. It does
-// not announce that the host leaves: a restart is no departure. See Leave.
+// not announce that the host leaves: a restart is no departure.
 // It fails if the address cannot be bound or UDP does not reach it.
 func (r *Ring) Run(ctx context.Context) error {
 	list, err := r.create()
@@ -110,7 +110,7 @@ func (r *Ring) create() (*memberlist.Memberlist, error) {
 func (r *Ring) shutdown(list *memberlist.Memberlist) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.list = nil // Leave after Shutdown would panic
+	r.list = nil
 	if err := list.Shutdown(); err != nil {
 		r.cfg.Logger.Warn("gossip did not shut down cleanly", "err", err)
 	}
@@ -256,6 +256,23 @@ func (r *Ring) Join(addrs []string) error {
 		return fmt.Errorf("join gossip ring: %w", err)
 	}
 	return nil
+}
+
+// Answers probes a member now: with a ping, and if that is not answered with a TCP connection.
+// The kernel accepts the connection, so a member that is merely busy counts as answering.
+func (r *Ring) Answers(ctx context.Context, m Member) bool {
+	if list, err := r.running(); err == nil {
+		if addr, err := net.ResolveUDPAddr("udp", m.Addr); err == nil {
+			if _, err := list.Ping(m.Name, addr); err == nil {
+				return true
+			}
+		}
+	}
+	conn, err := (&net.Dialer{Timeout: connectTime}).DialContext(ctx, "tcp", m.Addr)
+	if err == nil {
+		_ = conn.Close() // nothing was written
+	}
+	return err == nil
 }
 
 // Members returns a copy of all members seen since start, this host included,

@@ -76,6 +76,8 @@ type HostSeen struct {
 	Purges []*tarnv1.PurgeReport
 	// Gossip is the host's report on the gossip ring; nil if it has none.
 	Gossip *tarnv1.GossipState
+	// Unreachable is when the host failed to answer the leader after this report; zero if it did not.
+	Unreachable time.Time
 
 	sequence uint64
 }
@@ -280,6 +282,21 @@ func (s *State) Host(hostID string) (*HostSeen, bool) {
 	defer s.mu.Unlock()
 	h, ok := s.hosts[hostID]
 	return h, ok
+}
+
+// Unreachable records that a host did not answer a probe that began at asked. It returns false
+// and records nothing if the host has reported since then, or never.
+func (s *State) Unreachable(hostID string, asked time.Time) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	old := s.hosts[hostID]
+	if old == nil || old.At.After(asked) {
+		return false
+	}
+	next := *old
+	next.Unreachable = asked
+	s.hosts[hostID] = &next
+	return true
 }
 
 // Punctual reports that the host's next report is not overdue. It costs less than a Snapshot.

@@ -40,6 +40,7 @@ var hostView = view[*tarnv1.Host]{
 		{"Name", (*tarnv1.Host).GetName},
 		{"Zone", (*tarnv1.Host).GetAvailabilityZone},
 		{"State", func(h *tarnv1.Host) string { return enumText(h.GetState()) }},
+		{"Unreachable since", func(h *tarnv1.Host) string { return stampText(h.GetUnreachableAt()) }},
 		{"Refused", refusedText},
 		{"Admin state", func(h *tarnv1.Host) string { return enumText(h.GetAdminState()) }},
 		{"Reason", (*tarnv1.Host).GetDisabledReason},
@@ -58,9 +59,11 @@ var hostView = view[*tarnv1.Host]{
 	},
 }
 
-// hostStateText tells of agents that cannot register, too.
+// hostStateText tells of agents that do not answer or cannot register, too.
 func hostStateText(h *tarnv1.Host) string {
 	switch {
+	case h.GetUnreachableAt() != nil && h.GetState() == tarnv1.HostState_HOST_STATE_UP && h.GetRefused() == nil:
+		return "unreachable"
 	case h.GetRefused() == nil:
 		return enumText(h.GetState())
 	case h.GetState() == tarnv1.HostState_HOST_STATE_UNSPECIFIED:

@@ -1,13 +1,15 @@
 // Package control is a control-plane node's part in the gossip ring. It tells the members
 // over mTLS which keys they are to use and who else may be in the ring. On the leader it
 // takes a rotation of the key from step to step. A node that is not in the ring does all
-// this too.
+// this too. A leader in the ring also probes the hosts.
 package control
 
 import (
 	"context"
 	"fmt"
 	"sync"
+
+	"golang.org/x/sync/errgroup"
 
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/gossip"
@@ -91,7 +93,10 @@ func (n *Node) Run(ctx context.Context) error {
 // Lead is the leader's work of one term.
 func (n *Node) Lead(ctx context.Context, term uint64) error {
 	n.tellRing(term)
-	return n.rotate(ctx)
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return n.probe(ctx) })
+	group.Go(func() error { return n.rotate(ctx) })
+	return group.Wait()
 }
 
 // tellRing says that this node leads. Agents ask it first then. Nobody takes it back: the

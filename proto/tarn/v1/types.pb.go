@@ -5388,6 +5388,9 @@ type Host struct {
 	AnotherLifeAt *timestamppb.Timestamp `protobuf:"bytes,45,opt,name=another_life_at,json=anotherLifeAt,proto3" json:"another_life_at,omitempty"`
 	// The last registration as this host that the leader refused, if none was taken since.
 	Refused *RefusedRegistration `protobuf:"bytes,150,opt,name=refused,proto3" json:"refused,omitempty"`
+	// When the leader found that the host's gossip port does not answer; unset if the host has
+	// reported since. It comes before state is down, and proves nothing.
+	UnreachableAt *timestamppb.Timestamp `protobuf:"bytes,46,opt,name=unreachable_at,json=unreachableAt,proto3" json:"unreachable_at,omitempty"`
 	// What the host's configuration says and what is not in force yet, because the host has
 	// replicas: it goes on as before.
 	HeldSettings  []*HeldSetting `protobuf:"bytes,140,rep,name=held_settings,json=heldSettings,proto3" json:"held_settings,omitempty"`
@@ -5603,6 +5606,13 @@ func (x *Host) GetAnotherLifeAt() *timestamppb.Timestamp {
 func (x *Host) GetRefused() *RefusedRegistration {
 	if x != nil {
 		return x.Refused
+	}
+	return nil
+}
+
+func (x *Host) GetUnreachableAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.UnreachableAt
 	}
 	return nil
 }
@@ -7430,7 +7440,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x13RefusedRegistration\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xdb\t\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"\x9e\n" +
+	"\n" +
 	"\x04Host\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
@@ -7463,7 +7474,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x0ffence_class_now\x18+ \x01(\x0e2\x13.tarn.v1.FenceClassR\rfenceClassNow\x12#\n" +
 	"\rfence_trouble\x18, \x01(\tR\ffenceTrouble\x12B\n" +
 	"\x0fanother_life_at\x18- \x01(\v2\x1a.google.protobuf.TimestampR\ranotherLifeAt\x127\n" +
-	"\arefused\x18\x96\x01 \x01(\v2\x1c.tarn.v1.RefusedRegistrationR\arefused\x12:\n" +
+	"\arefused\x18\x96\x01 \x01(\v2\x1c.tarn.v1.RefusedRegistrationR\arefused\x12A\n" +
+	"\x0eunreachable_at\x18. \x01(\v2\x1a.google.protobuf.TimestampR\runreachableAt\x12:\n" +
 	"\rheld_settings\x18\x8c\x01 \x03(\v2\x14.tarn.v1.HeldSettingR\fheldSettings\x1a?\n" +
 	"\x11CapabilitiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -7996,29 +8008,30 @@ var file_tarn_v1_types_proto_depIdxs = []int32{
 	18,  // 119: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
 	82,  // 120: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
 	54,  // 121: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	56,  // 122: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	2,   // 123: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	79,  // 124: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	82,  // 125: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	80,  // 126: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	82,  // 127: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	82,  // 128: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	83,  // 129: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	83,  // 130: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	19,  // 131: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	83,  // 132: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	30,  // 133: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	66,  // 134: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	81,  // 135: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	82,  // 136: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	82,  // 137: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	82,  // 138: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	82,  // 139: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	140, // [140:140] is the sub-list for method output_type
-	140, // [140:140] is the sub-list for method input_type
-	140, // [140:140] is the sub-list for extension type_name
-	140, // [140:140] is the sub-list for extension extendee
-	0,   // [0:140] is the sub-list for field type_name
+	82,  // 122: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	56,  // 123: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	2,   // 124: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	79,  // 125: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	82,  // 126: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	80,  // 127: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	82,  // 128: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	82,  // 129: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	83,  // 130: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	83,  // 131: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	19,  // 132: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	83,  // 133: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	30,  // 134: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	66,  // 135: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	81,  // 136: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	82,  // 137: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	82,  // 138: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	82,  // 139: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	82,  // 140: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	141, // [141:141] is the sub-list for method output_type
+	141, // [141:141] is the sub-list for method input_type
+	141, // [141:141] is the sub-list for extension type_name
+	141, // [141:141] is the sub-list for extension extendee
+	0,   // [0:141] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
