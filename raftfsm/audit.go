@@ -71,6 +71,8 @@ func (s *state) epochOf(id string) (share string, epoch uint64) {
 		id = snap.GetShareId()
 	} else if rule, ok := s.AccessRule(id); ok {
 		id = rule.GetShareId()
+	} else if lock, ok := s.Lock(id); ok {
+		id = lock.GetShareId()
 	}
 	if sh, ok := s.Share(id); ok {
 		return id, sh.GetFencing().GetEpoch()

@@ -81,6 +81,12 @@ func (tx *txn) applyShare(cmd *raftv1.Command) (proto.Message, *Error) {
 		return answer(tx.updateAccess(v.UpdateAccess))
 	case *raftv1.Command_DenyAccess:
 		return answer(tx.denyAccess(v.DenyAccess))
+	case *raftv1.Command_CreateLock:
+		return answer(tx.createLock(v.CreateLock.GetLock()))
+	case *raftv1.Command_UpdateLock:
+		return answer(tx.updateLock(v.UpdateLock))
+	case *raftv1.Command_DeleteLock:
+		return nil, tx.deleteLock(v.DeleteLock)
 	case *raftv1.Command_CreateSnapshot:
 		return answer(tx.createSnapshot(v.CreateSnapshot))
 	case *raftv1.Command_UpdateSnapshot:

@@ -28,6 +28,11 @@ func (s *state) SharesOfProject(project string) iter.Seq[*tarnv1.Share] {
 	return s.shares.with(shareByProject, &tarnv1.Share{ProjectId: project})
 }
 
+// PublicShares yields the shares that every project may look at.
+func (s *state) PublicShares() iter.Seq[*tarnv1.Share] {
+	return s.shares.from(sharePublic, &tarnv1.Share{}, func(*tarnv1.Share) bool { return true })
+}
+
 // SharesOfType yields the shares made with the type.
 func (s *state) SharesOfType(id string) iter.Seq[*tarnv1.Share] {
 	return s.shares.with(shareByType, &tarnv1.Share{ShareTypeId: id})

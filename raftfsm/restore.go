@@ -158,6 +158,8 @@ func (l *loader) record(b []byte) error {
 		l.instance(r.SnapshotInstance)
 	case *raftv1.SnapshotRecord_AccessRule:
 		mutable(l.tx.own, &l.tx.s.rules).put(r.AccessRule)
+	case *raftv1.SnapshotRecord_Lock:
+		mutable(l.tx.own, &l.tx.s.locks).put(r.Lock)
 	case *raftv1.SnapshotRecord_QuotaLimits:
 		mutable(l.tx.own, &l.tx.s.quotas).put(r.QuotaLimits)
 	case *raftv1.SnapshotRecord_UserMessage:

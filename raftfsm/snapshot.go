@@ -127,6 +127,9 @@ func (s *state) smallRecords(rec *raftv1.SnapshotRecord, yield func(*raftv1.Snap
 	return emit(s.rules, func(r *tarnv1.AccessRule) bool {
 		rec.Record = &raftv1.SnapshotRecord_AccessRule{AccessRule: r}
 		return yield(rec)
+	}) && emit(s.locks, func(r *tarnv1.Lock) bool {
+		rec.Record = &raftv1.SnapshotRecord_Lock{Lock: r}
+		return yield(rec)
 	}) && emit(s.quotas, func(r *tarnv1.QuotaLimits) bool {
 		rec.Record = &raftv1.SnapshotRecord_QuotaLimits{QuotaLimits: r}
 		return yield(rec)

@@ -27,6 +27,7 @@ type state struct {
 	snapshots *table[tarnv1.Snapshot]
 	instances *table[tarnv1.SnapshotInstance]
 	rules     *table[tarnv1.AccessRule]
+	locks     *table[tarnv1.Lock]
 	quotas    *table[tarnv1.QuotaLimits]
 	messages  *table[tarnv1.UserMessage]
 	hosts     *table[tarnv1.Host]
@@ -59,6 +60,7 @@ const (
 	shareByProject  = 1
 	shareByType     = 2
 	shareBySnapshot = 3
+	sharePublic     = 4
 
 	replicaByShare = 1
 	replicaByHost  = 2
@@ -70,6 +72,9 @@ const (
 	instanceByReplica  = 2
 
 	ruleByShare = 1
+
+	lockByShare   = 1
+	lockByProject = 2
 
 	messageByProject = 1
 	messageBySubject = 2
@@ -99,7 +104,8 @@ func (s *state) initRecords(own *token) {
 		by((*tarnv1.Share).GetProjectId, (*tarnv1.Share).GetId),
 		by((*tarnv1.Share).GetShareTypeId, (*tarnv1.Share).GetId),
 		sparse(by((*tarnv1.Share).GetSnapshotId, (*tarnv1.Share).GetId),
-			func(r *tarnv1.Share) bool { return r.GetSnapshotId() != "" }))
+			func(r *tarnv1.Share) bool { return r.GetSnapshotId() != "" }),
+		sparse(by((*tarnv1.Share).GetId), (*tarnv1.Share).GetIsPublic))
 	s.replicas = newTable(own,
 		by((*tarnv1.Replica).GetId),
 		by((*tarnv1.Replica).GetShareId, (*tarnv1.Replica).GetId),
@@ -115,6 +121,10 @@ func (s *state) initRecords(own *token) {
 	s.rules = newTable(own,
 		by((*tarnv1.AccessRule).GetId),
 		by((*tarnv1.AccessRule).GetShareId, (*tarnv1.AccessRule).GetId))
+	s.locks = newTable(own,
+		by((*tarnv1.Lock).GetId),
+		by((*tarnv1.Lock).GetShareId, (*tarnv1.Lock).GetAccessRuleId, (*tarnv1.Lock).GetId),
+		by((*tarnv1.Lock).GetProjectId, (*tarnv1.Lock).GetId))
 	s.quotas = newTable(own, by((*tarnv1.QuotaLimits).GetProjectId, (*tarnv1.QuotaLimits).GetUserId, (*tarnv1.QuotaLimits).GetShareTypeId))
 	s.messages = newTable(own,
 		by((*tarnv1.UserMessage).GetId),

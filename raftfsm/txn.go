@@ -72,6 +72,7 @@ func (tx *txn) resizePools(s *tarnv1.Share, grow int64) {
 // removeShare takes the record away; its replicas must be gone already.
 func (tx *txn) removeShare(s *tarnv1.Share) {
 	mutable(tx.own, &tx.s.shares).remove(s)
+	tx.dropLocks(tx.s.LocksOfShare(s.GetId()))
 	if snap, ok := tx.s.Snapshot(s.GetSnapshotId()); ok {
 		tx.touchShare(snap.GetShareId()) // whose hosts may have let it copy
 	}
@@ -174,6 +175,7 @@ func (tx *txn) putRule(next *tarnv1.AccessRule) {
 
 func (tx *txn) dropRule(r *tarnv1.AccessRule) {
 	mutable(tx.own, &tx.s.rules).remove(r)
+	tx.dropLocks(tx.s.LocksOfRule(r))
 	tx.touchShare(r.GetShareId())
 }
 

@@ -42,6 +42,11 @@ func (tx *txn) allowAccess(c *raftv1.AllowAccess) (*tarnv1.AccessRule, *Error) {
 		CreatedAt: tx.now, Revision: tx.s.index,
 	}
 	tx.putRule(rule)
+	for _, lock := range c.GetLocks() {
+		if _, err := tx.createLock(lock); err != nil {
+			return nil, err
+		}
+	}
 	tx.raiseAccess(s)
 	return rule, nil
 }
@@ -145,6 +150,9 @@ func (tx *txn) denyAccess(c *raftv1.DenyAccess) (*tarnv1.AccessRule, *Error) {
 	}
 	if old.GetDenied() {
 		return old, nil
+	}
+	if err := checkUnlocked(tx.s.LocksOfRule(old)); err != nil {
+		return nil, err
 	}
 	next := proto.CloneOf(old)
 	next.Denied, next.UpdatedAt, next.Revision = true, tx.now, tx.s.index

@@ -78,6 +78,9 @@ func (tx *txn) unmanageShare(c *raftv1.UnmanageShare) (*tarnv1.Share, *Error) {
 
 // checkUnmanageable refuses what Manila refuses.
 func (tx *txn) checkUnmanageable(s *tarnv1.Share) *Error {
+	if err := checkUnlocked(tx.s.LocksOfShare(s.GetId())); err != nil {
+		return err
+	}
 	if n := tx.s.countReplicas(s.GetId()); n > 1 {
 		return refuse(FailedPrecondition, "id", "share has replicas, %d in all; delete or unmanage all but the active one first", n)
 	}

@@ -269,6 +269,9 @@ func (tx *txn) deleteShare(c *raftv1.DeleteShare) (*tarnv1.Share, *Error) {
 }
 
 func (tx *txn) checkShareDeletable(s *tarnv1.Share, force bool) *Error {
+	if err := checkUnlocked(tx.s.LocksOfShare(s.GetId())); err != nil {
+		return err
+	}
 	if n := tx.s.countReplicas(s.GetId()); n > 1 {
 		return refuse(FailedPrecondition, "id", "share has %d replicas; delete all but the active one first", n)
 	}

@@ -25,6 +25,9 @@ func (tx *txn) softDeleteShare(c *raftv1.SoftDeleteShare) (*tarnv1.Share, *Error
 	if st := tx.s.ShareStatus(s); !deletable(st) || leaving(st) {
 		return nil, refuse(FailedPrecondition, "status", "share is %s; delete it softly when it is available", statusWord(st))
 	}
+	if err := checkUnlocked(tx.s.LocksOfShare(s.GetId())); err != nil {
+		return nil, err
+	}
 	next := changeShare(s)
 	next.IsSoftDeleted, next.ScheduledToBeDeletedAt = true, timestamppb.New(tx.now.AsTime().Add(c.GetKeep().AsDuration()))
 	next.AccessRevision = tx.s.index

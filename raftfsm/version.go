@@ -24,8 +24,8 @@ const (
 	Version6 = 6
 	// Version7 has extra specs of single shares, forced promotions that begin as planned ones,
 	// losses that are kept, orders to destroy replicas' data, zones of pools, people who are more
-	// than their names, and shares that are deleted softly or reverted. It bounds what one thing of a
-	// member's can hold.
+	// than their names, and shares that are locked, deleted softly or reverted. It bounds what one
+	// thing of a member's can hold.
 	Version7 = 7
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version7
@@ -59,6 +59,8 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 		return versionWith(slices.ContainsFunc(v.RegisterHost.GetHost().GetPools(), zoned), false)
 	case *raftv1.Command_UpdateSnapshot:
 		return versionWith(v.UpdateSnapshot.GetMetadata() != nil, false)
+	case *raftv1.Command_AllowAccess:
+		return versionWith(len(v.AllowAccess.GetLocks()) > 0, false)
 	case *raftv1.Command_UpdateAccess:
 		return versionWith(v.UpdateAccess.GetMetadata() != nil, false)
 	case *raftv1.Command_CreateSnapshot:
@@ -93,7 +95,7 @@ func versionOfVerb(cmd *raftv1.Command) uint32 {
 		*raftv1.Command_ResyncReplica,
 		*raftv1.Command_ResetReplicaStatus, *raftv1.Command_ResetReplicaState,
 		*raftv1.Command_DeleteSnapshot, *raftv1.Command_ResetSnapshotStatus,
-		*raftv1.Command_AllowAccess, *raftv1.Command_DenyAccess,
+		*raftv1.Command_DenyAccess,
 		*raftv1.Command_PutQuota, *raftv1.Command_ResetQuota, *raftv1.Command_DeleteMessage,
 		*raftv1.Command_SetHostAdminState, *raftv1.Command_RemoveHost,
 		*raftv1.Command_PutJoinToken, *raftv1.Command_UseJoinToken,

@@ -15,15 +15,21 @@ type accessRules struct{ *core }
 // AllowAccess implements tarnv1connect.AccessRuleServiceHandler.
 func (s *accessRules) AllowAccess(ctx context.Context, req *tarnv1.AllowAccessRequest) (*tarnv1.AccessRule, error) {
 	wanted, who := newRule(req), gate.From(ctx)
-	return s.answer(record[*tarnv1.AccessRule](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
+	return s.changeRule(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		if old, ok := v.AccessRule(wanted.GetId()); ok && who.MayWrite(old.GetProjectId()) {
 			return nil, again("access rule", old, raftfsm.SameRule(old, wanted))
 		}
 		if _, err := who.Share(v, req.GetShareId()); err != nil {
 			return nil, err
 		}
-		return &raftv1.Command{Verb: &raftv1.Command_AllowAccess{AllowAccess: &raftv1.AllowAccess{AccessRule: wanted}}}, nil
-	})))
+		allow := &raftv1.AllowAccess{AccessRule: wanted}
+		for _, action := range req.GetLocks() {
+			allow.Locks = append(allow.Locks, newLock(who, &tarnv1.CreateLockRequest{
+				ShareId: req.GetShareId(), AccessRuleId: wanted.GetId(), Action: action, LockReason: req.GetLockReason(),
+			}))
+		}
+		return &raftv1.Command{Verb: &raftv1.Command_AllowAccess{AllowAccess: allow}}, nil
+	})
 }
 
 func newRule(req *tarnv1.AllowAccessRequest) *tarnv1.AccessRule {
@@ -39,11 +45,12 @@ func newRule(req *tarnv1.AllowAccessRequest) *tarnv1.AccessRule {
 	}
 }
 
-func (s *accessRules) answer(r *tarnv1.AccessRule, err error) (*tarnv1.AccessRule, error) {
+func (s *accessRules) changeRule(ctx context.Context, b build) (*tarnv1.AccessRule, error) {
+	r, err := record[*tarnv1.AccessRule](s.change(ctx, b))
 	if err != nil {
 		return nil, err
 	}
-	return s.State.View().ProjectRule(r), nil
+	return printRule(s.State.View(), gate.From(ctx), r), nil
 }
 
 // GetAccessRule implements tarnv1connect.AccessRuleServiceHandler.
@@ -56,7 +63,7 @@ func (s *accessRules) GetAccessRule(ctx context.Context, req *tarnv1.GetRequest)
 	if err != nil {
 		return nil, err
 	}
-	return v.ProjectRule(r), nil
+	return printRule(v, gate.From(ctx), r), nil
 }
 
 // ListAccessRules implements tarnv1connect.AccessRuleServiceHandler.
@@ -71,7 +78,7 @@ func (s *accessRules) ListAccessRules(ctx context.Context, req *tarnv1.ListAcces
 	}
 	out := &tarnv1.ListAccessRulesResponse{}
 	for r := range v.AccessRulesOfShare(share.GetId()) {
-		out.AccessRules = append(out.AccessRules, v.ProjectRule(r))
+		out.AccessRules = append(out.AccessRules, printRule(v, gate.From(ctx), r))
 	}
 	return out, nil
 }
@@ -79,14 +86,14 @@ func (s *accessRules) ListAccessRules(ctx context.Context, req *tarnv1.ListAcces
 // UpdateAccessRule implements tarnv1connect.AccessRuleServiceHandler.
 func (s *accessRules) UpdateAccessRule(ctx context.Context, req *tarnv1.UpdateAccessRuleRequest) (*tarnv1.AccessRule, error) {
 	who := gate.From(ctx)
-	return s.answer(record[*tarnv1.AccessRule](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
+	return s.changeRule(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		if _, err := who.AccessRule(v, req.GetId()); err != nil {
 			return nil, err
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_UpdateAccess{UpdateAccess: &raftv1.UpdateAccess{
 			Id: req.GetId(), AccessLevel: req.GetAccessLevel(), Metadata: req.GetMetadata(),
 		}}}, nil
-	})))
+	})
 }
 
 // DenyAccess implements tarnv1connect.AccessRuleServiceHandler.

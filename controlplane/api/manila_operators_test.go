@@ -154,9 +154,6 @@ func TestManilaAbsent(t *testing.T) {
 		{member, "2.95", "DELETE", "/v2/share-networks/some", "", http.StatusNotFound, ""},
 		{member, "2.95", "GET", "/v2/share-servers", "", http.StatusOK, `{"share_servers":[]}`},
 		{member, "2.95", "GET", "/v2/security-services/detail", "", http.StatusOK, `{"security_services":[]}`},
-		{member, "2.81", "GET", "/v2/resource-locks", "", http.StatusOK, `{"resource_locks":[]}`},
-		{member, "2.80", "GET", "/v2/resource-locks", "", http.StatusNotFound, ""},
-		{member, "2.81", "POST", "/v2/resource-locks", `{"resource_lock":{}}`, http.StatusForbidden, "no resource locks"},
 	} {
 		a.check(t)
 	}

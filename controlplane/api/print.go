@@ -98,6 +98,17 @@ func visibleLocations(who gate.Caller, all []*tarnv1.ExportLocation) []*tarnv1.E
 	return visible
 }
 
+// printRule hides the address of a rule that somebody else has locked against being shown.
+func printRule(v *raftfsm.View, who gate.Caller, r *tarnv1.AccessRule) *tarnv1.AccessRule {
+	out := v.ProjectRule(r)
+	for l := range v.LocksOfRule(r) {
+		if l.GetAction() == tarnv1.LockAction_LOCK_ACTION_SHOW && !who.Holds(l) {
+			out.AccessTo = "******"
+		}
+	}
+	return out
+}
+
 func printInstance(who gate.Caller, i *tarnv1.SnapshotInstance) *tarnv1.SnapshotInstance {
 	if who.IsOperator() || i.GetProviderLocation() == "" {
 		return i

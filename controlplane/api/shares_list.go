@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"iter"
+	"slices"
 	"strings"
 
 	"tarn/controlplane/gate"
@@ -37,7 +38,16 @@ func sharesIn(v *raftfsm.View, who gate.Caller, req *tarnv1.ListSharesRequest) i
 	if req.GetAllProjects() {
 		return v.Shares()
 	}
-	return v.SharesOfProject(who.Project)
+	if !req.GetWithPublic() {
+		return v.SharesOfProject(who.Project)
+	}
+	all := slices.Collect(v.SharesOfProject(who.Project))
+	for s := range v.PublicShares() {
+		if s.GetProjectId() != who.Project && !s.GetIsSoftDeleted() {
+			all = append(all, s)
+		}
+	}
+	return slices.Values(all)
 }
 
 func shareOrder(sort string) func(*tarnv1.Share) gate.Cursor {

@@ -110,6 +110,7 @@ type Client struct {
 	Replicas    tarnv1connect.ReplicaServiceClient
 	Snapshots   tarnv1connect.SnapshotServiceClient
 	AccessRules tarnv1connect.AccessRuleServiceClient
+	Locks       tarnv1connect.LockServiceClient
 	Quotas      tarnv1connect.QuotaServiceClient
 	Messages    tarnv1connect.MessageServiceClient
 	Hosts       tarnv1connect.HostServiceClient
@@ -154,6 +155,7 @@ func assemble(transport *http.Transport, follow *follower) *Client {
 		Replicas:    tarnv1connect.NewReplicaServiceClient(caller, base, opts),
 		Snapshots:   tarnv1connect.NewSnapshotServiceClient(caller, base, opts),
 		AccessRules: tarnv1connect.NewAccessRuleServiceClient(caller, base, opts),
+		Locks:       tarnv1connect.NewLockServiceClient(caller, base, opts),
 		Quotas:      tarnv1connect.NewQuotaServiceClient(caller, base, opts),
 		Messages:    tarnv1connect.NewMessageServiceClient(caller, base, opts),
 		Hosts:       tarnv1connect.NewHostServiceClient(caller, base, opts),

@@ -50,6 +50,7 @@ const (
 	actAttest        = "share_replica:attest_host_is_down"
 	actCostlySpecs   = "share:set_costly_specs"
 	actApplyType     = "share_type:apply"
+	actLock          = "resource_lock:create"
 )
 
 // ShowActions are what a caller has to be allowed to hear of changes of records.
@@ -209,6 +210,11 @@ func recordRows() []row {
 		{act("share_access:allow", byMembers), tarnv1connect.AccessRuleServiceAllowAccessProcedure, 0},
 		{act("share_access:update", byMembers), tarnv1connect.AccessRuleServiceUpdateAccessRuleProcedure, 0},
 		{act("share_access:deny", byMembers), tarnv1connect.AccessRuleServiceDenyAccessProcedure, 0},
+		{act("resource_lock:show", byAll), tarnv1connect.LockServiceGetLockProcedure, 0},
+		{act("resource_lock:list", byAll), tarnv1connect.LockServiceListLocksProcedure, 0},
+		{act(actLock, byMembers), tarnv1connect.LockServiceCreateLockProcedure, 0},
+		{act("resource_lock:update", byMembers), tarnv1connect.LockServiceUpdateLockProcedure, 0},
+		{act("resource_lock:delete", byMembers), tarnv1connect.LockServiceDeleteLockProcedure, 0},
 		{act("quota:show", byAll), tarnv1connect.QuotaServiceGetQuotaProcedure, 0},
 		{act("message:show", byAll), tarnv1connect.MessageServiceGetMessageProcedure, 0},
 		{act("message:list", byAll), tarnv1connect.MessageServiceListMessagesProcedure, 0},
@@ -231,6 +237,7 @@ func ways(msg any) []use {
 	add(used(msg, func(m interface{ GetHost() string }) bool { return m.GetHost() != "" }), "host", actFilterHost)
 	add(used(msg, func(m interface{ GetAttestHostIsDown() bool }) bool { return m.GetAttestHostIsDown() }), "attest_host_is_down", actAttest)
 	add(used(msg, func(m interface{ GetForce() bool }) bool { return m.GetForce() }), "force", forceAction(msg))
+	add(used(msg, func(m *tarnv1.AllowAccessRequest) bool { return len(m.GetLocks()) > 0 }), "locks", actLock)
 	add(publishes(msg), "is_public", actPublish)
 	add(used(msg, func(m interface{ GetFollowType() bool }) bool { return m.GetFollowType() }), "follow_type", actApplyType)
 	if key := costlySpec(msg); key != "" {

@@ -52,6 +52,19 @@ func (c Caller) AccessRule(v *raftfsm.View, id string) (*tarnv1.AccessRule, erro
 	return nil, NotFound("access rule", id)
 }
 
+// Lock finds a lock of the caller's project.
+func (c Caller) Lock(v *raftfsm.View, id string) (*tarnv1.Lock, error) {
+	if l, ok := v.Lock(id); ok && c.MayWrite(l.GetProjectId()) {
+		return l, nil
+	}
+	return nil, NotFound("lock", id)
+}
+
+// Holds reports that the caller may change a lock and see what it hides.
+func (c Caller) Holds(l *tarnv1.Lock) bool {
+	return c.IsOperator() || !l.GetByOperator() && l.GetUserId() == c.Identity.ID
+}
+
 // ShareType finds a type by id or name. A type that the caller may not use is NotFound.
 func (c Caller) ShareType(v *raftfsm.View, ref string) (*tarnv1.ShareType, error) {
 	t, ok := v.ShareType(ref)

@@ -28,6 +28,7 @@ const (
 func longFields() map[protoreflect.Name]int {
 	return map[protoreflect.Name]int{
 		"page_token":        2048,
+		"lock_reason":       4096,
 		"token":             512,
 		"policy":            1 << 20,
 		"path":              2000,
@@ -85,6 +86,7 @@ func newRules() rules {
 	r := rules{byType: map[protoreflect.FullName]rule{}, long: longFields(), naming: namingFields(), prose: proseFields()}
 	addShareRules(r)
 	addRecordRules(r)
+	addLockRules(r)
 	addAgentRules(r)
 	addOperatorRules(r)
 	addInquiryRules(r)

@@ -23,6 +23,9 @@ func addRecordRules(r rules) {
 		if t := m.GetAccessType(); t != "" && t != AccessIP {
 			c.fail("access_type", "is %q, only ip is served", t)
 		}
+		if len(m.GetLocks()) > 2 {
+			c.fail("locks", "has %d entries, there are two actions", len(m.GetLocks()))
+		}
 		if _, ok := CanonicalClient(m.GetAccessTo()); !ok {
 			c.fail("access_to", "is not an address, nor a prefix without host bits (192.0.2.0/24, 2001:db8::/32)")
 		}
@@ -176,4 +179,22 @@ func (c *checker) quota(m *tarnv1.QuotaLimits) {
 			c.fail("limits", "%s is %d, -1 (unlimited) or more is allowed", key, limit)
 		}
 	}
+}
+
+func addLockRules(r rules) {
+	on(r, func(c *checker, m *tarnv1.CreateLockRequest) {
+		c.optionalID("id", m.GetId())
+		c.id("share_id", m.GetShareId())
+		c.optionalID("access_rule_id", m.GetAccessRuleId())
+	})
+	on(r, func(c *checker, m *tarnv1.ListLocksRequest) {
+		c.page(m.GetLimit(), m.GetPageToken())
+		c.optionalID("share_id", m.GetShareId())
+	})
+	on(r, func(c *checker, m *tarnv1.UpdateLockRequest) {
+		c.id("id", m.GetId())
+		if m.GetAction() == tarnv1.LockAction_LOCK_ACTION_UNSPECIFIED && m.LockReason == nil {
+			c.fail("action", "nothing to change: give action or lock_reason")
+		}
+	})
 }

@@ -101,8 +101,8 @@ func allowAccess(ctx context.Context, c *call, o *object) (reply, error) {
 	if c.version >= 45 {
 		req.Metadata = o.pairs("metadata")
 	}
-	if c.version >= 82 && (o.yes("lock_visibility") || o.yes("lock_deletion")) {
-		o.fail("lock_deletion", "there are no resource locks")
+	if c.version >= 82 {
+		req.Locks, req.LockReason = o.locks(), o.text("lock_reason")
 	}
 	if o.err != nil {
 		return reply{}, o.err
@@ -116,7 +116,7 @@ func allowAccess(ctx context.Context, c *call, o *object) (reply, error) {
 }
 
 func denyAccess(ctx context.Context, c *call, o *object) (reply, error) {
-	id := o.needed("access_id")
+	id, unrestrict := o.needed("access_id"), c.version >= 82 && o.yes("unrestrict")
 	if o.err != nil {
 		return reply{}, o.err
 	}
@@ -124,7 +124,11 @@ func denyAccess(ctx context.Context, c *call, o *object) (reply, error) {
 	if err == nil && r.GetShareId() != c.vars[0] {
 		err = refuse(http.StatusNotFound, "Access rule %s is not one of this share.", id)
 	}
+	if err == nil && unrestrict {
+		err = unlock(ctx, c, r)
+	}
 	if err == nil {
+		c.refused = http.StatusForbidden // for a lock
 		_, err = c.api.rules.DenyAccess(ctx, &tarnv1.GetRequest{Id: id})
 	}
 	return accepted(err)

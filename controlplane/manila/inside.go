@@ -19,6 +19,7 @@ type services struct {
 	replicas  tarnv1connect.ReplicaServiceClient
 	snapshots tarnv1connect.SnapshotServiceClient
 	rules     tarnv1connect.AccessRuleServiceClient
+	locks     tarnv1connect.LockServiceClient
 	quotas    tarnv1connect.QuotaServiceClient
 	messages  tarnv1connect.MessageServiceClient
 	hosts     tarnv1connect.HostServiceClient
@@ -34,6 +35,7 @@ func newServices(api http.Handler) *services {
 		replicas:  tarnv1connect.NewReplicaServiceClient(caller, base, opts),
 		snapshots: tarnv1connect.NewSnapshotServiceClient(caller, base, opts),
 		rules:     tarnv1connect.NewAccessRuleServiceClient(caller, base, opts),
+		locks:     tarnv1connect.NewLockServiceClient(caller, base, opts),
 		quotas:    tarnv1connect.NewQuotaServiceClient(caller, base, opts),
 		messages:  tarnv1connect.NewMessageServiceClient(caller, base, opts),
 		hosts:     tarnv1connect.NewHostServiceClient(caller, base, opts),

@@ -49,8 +49,7 @@ func listMessages(ctx context.Context, c *call) (reply, error) {
 			return page.GetMessages(), page.GetNextPageToken(), 0, err
 		},
 		keep: func(m message) bool {
-			at := m.GetCreatedAt().AsTime()
-			return !unlike(m) && !at.Before(from) && (until.IsZero() || !at.After(until))
+			return !unlike(m) && within(m.GetCreatedAt().AsTime(), from, until)
 		},
 		less: order,
 	})
@@ -73,6 +72,10 @@ func (c *call) period() (from, until time.Time, err error) {
 		}
 	}
 	return from, until, nil
+}
+
+func within(at, from, until time.Time) bool {
+	return !at.Before(from) && (until.IsZero() || !at.After(until))
 }
 
 func showMessage(ctx context.Context, c *call) (reply, error) {

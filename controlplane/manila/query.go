@@ -59,12 +59,14 @@ func (q *query) sharesLike() func(share) bool {
 		q.none = q.none || q.text(key) != ""
 	}
 	description, id, path := q.text("description~"), q.text("export_location_id"), q.text("export_location_path")
-	if description+id+path == "" {
+	specs, exactly := q.pairs("extra_specs"), q.text("description")
+	if description+exactly+id+path == "" && len(specs) == 0 {
 		return nil
 	}
 	return func(s share) bool {
 		exported := func(e export) bool { return (id == "" || e.GetId() == id) && (path == "" || e.GetPath() == path) }
-		return strings.Contains(s.GetDescription(), description) && (id+path == "" || slices.ContainsFunc(s.GetExportLocations(), exported))
+		return strings.Contains(s.GetDescription(), description) && (exactly == "" || exactly == s.GetDescription()) &&
+			contains(s.GetExtraSpecs(), specs) && (id+path == "" || slices.ContainsFunc(s.GetExportLocations(), exported))
 	}
 }
 

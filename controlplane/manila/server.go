@@ -21,7 +21,8 @@ const (
 
 // Caller is who makes a request.
 type Caller struct {
-	Project string
+	// User and Project are ids.
+	User, Project string
 	// Operator sees what names machines.
 	Operator bool
 	// AllProjects: may list records of all projects.
@@ -48,7 +49,7 @@ type Server struct {
 func New(cfg Config) *Server {
 	return &Server{Config: cfg, services: newServices(cfg.API), routes: newTable(
 		replicaRoutes(), shareRoutes(), instanceRoutes(), exportRoutes(), typeRoutes(),
-		snapshotRoutes(), snapshotInstanceRoutes(), accessRoutes(),
+		snapshotRoutes(), snapshotInstanceRoutes(), accessRoutes(), lockRoutes(),
 		zoneRoutes(), serviceRoutes(), poolRoutes(), quotaRoutes(), limitRoutes(), messageRoutes(), absentRoutes(),
 	)}
 }

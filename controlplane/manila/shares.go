@@ -125,7 +125,7 @@ func listShares(v view[share]) func(context.Context, *call) (reply, error) {
 			AllProjects: c.allTenants(), Name: cmp.Or(q.text("name"), q.text("display_name")), NameContains: q.text("name~"),
 			Status: tarnv1.Status(q.word("status", statuses)), ShareTypeId: q.text("share_type_id"), SnapshotId: q.text("snapshot_id"),
 			AvailabilityZone: q.text("availability_zone"), Metadata: q.pairs("metadata"),
-			IsSoftDeleted: q.yes("is_soft_deleted") && c.version >= 69,
+			IsSoftDeleted: q.yes("is_soft_deleted") && c.version >= 69, WithPublic: q.yes("is_public"),
 		}
 		if c.who.Operator {
 			req.Host = q.text("host")

@@ -12,6 +12,7 @@ func snapshotInstanceRoutes() []route {
 		{"GET snapshot-instances", since(19), forOperators(listSnapshotInstances(snapshotInstanceSummary))},
 		{"GET snapshot-instances/detail", since(19), forOperators(listSnapshotInstances(snapshotInstanceDetail))},
 		{"GET snapshot-instances/*", since(19), forOperators(showSnapshotInstance)},
+		{"POST snapshot-instances/*/action", since(19), forOperators(actions(action{"reset_status", span{}, resetSnapshotInstance}))},
 	}
 }
 
@@ -48,4 +49,21 @@ func listSnapshotInstances(v view[snapshotInstance]) func(context.Context, *call
 func showSnapshotInstance(ctx context.Context, c *call) (reply, error) {
 	i, err := c.api.snapshots.GetSnapshotInstance(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
 	return one(c, http.StatusOK, "snapshot_instance", snapshotInstanceDetail, i, err)
+}
+
+// resetSnapshotInstance resets the snapshot, whose status is that of its instance on the active replica.
+func resetSnapshotInstance(ctx context.Context, c *call, o *object) (reply, error) {
+	i, err := c.api.snapshots.GetSnapshotInstance(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
+	if err != nil {
+		return reply{}, err
+	}
+	s, err := c.api.shares.GetShare(ctx, &tarnv1.GetRequest{Id: i.GetShareId()})
+	if err != nil {
+		return reply{}, err
+	}
+	if s.GetFencing().GetOwnerReplicaId() != i.GetReplicaId() {
+		return reply{}, refuse(http.StatusBadRequest, "On a secondary the status is what its host reports: resync replica %s instead.", i.GetReplicaId())
+	}
+	c.vars[0] = i.GetSnapshotId()
+	return resetSnapshotStatus(ctx, c, o)
 }

@@ -22,8 +22,13 @@ func snapshotRoutes() []route {
 		{"POST snapshots/*/action", span{}, actions(append(renamed(
 			action{"reset_status", span{}, resetSnapshotStatus},
 			action{"force_delete", span{}, func(ctx context.Context, c *call, _ *object) (reply, error) { return deleteSnapshot(ctx, c, true) }},
-		), action{"unmanage", since(12), unmanageSnapshot})...)},
-		{"GET snapshots/*/export-locations", since(32), snapshotExports},
+		),
+			action{"unmanage", since(12), unmanageSnapshot},
+			action{"allow_access", since(32), snapshotAccess},
+			action{"deny_access", since(32), snapshotAccess},
+		)...)},
+		{"GET snapshots/*/access-list", since(32), emptyOfSnapshot("snapshot_access_list")},
+		{"GET snapshots/*/export-locations", since(32), emptyOfSnapshot("share_snapshot_export_locations")},
 	}, metadataRoutes("snapshots", since(73), snapshotMetadata)...)
 }
 
@@ -157,10 +162,17 @@ func unmanageSnapshot(ctx context.Context, c *call, _ *object) (reply, error) {
 	return accepted(err)
 }
 
-// snapshotExports is empty: snapshots are read below .zfs of their share.
-func snapshotExports(ctx context.Context, c *call) (reply, error) {
+// emptyOfSnapshot answers a list of what no snapshot has: none is exported by itself.
+func emptyOfSnapshot(key string) func(context.Context, *call) (reply, error) {
+	return func(ctx context.Context, c *call) (reply, error) {
+		_, err := c.api.snapshots.GetSnapshot(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
+		return many[export](c, key, nil, nil, err)
+	}
+}
+
+func snapshotAccess(ctx context.Context, c *call, _ *object) (reply, error) {
 	_, err := c.api.snapshots.GetSnapshot(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
-	return many[export](c, "share_snapshot_export_locations", exportSummary, nil, err)
+	return reply{}, cmp.Or(err, refuse(http.StatusBadRequest, "The share has no mount_snapshot_support: create a share from the snapshot instead."))
 }
 
 var snapshotMetadata = changedMetadata(

@@ -19,6 +19,9 @@ type yesFlag struct {
 func (a *app) confirmShares(ctx context.Context, yes bool, shares []target[*tarnv1.Share]) error {
 	var lines []string
 	for _, t := range shares {
+		if err := a.unlocked(ctx, t); err != nil {
+			return err
+		}
 		used, err := a.onlyCopy(ctx, t)
 		if err != nil {
 			return err

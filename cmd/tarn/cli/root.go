@@ -28,6 +28,7 @@ type root struct {
 	Replica   replicaCmd   `cmd:"" help:"Copies of a share in other places."`
 	Snapshot  snapshotCmd  `cmd:"" help:"Snapshots of a share, on all its replicas."`
 	Access    accessCmd    `cmd:"" help:"Who may reach a share."`
+	Lock      lockCmd      `cmd:"" help:"Protect shares and access rules against deletion."`
 	Quota     quotaCmd     `cmd:"" help:"Limits of projects, users and share types."`
 	Message   messageCmd   `cmd:"" help:"Why something asynchronous failed."`
 	Events    eventsCmd    `cmd:"" help:"What has changed, and with --follow what changes."`

@@ -157,6 +157,7 @@ type shareList struct {
 	AvailabilityZone string   `name:"availability-zone" aliases:"zone,az" help:"Zone of the active replica."`
 	Host             string   `help:"Host; operators only."`
 	Property         []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata that must match; repeatable."`
+	Public           bool     `help:"Also the public shares of other projects."`
 	Deleted          bool     `help:"Only softly deleted shares, which are left out otherwise."`
 	Sort             string   `help:"created_at, name or size_gib; - before it sorts down." placeholder:"KEY"`
 }
@@ -173,7 +174,7 @@ func (c *shareList) request(ctx context.Context, a *app) (*tarnv1.ListSharesRequ
 	req := &tarnv1.ListSharesRequest{
 		Consistency: c.consistency(), AllProjects: c.All, Name: c.Name, NameContains: c.NameContains, Status: status,
 		AvailabilityZone: c.AvailabilityZone, Host: c.Host, Metadata: metadata, Sort: c.Sort,
-		IsSoftDeleted: c.Deleted,
+		IsSoftDeleted: c.Deleted, WithPublic: c.Public,
 	}
 	if req.ShareTypeId, err = optional(ctx, c.Type, a.shareType); err != nil {
 		return nil, err

@@ -1124,6 +1124,8 @@ type ListSharesRequest struct {
 	Sort string `protobuf:"bytes,13,opt,name=sort,proto3" json:"sort,omitempty"`
 	// Only softly deleted shares, which other lists leave out.
 	IsSoftDeleted bool `protobuf:"varint,14,opt,name=is_soft_deleted,json=isSoftDeleted,proto3" json:"is_soft_deleted,omitempty"`
+	// Also the public shares of other projects.
+	WithPublic    bool `protobuf:"varint,15,opt,name=with_public,json=withPublic,proto3" json:"with_public,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1252,6 +1254,13 @@ func (x *ListSharesRequest) GetSort() string {
 func (x *ListSharesRequest) GetIsSoftDeleted() bool {
 	if x != nil {
 		return x.IsSoftDeleted
+	}
+	return false
+}
+
+func (x *ListSharesRequest) GetWithPublic() bool {
+	if x != nil {
+		return x.WithPublic
 	}
 	return false
 }
@@ -3665,8 +3674,11 @@ type AllowAccessRequest struct {
 	AccessType string `protobuf:"bytes,3,opt,name=access_type,json=accessType,proto3" json:"access_type,omitempty"`
 	AccessTo   string `protobuf:"bytes,4,opt,name=access_to,json=accessTo,proto3" json:"access_to,omitempty"`
 	// Default RW.
-	AccessLevel   AccessLevel       `protobuf:"varint,5,opt,name=access_level,json=accessLevel,proto3,enum=tarn.v1.AccessLevel" json:"access_level,omitempty"`
-	Metadata      map[string]string `protobuf:"bytes,6,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	AccessLevel AccessLevel       `protobuf:"varint,5,opt,name=access_level,json=accessLevel,proto3,enum=tarn.v1.AccessLevel" json:"access_level,omitempty"`
+	Metadata    map[string]string `protobuf:"bytes,6,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The rule is made together with a lock against each of these.
+	Locks         []LockAction `protobuf:"varint,7,rep,packed,name=locks,proto3,enum=tarn.v1.LockAction" json:"locks,omitempty"`
+	LockReason    string       `protobuf:"bytes,8,opt,name=lock_reason,json=lockReason,proto3" json:"lock_reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3743,6 +3755,288 @@ func (x *AllowAccessRequest) GetMetadata() map[string]string {
 	return nil
 }
 
+func (x *AllowAccessRequest) GetLocks() []LockAction {
+	if x != nil {
+		return x.Locks
+	}
+	return nil
+}
+
+func (x *AllowAccessRequest) GetLockReason() string {
+	if x != nil {
+		return x.LockReason
+	}
+	return ""
+}
+
+type CreateLockRequest struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Id      string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	ShareId string                 `protobuf:"bytes,2,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
+	// One of the share's rules; empty for the share itself.
+	AccessRuleId string `protobuf:"bytes,3,opt,name=access_rule_id,json=accessRuleId,proto3" json:"access_rule_id,omitempty"`
+	// Default DELETE.
+	Action        LockAction `protobuf:"varint,4,opt,name=action,proto3,enum=tarn.v1.LockAction" json:"action,omitempty"`
+	LockReason    string     `protobuf:"bytes,5,opt,name=lock_reason,json=lockReason,proto3" json:"lock_reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateLockRequest) Reset() {
+	*x = CreateLockRequest{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateLockRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateLockRequest) ProtoMessage() {}
+
+func (x *CreateLockRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateLockRequest.ProtoReflect.Descriptor instead.
+func (*CreateLockRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{53}
+}
+
+func (x *CreateLockRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *CreateLockRequest) GetShareId() string {
+	if x != nil {
+		return x.ShareId
+	}
+	return ""
+}
+
+func (x *CreateLockRequest) GetAccessRuleId() string {
+	if x != nil {
+		return x.AccessRuleId
+	}
+	return ""
+}
+
+func (x *CreateLockRequest) GetAction() LockAction {
+	if x != nil {
+		return x.Action
+	}
+	return LockAction_LOCK_ACTION_UNSPECIFIED
+}
+
+func (x *CreateLockRequest) GetLockReason() string {
+	if x != nil {
+		return x.LockReason
+	}
+	return ""
+}
+
+type ListLocksRequest struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Limit       int32                  `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
+	PageToken   string                 `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
+	Consistency Consistency            `protobuf:"varint,3,opt,name=consistency,proto3,enum=tarn.v1.Consistency" json:"consistency,omitempty"`
+	AllProjects bool                   `protobuf:"varint,4,opt,name=all_projects,json=allProjects,proto3" json:"all_projects,omitempty"`
+	// Only the locks of this share and of its rules.
+	ShareId       string `protobuf:"bytes,5,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListLocksRequest) Reset() {
+	*x = ListLocksRequest{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[54]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListLocksRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListLocksRequest) ProtoMessage() {}
+
+func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[54]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListLocksRequest.ProtoReflect.Descriptor instead.
+func (*ListLocksRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{54}
+}
+
+func (x *ListLocksRequest) GetLimit() int32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *ListLocksRequest) GetPageToken() string {
+	if x != nil {
+		return x.PageToken
+	}
+	return ""
+}
+
+func (x *ListLocksRequest) GetConsistency() Consistency {
+	if x != nil {
+		return x.Consistency
+	}
+	return Consistency_CONSISTENCY_UNSPECIFIED
+}
+
+func (x *ListLocksRequest) GetAllProjects() bool {
+	if x != nil {
+		return x.AllProjects
+	}
+	return false
+}
+
+func (x *ListLocksRequest) GetShareId() string {
+	if x != nil {
+		return x.ShareId
+	}
+	return ""
+}
+
+type ListLocksResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Locks         []*Lock                `protobuf:"bytes,1,rep,name=locks,proto3" json:"locks,omitempty"`
+	NextPageToken string                 `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListLocksResponse) Reset() {
+	*x = ListLocksResponse{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[55]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListLocksResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListLocksResponse) ProtoMessage() {}
+
+func (x *ListLocksResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[55]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListLocksResponse.ProtoReflect.Descriptor instead.
+func (*ListLocksResponse) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{55}
+}
+
+func (x *ListLocksResponse) GetLocks() []*Lock {
+	if x != nil {
+		return x.Locks
+	}
+	return nil
+}
+
+func (x *ListLocksResponse) GetNextPageToken() string {
+	if x != nil {
+		return x.NextPageToken
+	}
+	return ""
+}
+
+type UpdateLockRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Unset: it stays.
+	Action        LockAction `protobuf:"varint,2,opt,name=action,proto3,enum=tarn.v1.LockAction" json:"action,omitempty"`
+	LockReason    *string    `protobuf:"bytes,3,opt,name=lock_reason,json=lockReason,proto3,oneof" json:"lock_reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateLockRequest) Reset() {
+	*x = UpdateLockRequest{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[56]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateLockRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateLockRequest) ProtoMessage() {}
+
+func (x *UpdateLockRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[56]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateLockRequest.ProtoReflect.Descriptor instead.
+func (*UpdateLockRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{56}
+}
+
+func (x *UpdateLockRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *UpdateLockRequest) GetAction() LockAction {
+	if x != nil {
+		return x.Action
+	}
+	return LockAction_LOCK_ACTION_UNSPECIFIED
+}
+
+func (x *UpdateLockRequest) GetLockReason() string {
+	if x != nil && x.LockReason != nil {
+		return *x.LockReason
+	}
+	return ""
+}
+
 type ListAccessRulesRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ShareId       string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
@@ -3753,7 +4047,7 @@ type ListAccessRulesRequest struct {
 
 func (x *ListAccessRulesRequest) Reset() {
 	*x = ListAccessRulesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[53]
+	mi := &file_tarn_v1_shares_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3765,7 +4059,7 @@ func (x *ListAccessRulesRequest) String() string {
 func (*ListAccessRulesRequest) ProtoMessage() {}
 
 func (x *ListAccessRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[53]
+	mi := &file_tarn_v1_shares_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3778,7 +4072,7 @@ func (x *ListAccessRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessRulesRequest.ProtoReflect.Descriptor instead.
 func (*ListAccessRulesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ListAccessRulesRequest) GetShareId() string {
@@ -3804,7 +4098,7 @@ type ListAccessRulesResponse struct {
 
 func (x *ListAccessRulesResponse) Reset() {
 	*x = ListAccessRulesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[54]
+	mi := &file_tarn_v1_shares_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3816,7 +4110,7 @@ func (x *ListAccessRulesResponse) String() string {
 func (*ListAccessRulesResponse) ProtoMessage() {}
 
 func (x *ListAccessRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[54]
+	mi := &file_tarn_v1_shares_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3829,7 +4123,7 @@ func (x *ListAccessRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessRulesResponse.ProtoReflect.Descriptor instead.
 func (*ListAccessRulesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ListAccessRulesResponse) GetAccessRules() []*AccessRule {
@@ -3851,7 +4145,7 @@ type UpdateAccessRuleRequest struct {
 
 func (x *UpdateAccessRuleRequest) Reset() {
 	*x = UpdateAccessRuleRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[55]
+	mi := &file_tarn_v1_shares_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3863,7 +4157,7 @@ func (x *UpdateAccessRuleRequest) String() string {
 func (*UpdateAccessRuleRequest) ProtoMessage() {}
 
 func (x *UpdateAccessRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[55]
+	mi := &file_tarn_v1_shares_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3876,7 +4170,7 @@ func (x *UpdateAccessRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateAccessRuleRequest.ProtoReflect.Descriptor instead.
 func (*UpdateAccessRuleRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *UpdateAccessRuleRequest) GetId() string {
@@ -3912,7 +4206,7 @@ type GetQuotaRequest struct {
 
 func (x *GetQuotaRequest) Reset() {
 	*x = GetQuotaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[56]
+	mi := &file_tarn_v1_shares_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3924,7 +4218,7 @@ func (x *GetQuotaRequest) String() string {
 func (*GetQuotaRequest) ProtoMessage() {}
 
 func (x *GetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[56]
+	mi := &file_tarn_v1_shares_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3937,7 +4231,7 @@ func (x *GetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*GetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *GetQuotaRequest) GetProjectId() string {
@@ -3973,7 +4267,7 @@ type QuotaSet struct {
 
 func (x *QuotaSet) Reset() {
 	*x = QuotaSet{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[57]
+	mi := &file_tarn_v1_shares_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3985,7 +4279,7 @@ func (x *QuotaSet) String() string {
 func (*QuotaSet) ProtoMessage() {}
 
 func (x *QuotaSet) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[57]
+	mi := &file_tarn_v1_shares_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3998,7 +4292,7 @@ func (x *QuotaSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaSet.ProtoReflect.Descriptor instead.
 func (*QuotaSet) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *QuotaSet) GetProjectId() string {
@@ -4045,7 +4339,7 @@ type ListMessagesRequest struct {
 
 func (x *ListMessagesRequest) Reset() {
 	*x = ListMessagesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[58]
+	mi := &file_tarn_v1_shares_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4057,7 +4351,7 @@ func (x *ListMessagesRequest) String() string {
 func (*ListMessagesRequest) ProtoMessage() {}
 
 func (x *ListMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[58]
+	mi := &file_tarn_v1_shares_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4070,7 +4364,7 @@ func (x *ListMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMessagesRequest.ProtoReflect.Descriptor instead.
 func (*ListMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{58}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ListMessagesRequest) GetLimit() int32 {
@@ -4139,7 +4433,7 @@ type ListMessagesResponse struct {
 
 func (x *ListMessagesResponse) Reset() {
 	*x = ListMessagesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[59]
+	mi := &file_tarn_v1_shares_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4151,7 +4445,7 @@ func (x *ListMessagesResponse) String() string {
 func (*ListMessagesResponse) ProtoMessage() {}
 
 func (x *ListMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[59]
+	mi := &file_tarn_v1_shares_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4164,7 +4458,7 @@ func (x *ListMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMessagesResponse.ProtoReflect.Descriptor instead.
 func (*ListMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{59}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ListMessagesResponse) GetMessages() []*UserMessage {
@@ -4196,7 +4490,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[60]
+	mi := &file_tarn_v1_shares_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4208,7 +4502,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[60]
+	mi := &file_tarn_v1_shares_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4221,7 +4515,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{60}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ListEventsRequest) GetAfterIndex() uint64 {
@@ -4266,7 +4560,7 @@ type ListEventsResponse struct {
 
 func (x *ListEventsResponse) Reset() {
 	*x = ListEventsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[61]
+	mi := &file_tarn_v1_shares_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4278,7 +4572,7 @@ func (x *ListEventsResponse) String() string {
 func (*ListEventsResponse) ProtoMessage() {}
 
 func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[61]
+	mi := &file_tarn_v1_shares_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4291,7 +4585,7 @@ func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsResponse.ProtoReflect.Descriptor instead.
 func (*ListEventsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{61}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListEventsResponse) GetEvents() []*Event {
@@ -4342,7 +4636,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[62]
+	mi := &file_tarn_v1_shares_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4354,7 +4648,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[62]
+	mi := &file_tarn_v1_shares_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4367,7 +4661,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{62}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Event) GetAt() *timestamppb.Timestamp {
@@ -4504,7 +4798,7 @@ type GetShareRetentionRequest struct {
 
 func (x *GetShareRetentionRequest) Reset() {
 	*x = GetShareRetentionRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[63]
+	mi := &file_tarn_v1_shares_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4516,7 +4810,7 @@ func (x *GetShareRetentionRequest) String() string {
 func (*GetShareRetentionRequest) ProtoMessage() {}
 
 func (x *GetShareRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[63]
+	mi := &file_tarn_v1_shares_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4529,7 +4823,7 @@ func (x *GetShareRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShareRetentionRequest.ProtoReflect.Descriptor instead.
 func (*GetShareRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{63}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *GetShareRetentionRequest) GetId() string {
@@ -4566,7 +4860,7 @@ type ShareRetention struct {
 
 func (x *ShareRetention) Reset() {
 	*x = ShareRetention{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[64]
+	mi := &file_tarn_v1_shares_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4578,7 +4872,7 @@ func (x *ShareRetention) String() string {
 func (*ShareRetention) ProtoMessage() {}
 
 func (x *ShareRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[64]
+	mi := &file_tarn_v1_shares_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4591,7 +4885,7 @@ func (x *ShareRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareRetention.ProtoReflect.Descriptor instead.
 func (*ShareRetention) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{64}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ShareRetention) GetShareId() string {
@@ -4631,7 +4925,7 @@ type ReplicaRetention struct {
 
 func (x *ReplicaRetention) Reset() {
 	*x = ReplicaRetention{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[65]
+	mi := &file_tarn_v1_shares_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4643,7 +4937,7 @@ func (x *ReplicaRetention) String() string {
 func (*ReplicaRetention) ProtoMessage() {}
 
 func (x *ReplicaRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[65]
+	mi := &file_tarn_v1_shares_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4656,7 +4950,7 @@ func (x *ReplicaRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRetention.ProtoReflect.Descriptor instead.
 func (*ReplicaRetention) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{65}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ReplicaRetention) GetReplicaId() string {
@@ -4714,7 +5008,7 @@ type ListDivergentCopiesRequest struct {
 
 func (x *ListDivergentCopiesRequest) Reset() {
 	*x = ListDivergentCopiesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[66]
+	mi := &file_tarn_v1_shares_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4726,7 +5020,7 @@ func (x *ListDivergentCopiesRequest) String() string {
 func (*ListDivergentCopiesRequest) ProtoMessage() {}
 
 func (x *ListDivergentCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[66]
+	mi := &file_tarn_v1_shares_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4739,7 +5033,7 @@ func (x *ListDivergentCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDivergentCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListDivergentCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{66}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ListDivergentCopiesRequest) GetShareId() string {
@@ -4781,7 +5075,7 @@ type ListDivergentCopiesResponse struct {
 
 func (x *ListDivergentCopiesResponse) Reset() {
 	*x = ListDivergentCopiesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[67]
+	mi := &file_tarn_v1_shares_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4793,7 +5087,7 @@ func (x *ListDivergentCopiesResponse) String() string {
 func (*ListDivergentCopiesResponse) ProtoMessage() {}
 
 func (x *ListDivergentCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[67]
+	mi := &file_tarn_v1_shares_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4806,7 +5100,7 @@ func (x *ListDivergentCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDivergentCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListDivergentCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{67}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ListDivergentCopiesResponse) GetDivergentCopies() []*DivergentCopy {
@@ -4834,7 +5128,7 @@ type ListUnknownReplicasRequest struct {
 
 func (x *ListUnknownReplicasRequest) Reset() {
 	*x = ListUnknownReplicasRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[68]
+	mi := &file_tarn_v1_shares_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4846,7 +5140,7 @@ func (x *ListUnknownReplicasRequest) String() string {
 func (*ListUnknownReplicasRequest) ProtoMessage() {}
 
 func (x *ListUnknownReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[68]
+	mi := &file_tarn_v1_shares_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4859,7 +5153,7 @@ func (x *ListUnknownReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnknownReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListUnknownReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{68}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ListUnknownReplicasRequest) GetShareId() string {
@@ -4887,7 +5181,7 @@ type ListUnknownReplicasResponse struct {
 
 func (x *ListUnknownReplicasResponse) Reset() {
 	*x = ListUnknownReplicasResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[69]
+	mi := &file_tarn_v1_shares_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4899,7 +5193,7 @@ func (x *ListUnknownReplicasResponse) String() string {
 func (*ListUnknownReplicasResponse) ProtoMessage() {}
 
 func (x *ListUnknownReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[69]
+	mi := &file_tarn_v1_shares_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4912,7 +5206,7 @@ func (x *ListUnknownReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnknownReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListUnknownReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{69}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ListUnknownReplicasResponse) GetUnknownReplicas() []*UnknownReplica {
@@ -4939,7 +5233,7 @@ type UnknownReplicaRequest struct {
 
 func (x *UnknownReplicaRequest) Reset() {
 	*x = UnknownReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[70]
+	mi := &file_tarn_v1_shares_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4951,7 +5245,7 @@ func (x *UnknownReplicaRequest) String() string {
 func (*UnknownReplicaRequest) ProtoMessage() {}
 
 func (x *UnknownReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[70]
+	mi := &file_tarn_v1_shares_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4964,7 +5258,7 @@ func (x *UnknownReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownReplicaRequest.ProtoReflect.Descriptor instead.
 func (*UnknownReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{70}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *UnknownReplicaRequest) GetReplicaId() string {
@@ -4986,7 +5280,7 @@ type PurgeUnknownReplicaRequest struct {
 
 func (x *PurgeUnknownReplicaRequest) Reset() {
 	*x = PurgeUnknownReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[71]
+	mi := &file_tarn_v1_shares_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4998,7 +5292,7 @@ func (x *PurgeUnknownReplicaRequest) String() string {
 func (*PurgeUnknownReplicaRequest) ProtoMessage() {}
 
 func (x *PurgeUnknownReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[71]
+	mi := &file_tarn_v1_shares_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5011,7 +5305,7 @@ func (x *PurgeUnknownReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeUnknownReplicaRequest.ProtoReflect.Descriptor instead.
 func (*PurgeUnknownReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{71}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *PurgeUnknownReplicaRequest) GetReplicaId() string {
@@ -5041,7 +5335,7 @@ type GetDivergentCopyRequest struct {
 
 func (x *GetDivergentCopyRequest) Reset() {
 	*x = GetDivergentCopyRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[72]
+	mi := &file_tarn_v1_shares_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5053,7 +5347,7 @@ func (x *GetDivergentCopyRequest) String() string {
 func (*GetDivergentCopyRequest) ProtoMessage() {}
 
 func (x *GetDivergentCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[72]
+	mi := &file_tarn_v1_shares_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5066,7 +5360,7 @@ func (x *GetDivergentCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDivergentCopyRequest.ProtoReflect.Descriptor instead.
 func (*GetDivergentCopyRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{72}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *GetDivergentCopyRequest) GetGuid() uint64 {
@@ -5102,7 +5396,7 @@ type PurgeDivergentCopyRequest struct {
 
 func (x *PurgeDivergentCopyRequest) Reset() {
 	*x = PurgeDivergentCopyRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[73]
+	mi := &file_tarn_v1_shares_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5114,7 +5408,7 @@ func (x *PurgeDivergentCopyRequest) String() string {
 func (*PurgeDivergentCopyRequest) ProtoMessage() {}
 
 func (x *PurgeDivergentCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[73]
+	mi := &file_tarn_v1_shares_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5127,7 +5421,7 @@ func (x *PurgeDivergentCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDivergentCopyRequest.ProtoReflect.Descriptor instead.
 func (*PurgeDivergentCopyRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{73}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *PurgeDivergentCopyRequest) GetGuid() uint64 {
@@ -5266,7 +5560,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x04base\x18\x04 \x01(\v2\x14.tarn.v1.BaseFindingR\x04base\"B\n" +
 	"\x14UnmanageShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"\xca\x04\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\xeb\x04\n" +
 	"\x11ListSharesRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\x05R\x05limit\x12\x1d\n" +
 	"\n" +
@@ -5284,7 +5578,9 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x04host\x18\v \x01(\tR\x04host\x12D\n" +
 	"\bmetadata\x18\f \x03(\v2(.tarn.v1.ListSharesRequest.MetadataEntryR\bmetadata\x12\x12\n" +
 	"\x04sort\x18\r \x01(\tR\x04sort\x12&\n" +
-	"\x0fis_soft_deleted\x18\x0e \x01(\bR\risSoftDeleted\x1a;\n" +
+	"\x0fis_soft_deleted\x18\x0e \x01(\bR\risSoftDeleted\x12\x1f\n" +
+	"\vwith_public\x18\x0f \x01(\bR\n" +
+	"withPublic\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"z\n" +
@@ -5492,7 +5788,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\bshare_id\x18\x05 \x01(\tR\ashareId\"\x91\x01\n" +
 	"\x1dListSnapshotInstancesResponse\x12H\n" +
 	"\x12snapshot_instances\x18\x01 \x03(\v2\x19.tarn.v1.SnapshotInstanceR\x11snapshotInstances\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\xba\x02\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x86\x03\n" +
 	"\x12AllowAccessRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1f\n" +
@@ -5500,10 +5796,36 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"accessType\x12\x1b\n" +
 	"\taccess_to\x18\x04 \x01(\tR\baccessTo\x127\n" +
 	"\faccess_level\x18\x05 \x01(\x0e2\x14.tarn.v1.AccessLevelR\vaccessLevel\x12E\n" +
-	"\bmetadata\x18\x06 \x03(\v2).tarn.v1.AllowAccessRequest.MetadataEntryR\bmetadata\x1a;\n" +
+	"\bmetadata\x18\x06 \x03(\v2).tarn.v1.AllowAccessRequest.MetadataEntryR\bmetadata\x12)\n" +
+	"\x05locks\x18\a \x03(\x0e2\x13.tarn.v1.LockActionR\x05locks\x12\x1f\n" +
+	"\vlock_reason\x18\b \x01(\tR\n" +
+	"lockReason\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"k\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb2\x01\n" +
+	"\x11CreateLockRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
+	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12$\n" +
+	"\x0eaccess_rule_id\x18\x03 \x01(\tR\faccessRuleId\x12+\n" +
+	"\x06action\x18\x04 \x01(\x0e2\x13.tarn.v1.LockActionR\x06action\x12\x1f\n" +
+	"\vlock_reason\x18\x05 \x01(\tR\n" +
+	"lockReason\"\xbd\x01\n" +
+	"\x10ListLocksRequest\x12\x14\n" +
+	"\x05limit\x18\x01 \x01(\x05R\x05limit\x12\x1d\n" +
+	"\n" +
+	"page_token\x18\x02 \x01(\tR\tpageToken\x126\n" +
+	"\vconsistency\x18\x03 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\x12!\n" +
+	"\fall_projects\x18\x04 \x01(\bR\vallProjects\x12\x19\n" +
+	"\bshare_id\x18\x05 \x01(\tR\ashareId\"`\n" +
+	"\x11ListLocksResponse\x12#\n" +
+	"\x05locks\x18\x01 \x03(\v2\r.tarn.v1.LockR\x05locks\x12&\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\tR\rnextPageToken\"\x86\x01\n" +
+	"\x11UpdateLockRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
+	"\x06action\x18\x02 \x01(\x0e2\x13.tarn.v1.LockActionR\x06action\x12$\n" +
+	"\vlock_reason\x18\x03 \x01(\tH\x00R\n" +
+	"lockReason\x88\x01\x01B\x0e\n" +
+	"\f_lock_reason\"k\n" +
 	"\x16ListAccessRulesRequest\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x126\n" +
 	"\vconsistency\x18\x02 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\"Q\n" +
@@ -5690,7 +6012,16 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x0fListAccessRules\x12\x1f.tarn.v1.ListAccessRulesRequest\x1a .tarn.v1.ListAccessRulesResponse\x12I\n" +
 	"\x10UpdateAccessRule\x12 .tarn.v1.UpdateAccessRuleRequest\x1a\x13.tarn.v1.AccessRule\x121\n" +
 	"\n" +
-	"DenyAccess\x12\x13.tarn.v1.GetRequest\x1a\x0e.tarn.v1.Empty2\xb7\x01\n" +
+	"DenyAccess\x12\x13.tarn.v1.GetRequest\x1a\x0e.tarn.v1.Empty2\xa5\x02\n" +
+	"\vLockService\x127\n" +
+	"\n" +
+	"CreateLock\x12\x1a.tarn.v1.CreateLockRequest\x1a\r.tarn.v1.Lock\x12-\n" +
+	"\aGetLock\x12\x13.tarn.v1.GetRequest\x1a\r.tarn.v1.Lock\x12B\n" +
+	"\tListLocks\x12\x19.tarn.v1.ListLocksRequest\x1a\x1a.tarn.v1.ListLocksResponse\x127\n" +
+	"\n" +
+	"UpdateLock\x12\x1a.tarn.v1.UpdateLockRequest\x1a\r.tarn.v1.Lock\x121\n" +
+	"\n" +
+	"DeleteLock\x12\x13.tarn.v1.GetRequest\x1a\x0e.tarn.v1.Empty2\xb7\x01\n" +
 	"\fQuotaService\x127\n" +
 	"\bGetQuota\x12\x18.tarn.v1.GetQuotaRequest\x1a\x11.tarn.v1.QuotaSet\x126\n" +
 	"\vUpdateQuota\x12\x14.tarn.v1.QuotaLimits\x1a\x11.tarn.v1.QuotaSet\x126\n" +
@@ -5717,7 +6048,7 @@ func file_tarn_v1_shares_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_shares_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 87)
+var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 91)
 var file_tarn_v1_shares_proto_goTypes = []any{
 	(Consistency)(0),                      // 0: tarn.v1.Consistency
 	(*Empty)(nil),                         // 1: tarn.v1.Empty
@@ -5773,290 +6104,311 @@ var file_tarn_v1_shares_proto_goTypes = []any{
 	(*ListSnapshotInstancesRequest)(nil),  // 51: tarn.v1.ListSnapshotInstancesRequest
 	(*ListSnapshotInstancesResponse)(nil), // 52: tarn.v1.ListSnapshotInstancesResponse
 	(*AllowAccessRequest)(nil),            // 53: tarn.v1.AllowAccessRequest
-	(*ListAccessRulesRequest)(nil),        // 54: tarn.v1.ListAccessRulesRequest
-	(*ListAccessRulesResponse)(nil),       // 55: tarn.v1.ListAccessRulesResponse
-	(*UpdateAccessRuleRequest)(nil),       // 56: tarn.v1.UpdateAccessRuleRequest
-	(*GetQuotaRequest)(nil),               // 57: tarn.v1.GetQuotaRequest
-	(*QuotaSet)(nil),                      // 58: tarn.v1.QuotaSet
-	(*ListMessagesRequest)(nil),           // 59: tarn.v1.ListMessagesRequest
-	(*ListMessagesResponse)(nil),          // 60: tarn.v1.ListMessagesResponse
-	(*ListEventsRequest)(nil),             // 61: tarn.v1.ListEventsRequest
-	(*ListEventsResponse)(nil),            // 62: tarn.v1.ListEventsResponse
-	(*Event)(nil),                         // 63: tarn.v1.Event
-	(*GetShareRetentionRequest)(nil),      // 64: tarn.v1.GetShareRetentionRequest
-	(*ShareRetention)(nil),                // 65: tarn.v1.ShareRetention
-	(*ReplicaRetention)(nil),              // 66: tarn.v1.ReplicaRetention
-	(*ListDivergentCopiesRequest)(nil),    // 67: tarn.v1.ListDivergentCopiesRequest
-	(*ListDivergentCopiesResponse)(nil),   // 68: tarn.v1.ListDivergentCopiesResponse
-	(*ListUnknownReplicasRequest)(nil),    // 69: tarn.v1.ListUnknownReplicasRequest
-	(*ListUnknownReplicasResponse)(nil),   // 70: tarn.v1.ListUnknownReplicasResponse
-	(*UnknownReplicaRequest)(nil),         // 71: tarn.v1.UnknownReplicaRequest
-	(*PurgeUnknownReplicaRequest)(nil),    // 72: tarn.v1.PurgeUnknownReplicaRequest
-	(*GetDivergentCopyRequest)(nil),       // 73: tarn.v1.GetDivergentCopyRequest
-	(*PurgeDivergentCopyRequest)(nil),     // 74: tarn.v1.PurgeDivergentCopyRequest
-	nil,                                   // 75: tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
-	nil,                                   // 76: tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 77: tarn.v1.CreateShareRequest.MetadataEntry
-	nil,                                   // 78: tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	nil,                                   // 79: tarn.v1.ManageShareRequest.MetadataEntry
-	nil,                                   // 80: tarn.v1.ListSharesRequest.MetadataEntry
-	nil,                                   // 81: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 82: tarn.v1.SetMetadataRequest.MetadataEntry
-	nil,                                   // 83: tarn.v1.CreateReplicaRequest.MetadataEntry
-	nil,                                   // 84: tarn.v1.CreateSnapshotRequest.MetadataEntry
-	nil,                                   // 85: tarn.v1.ManageSnapshotRequest.MetadataEntry
-	nil,                                   // 86: tarn.v1.AllowAccessRequest.MetadataEntry
-	nil,                                   // 87: tarn.v1.QuotaSet.QuotasEntry
-	(*ShareType)(nil),                     // 88: tarn.v1.ShareType
-	(*durationpb.Duration)(nil),           // 89: google.protobuf.Duration
-	(*ManageFinding)(nil),                 // 90: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),                   // 91: tarn.v1.BaseFinding
-	(Status)(0),                           // 92: tarn.v1.Status
-	(*Share)(nil),                         // 93: tarn.v1.Share
-	(*FieldViolation)(nil),                // 94: tarn.v1.FieldViolation
-	(ReplicaState)(0),                     // 95: tarn.v1.ReplicaState
-	(*ExportLocation)(nil),                // 96: tarn.v1.ExportLocation
-	(*Replica)(nil),                       // 97: tarn.v1.Replica
-	(*Consent)(nil),                       // 98: tarn.v1.Consent
-	(*Snapshot)(nil),                      // 99: tarn.v1.Snapshot
-	(*MetadataChange)(nil),                // 100: tarn.v1.MetadataChange
-	(*SnapshotInstance)(nil),              // 101: tarn.v1.SnapshotInstance
-	(AccessLevel)(0),                      // 102: tarn.v1.AccessLevel
-	(*AccessRule)(nil),                    // 103: tarn.v1.AccessRule
-	(*UserMessage)(nil),                   // 104: tarn.v1.UserMessage
-	(*timestamppb.Timestamp)(nil),         // 105: google.protobuf.Timestamp
-	(*Host)(nil),                          // 106: tarn.v1.Host
-	(*RetentionPreview)(nil),              // 107: tarn.v1.RetentionPreview
-	(*DivergentCopy)(nil),                 // 108: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),                // 109: tarn.v1.UnknownReplica
-	(*QuotaUsage)(nil),                    // 110: tarn.v1.QuotaUsage
-	(*QuotaLimits)(nil),                   // 111: tarn.v1.QuotaLimits
-	(*DivergentDetail)(nil),               // 112: tarn.v1.DivergentDetail
+	(*CreateLockRequest)(nil),             // 54: tarn.v1.CreateLockRequest
+	(*ListLocksRequest)(nil),              // 55: tarn.v1.ListLocksRequest
+	(*ListLocksResponse)(nil),             // 56: tarn.v1.ListLocksResponse
+	(*UpdateLockRequest)(nil),             // 57: tarn.v1.UpdateLockRequest
+	(*ListAccessRulesRequest)(nil),        // 58: tarn.v1.ListAccessRulesRequest
+	(*ListAccessRulesResponse)(nil),       // 59: tarn.v1.ListAccessRulesResponse
+	(*UpdateAccessRuleRequest)(nil),       // 60: tarn.v1.UpdateAccessRuleRequest
+	(*GetQuotaRequest)(nil),               // 61: tarn.v1.GetQuotaRequest
+	(*QuotaSet)(nil),                      // 62: tarn.v1.QuotaSet
+	(*ListMessagesRequest)(nil),           // 63: tarn.v1.ListMessagesRequest
+	(*ListMessagesResponse)(nil),          // 64: tarn.v1.ListMessagesResponse
+	(*ListEventsRequest)(nil),             // 65: tarn.v1.ListEventsRequest
+	(*ListEventsResponse)(nil),            // 66: tarn.v1.ListEventsResponse
+	(*Event)(nil),                         // 67: tarn.v1.Event
+	(*GetShareRetentionRequest)(nil),      // 68: tarn.v1.GetShareRetentionRequest
+	(*ShareRetention)(nil),                // 69: tarn.v1.ShareRetention
+	(*ReplicaRetention)(nil),              // 70: tarn.v1.ReplicaRetention
+	(*ListDivergentCopiesRequest)(nil),    // 71: tarn.v1.ListDivergentCopiesRequest
+	(*ListDivergentCopiesResponse)(nil),   // 72: tarn.v1.ListDivergentCopiesResponse
+	(*ListUnknownReplicasRequest)(nil),    // 73: tarn.v1.ListUnknownReplicasRequest
+	(*ListUnknownReplicasResponse)(nil),   // 74: tarn.v1.ListUnknownReplicasResponse
+	(*UnknownReplicaRequest)(nil),         // 75: tarn.v1.UnknownReplicaRequest
+	(*PurgeUnknownReplicaRequest)(nil),    // 76: tarn.v1.PurgeUnknownReplicaRequest
+	(*GetDivergentCopyRequest)(nil),       // 77: tarn.v1.GetDivergentCopyRequest
+	(*PurgeDivergentCopyRequest)(nil),     // 78: tarn.v1.PurgeDivergentCopyRequest
+	nil,                                   // 79: tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
+	nil,                                   // 80: tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 81: tarn.v1.CreateShareRequest.MetadataEntry
+	nil,                                   // 82: tarn.v1.CreateShareRequest.ExtraSpecsEntry
+	nil,                                   // 83: tarn.v1.ManageShareRequest.MetadataEntry
+	nil,                                   // 84: tarn.v1.ListSharesRequest.MetadataEntry
+	nil,                                   // 85: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 86: tarn.v1.SetMetadataRequest.MetadataEntry
+	nil,                                   // 87: tarn.v1.CreateReplicaRequest.MetadataEntry
+	nil,                                   // 88: tarn.v1.CreateSnapshotRequest.MetadataEntry
+	nil,                                   // 89: tarn.v1.ManageSnapshotRequest.MetadataEntry
+	nil,                                   // 90: tarn.v1.AllowAccessRequest.MetadataEntry
+	nil,                                   // 91: tarn.v1.QuotaSet.QuotasEntry
+	(*ShareType)(nil),                     // 92: tarn.v1.ShareType
+	(*durationpb.Duration)(nil),           // 93: google.protobuf.Duration
+	(*ManageFinding)(nil),                 // 94: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),                   // 95: tarn.v1.BaseFinding
+	(Status)(0),                           // 96: tarn.v1.Status
+	(*Share)(nil),                         // 97: tarn.v1.Share
+	(*FieldViolation)(nil),                // 98: tarn.v1.FieldViolation
+	(ReplicaState)(0),                     // 99: tarn.v1.ReplicaState
+	(*ExportLocation)(nil),                // 100: tarn.v1.ExportLocation
+	(*Replica)(nil),                       // 101: tarn.v1.Replica
+	(*Consent)(nil),                       // 102: tarn.v1.Consent
+	(*Snapshot)(nil),                      // 103: tarn.v1.Snapshot
+	(*MetadataChange)(nil),                // 104: tarn.v1.MetadataChange
+	(*SnapshotInstance)(nil),              // 105: tarn.v1.SnapshotInstance
+	(AccessLevel)(0),                      // 106: tarn.v1.AccessLevel
+	(LockAction)(0),                       // 107: tarn.v1.LockAction
+	(*Lock)(nil),                          // 108: tarn.v1.Lock
+	(*AccessRule)(nil),                    // 109: tarn.v1.AccessRule
+	(*UserMessage)(nil),                   // 110: tarn.v1.UserMessage
+	(*timestamppb.Timestamp)(nil),         // 111: google.protobuf.Timestamp
+	(*Host)(nil),                          // 112: tarn.v1.Host
+	(*RetentionPreview)(nil),              // 113: tarn.v1.RetentionPreview
+	(*DivergentCopy)(nil),                 // 114: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),                // 115: tarn.v1.UnknownReplica
+	(*QuotaUsage)(nil),                    // 116: tarn.v1.QuotaUsage
+	(*QuotaLimits)(nil),                   // 117: tarn.v1.QuotaLimits
+	(*DivergentDetail)(nil),               // 118: tarn.v1.DivergentDetail
 }
 var file_tarn_v1_shares_proto_depIdxs = []int32{
 	0,   // 0: tarn.v1.GetRequest.consistency:type_name -> tarn.v1.Consistency
-	75,  // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
+	79,  // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
 	0,   // 2: tarn.v1.ListShareTypesRequest.consistency:type_name -> tarn.v1.Consistency
-	88,  // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
-	76,  // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
-	77,  // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
-	78,  // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	79,  // 7: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
+	92,  // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
+	80,  // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
+	81,  // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
+	82,  // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
+	83,  // 7: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
 	11,  // 8: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
-	89,  // 9: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	89,  // 10: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	90,  // 11: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
-	91,  // 12: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
+	93,  // 9: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	93,  // 10: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	94,  // 11: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
+	95,  // 12: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
 	0,   // 13: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
-	92,  // 14: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
-	80,  // 15: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
-	93,  // 16: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
-	81,  // 17: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	93,  // 18: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
+	96,  // 14: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
+	84,  // 15: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
+	97,  // 16: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
+	85,  // 17: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	97,  // 18: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
 	21,  // 19: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
 	22,  // 20: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
-	94,  // 21: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
+	98,  // 21: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
 	23,  // 22: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
 	0,   // 23: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
 	21,  // 24: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
-	82,  // 25: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
-	92,  // 26: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
-	95,  // 27: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	96,  // 28: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
-	83,  // 29: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
+	86,  // 25: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
+	96,  // 26: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
+	99,  // 27: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	100, // 28: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
+	87,  // 29: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
 	0,   // 30: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	95,  // 31: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	92,  // 32: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
-	97,  // 33: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
-	98,  // 34: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
-	89,  // 35: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
-	97,  // 36: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
-	84,  // 37: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
-	85,  // 38: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
+	99,  // 31: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	96,  // 32: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
+	101, // 33: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
+	102, // 34: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
+	93,  // 35: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
+	101, // 36: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
+	88,  // 37: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
+	89,  // 38: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
 	0,   // 39: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
-	92,  // 40: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
-	99,  // 41: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
-	100, // 42: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
+	96,  // 40: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
+	103, // 41: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
+	104, // 42: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
 	0,   // 43: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
-	101, // 44: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
-	102, // 45: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
-	86,  // 46: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
-	0,   // 47: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
-	103, // 48: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
-	102, // 49: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
-	100, // 50: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
-	87,  // 51: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
-	0,   // 52: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
-	104, // 53: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
-	89,  // 54: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
-	63,  // 55: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
-	105, // 56: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
-	93,  // 57: tarn.v1.Event.share:type_name -> tarn.v1.Share
-	97,  // 58: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
-	99,  // 59: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
-	104, // 60: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
-	106, // 61: tarn.v1.Event.host:type_name -> tarn.v1.Host
-	89,  // 62: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
-	66,  // 63: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
-	95,  // 64: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
-	107, // 65: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
-	0,   // 66: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
-	108, // 67: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	0,   // 68: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	109, // 69: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	89,  // 70: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
-	110, // 71: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
-	3,   // 72: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
-	2,   // 73: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
-	4,   // 74: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
-	6,   // 75: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
-	2,   // 76: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
-	7,   // 77: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
-	8,   // 78: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
-	9,   // 79: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	9,   // 80: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	24,  // 81: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	10,  // 82: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
-	2,   // 83: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
-	16,  // 84: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
-	18,  // 85: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
-	19,  // 86: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
-	26,  // 87: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
-	27,  // 88: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
-	2,   // 89: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
-	28,  // 90: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
-	29,  // 91: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
-	29,  // 92: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
-	31,  // 93: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
-	32,  // 94: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	11,  // 95: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
-	12,  // 96: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
-	15,  // 97: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
-	33,  // 98: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
-	30,  // 99: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
-	2,   // 100: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
-	64,  // 101: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
-	36,  // 102: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
-	2,   // 103: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
-	37,  // 104: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
-	39,  // 105: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
-	41,  // 106: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
-	2,   // 107: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
-	33,  // 108: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
-	34,  // 109: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
-	42,  // 110: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
-	13,  // 111: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
-	43,  // 112: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
-	31,  // 113: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
-	32,  // 114: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	2,   // 115: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
-	67,  // 116: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
-	73,  // 117: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
-	74,  // 118: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
-	69,  // 119: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
-	71,  // 120: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	71,  // 121: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	72,  // 122: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
-	44,  // 123: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
-	2,   // 124: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
-	47,  // 125: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
-	49,  // 126: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
-	50,  // 127: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
-	45,  // 128: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
-	46,  // 129: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
-	33,  // 130: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
-	2,   // 131: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
-	51,  // 132: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
-	53,  // 133: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
-	2,   // 134: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
-	54,  // 135: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
-	56,  // 136: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
-	2,   // 137: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
-	57,  // 138: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
-	111, // 139: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
-	57,  // 140: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
-	2,   // 141: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
-	59,  // 142: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
-	2,   // 143: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
-	61,  // 144: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
-	88,  // 145: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
-	88,  // 146: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
-	5,   // 147: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
-	88,  // 148: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
-	1,   // 149: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
-	88,  // 150: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
-	88,  // 151: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
-	88,  // 152: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
-	88,  // 153: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
-	25,  // 154: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	93,  // 155: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
-	93,  // 156: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
-	17,  // 157: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
-	93,  // 158: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
-	20,  // 159: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
-	1,   // 160: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
-	93,  // 161: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
-	93,  // 162: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
-	93,  // 163: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
-	93,  // 164: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
-	93,  // 165: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
-	93,  // 166: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
-	93,  // 167: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
-	93,  // 168: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
-	14,  // 169: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
-	93,  // 170: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
-	93,  // 171: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
-	93,  // 172: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
-	35,  // 173: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	65,  // 174: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
-	97,  // 175: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
-	97,  // 176: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
-	38,  // 177: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
-	40,  // 178: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
-	97,  // 179: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
-	97,  // 180: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
-	97,  // 181: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
-	97,  // 182: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
-	1,   // 183: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
-	14,  // 184: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
-	97,  // 185: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
-	97,  // 186: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
-	97,  // 187: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
-	35,  // 188: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	68,  // 189: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
-	112, // 190: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
-	108, // 191: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
-	70,  // 192: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
-	97,  // 193: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
-	93,  // 194: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
-	109, // 195: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
-	99,  // 196: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
-	99,  // 197: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
-	48,  // 198: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
-	99,  // 199: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
-	1,   // 200: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
-	99,  // 201: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
-	99,  // 202: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
-	99,  // 203: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
-	101, // 204: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
-	52,  // 205: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
-	103, // 206: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
-	103, // 207: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
-	55,  // 208: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
-	103, // 209: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
-	1,   // 210: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
-	58,  // 211: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
-	58,  // 212: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
-	1,   // 213: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
-	104, // 214: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
-	60,  // 215: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
-	1,   // 216: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
-	62,  // 217: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
-	145, // [145:218] is the sub-list for method output_type
-	72,  // [72:145] is the sub-list for method input_type
-	72,  // [72:72] is the sub-list for extension type_name
-	72,  // [72:72] is the sub-list for extension extendee
-	0,   // [0:72] is the sub-list for field type_name
+	105, // 44: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
+	106, // 45: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
+	90,  // 46: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
+	107, // 47: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
+	107, // 48: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 49: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
+	108, // 50: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
+	107, // 51: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 52: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
+	109, // 53: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
+	106, // 54: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
+	104, // 55: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
+	91,  // 56: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
+	0,   // 57: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
+	110, // 58: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
+	93,  // 59: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
+	67,  // 60: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
+	111, // 61: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
+	97,  // 62: tarn.v1.Event.share:type_name -> tarn.v1.Share
+	101, // 63: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
+	103, // 64: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
+	110, // 65: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
+	112, // 66: tarn.v1.Event.host:type_name -> tarn.v1.Host
+	93,  // 67: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
+	70,  // 68: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
+	99,  // 69: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
+	113, // 70: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
+	0,   // 71: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
+	114, // 72: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	0,   // 73: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	115, // 74: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	93,  // 75: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
+	116, // 76: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
+	3,   // 77: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
+	2,   // 78: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
+	4,   // 79: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
+	6,   // 80: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
+	2,   // 81: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
+	7,   // 82: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
+	8,   // 83: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
+	9,   // 84: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	9,   // 85: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	24,  // 86: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	10,  // 87: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
+	2,   // 88: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
+	16,  // 89: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
+	18,  // 90: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
+	19,  // 91: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
+	26,  // 92: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
+	27,  // 93: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
+	2,   // 94: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
+	28,  // 95: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
+	29,  // 96: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
+	29,  // 97: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
+	31,  // 98: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
+	32,  // 99: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	11,  // 100: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
+	12,  // 101: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
+	15,  // 102: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
+	33,  // 103: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
+	30,  // 104: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
+	2,   // 105: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
+	68,  // 106: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
+	36,  // 107: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
+	2,   // 108: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
+	37,  // 109: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
+	39,  // 110: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
+	41,  // 111: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
+	2,   // 112: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
+	33,  // 113: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
+	34,  // 114: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
+	42,  // 115: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
+	13,  // 116: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
+	43,  // 117: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
+	31,  // 118: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
+	32,  // 119: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	2,   // 120: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
+	71,  // 121: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
+	77,  // 122: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
+	78,  // 123: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
+	73,  // 124: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
+	75,  // 125: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	75,  // 126: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	76,  // 127: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
+	44,  // 128: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
+	2,   // 129: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
+	47,  // 130: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
+	49,  // 131: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
+	50,  // 132: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
+	45,  // 133: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
+	46,  // 134: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
+	33,  // 135: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
+	2,   // 136: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
+	51,  // 137: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
+	53,  // 138: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
+	2,   // 139: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
+	58,  // 140: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
+	60,  // 141: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
+	2,   // 142: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
+	54,  // 143: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
+	2,   // 144: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
+	55,  // 145: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
+	57,  // 146: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
+	2,   // 147: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
+	61,  // 148: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
+	117, // 149: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
+	61,  // 150: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
+	2,   // 151: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
+	63,  // 152: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
+	2,   // 153: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
+	65,  // 154: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
+	92,  // 155: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
+	92,  // 156: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
+	5,   // 157: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
+	92,  // 158: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
+	1,   // 159: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
+	92,  // 160: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
+	92,  // 161: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
+	92,  // 162: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
+	92,  // 163: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
+	25,  // 164: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	97,  // 165: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
+	97,  // 166: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
+	17,  // 167: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
+	97,  // 168: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
+	20,  // 169: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
+	1,   // 170: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
+	97,  // 171: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
+	97,  // 172: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
+	97,  // 173: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
+	97,  // 174: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
+	97,  // 175: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
+	97,  // 176: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
+	97,  // 177: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
+	97,  // 178: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
+	14,  // 179: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
+	97,  // 180: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
+	97,  // 181: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
+	97,  // 182: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
+	35,  // 183: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	69,  // 184: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
+	101, // 185: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
+	101, // 186: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
+	38,  // 187: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
+	40,  // 188: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
+	101, // 189: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
+	101, // 190: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
+	101, // 191: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
+	101, // 192: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
+	1,   // 193: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
+	14,  // 194: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
+	101, // 195: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
+	101, // 196: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
+	101, // 197: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
+	35,  // 198: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	72,  // 199: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
+	118, // 200: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
+	114, // 201: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
+	74,  // 202: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
+	101, // 203: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
+	97,  // 204: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
+	115, // 205: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
+	103, // 206: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
+	103, // 207: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
+	48,  // 208: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
+	103, // 209: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
+	1,   // 210: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
+	103, // 211: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
+	103, // 212: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
+	103, // 213: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
+	105, // 214: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
+	52,  // 215: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
+	109, // 216: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
+	109, // 217: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
+	59,  // 218: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
+	109, // 219: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
+	1,   // 220: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
+	108, // 221: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
+	108, // 222: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
+	56,  // 223: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
+	108, // 224: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
+	1,   // 225: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
+	62,  // 226: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
+	62,  // 227: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
+	1,   // 228: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
+	110, // 229: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
+	64,  // 230: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
+	1,   // 231: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
+	66,  // 232: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
+	155, // [155:233] is the sub-list for method output_type
+	77,  // [77:155] is the sub-list for method input_type
+	77,  // [77:77] is the sub-list for extension type_name
+	77,  // [77:77] is the sub-list for extension extendee
+	0,   // [0:77] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_shares_proto_init() }
@@ -6069,23 +6421,24 @@ func file_tarn_v1_shares_proto_init() {
 	file_tarn_v1_shares_proto_msgTypes[5].OneofWrappers = []any{}
 	file_tarn_v1_shares_proto_msgTypes[17].OneofWrappers = []any{}
 	file_tarn_v1_shares_proto_msgTypes[48].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[62].OneofWrappers = []any{
+	file_tarn_v1_shares_proto_msgTypes[56].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[66].OneofWrappers = []any{
 		(*Event_Share)(nil),
 		(*Event_Replica)(nil),
 		(*Event_Snapshot)(nil),
 		(*Event_Message)(nil),
 		(*Event_Host)(nil),
 	}
-	file_tarn_v1_shares_proto_msgTypes[63].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[67].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_shares_proto_rawDesc), len(file_tarn_v1_shares_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   87,
+			NumMessages:   91,
 			NumExtensions: 0,
-			NumServices:   7,
+			NumServices:   8,
 		},
 		GoTypes:           file_tarn_v1_shares_proto_goTypes,
 		DependencyIndexes: file_tarn_v1_shares_proto_depIdxs,

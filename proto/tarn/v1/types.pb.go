@@ -1303,6 +1303,59 @@ func (MissingProof) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
 }
 
+// LockAction is what a lock prevents.
+type LockAction int32
+
+const (
+	LockAction_LOCK_ACTION_UNSPECIFIED LockAction = 0
+	// The share is neither deleted nor unmanaged, not even by force. A rule is not denied, and
+	// keeps its share in the same way.
+	LockAction_LOCK_ACTION_DELETE LockAction = 1
+	// Only the lock's user and operators see the rule's access_to. A rule has one such lock at most.
+	LockAction_LOCK_ACTION_SHOW LockAction = 2
+)
+
+// Enum value maps for LockAction.
+var (
+	LockAction_name = map[int32]string{
+		0: "LOCK_ACTION_UNSPECIFIED",
+		1: "LOCK_ACTION_DELETE",
+		2: "LOCK_ACTION_SHOW",
+	}
+	LockAction_value = map[string]int32{
+		"LOCK_ACTION_UNSPECIFIED": 0,
+		"LOCK_ACTION_DELETE":      1,
+		"LOCK_ACTION_SHOW":        2,
+	}
+)
+
+func (x LockAction) Enum() *LockAction {
+	p := new(LockAction)
+	*p = x
+	return p
+}
+
+func (x LockAction) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (LockAction) Descriptor() protoreflect.EnumDescriptor {
+	return file_tarn_v1_types_proto_enumTypes[20].Descriptor()
+}
+
+func (LockAction) Type() protoreflect.EnumType {
+	return &file_tarn_v1_types_proto_enumTypes[20]
+}
+
+func (x LockAction) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use LockAction.Descriptor instead.
+func (LockAction) EnumDescriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
+}
+
 // ShareType is a named set of extra specs that the scheduler and the share follow.
 type ShareType struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -6978,6 +7031,127 @@ func (x *User) GetFormerName() bool {
 	return false
 }
 
+// Lock is Manila's resource lock.
+type Lock struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Id      string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	ShareId string                 `protobuf:"bytes,2,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
+	// Empty for a lock of the share itself.
+	AccessRuleId string     `protobuf:"bytes,3,opt,name=access_rule_id,json=accessRuleId,proto3" json:"access_rule_id,omitempty"`
+	Action       LockAction `protobuf:"varint,4,opt,name=action,proto3,enum=tarn.v1.LockAction" json:"action,omitempty"`
+	// At most 1,023 characters.
+	LockReason string `protobuf:"bytes,5,opt,name=lock_reason,json=lockReason,proto3" json:"lock_reason,omitempty"`
+	// The share's.
+	ProjectId string `protobuf:"bytes,6,opt,name=project_id,json=projectId,proto3" json:"project_id,omitempty"`
+	// Who made it.
+	UserId        string                 `protobuf:"bytes,7,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
+	ByOperator    bool                   `protobuf:"varint,8,opt,name=by_operator,json=byOperator,proto3" json:"by_operator,omitempty"`
+	CreatedAt     *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
+	UpdatedAt     *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=updated_at,json=updatedAt,proto3" json:"updated_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Lock) Reset() {
+	*x = Lock{}
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Lock) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Lock) ProtoMessage() {}
+
+func (x *Lock) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Lock.ProtoReflect.Descriptor instead.
+func (*Lock) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
+}
+
+func (x *Lock) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Lock) GetShareId() string {
+	if x != nil {
+		return x.ShareId
+	}
+	return ""
+}
+
+func (x *Lock) GetAccessRuleId() string {
+	if x != nil {
+		return x.AccessRuleId
+	}
+	return ""
+}
+
+func (x *Lock) GetAction() LockAction {
+	if x != nil {
+		return x.Action
+	}
+	return LockAction_LOCK_ACTION_UNSPECIFIED
+}
+
+func (x *Lock) GetLockReason() string {
+	if x != nil {
+		return x.LockReason
+	}
+	return ""
+}
+
+func (x *Lock) GetProjectId() string {
+	if x != nil {
+		return x.ProjectId
+	}
+	return ""
+}
+
+func (x *Lock) GetUserId() string {
+	if x != nil {
+		return x.UserId
+	}
+	return ""
+}
+
+func (x *Lock) GetByOperator() bool {
+	if x != nil {
+		return x.ByOperator
+	}
+	return false
+}
+
+func (x *Lock) GetCreatedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.CreatedAt
+	}
+	return nil
+}
+
+func (x *Lock) GetUpdatedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.UpdatedAt
+	}
+	return nil
+}
+
 var File_tarn_v1_types_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_types_proto_rawDesc = "" +
@@ -7624,7 +7798,24 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x0erevoked_reason\x18\n" +
 	" \x01(\tR\rrevokedReason\x12 \n" +
 	"\vformer_name\x18\xaa\x01 \x01(\bR\n" +
-	"formerName*\xf9\x04\n" +
+	"formerName\"\xf4\x02\n" +
+	"\x04Lock\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
+	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12$\n" +
+	"\x0eaccess_rule_id\x18\x03 \x01(\tR\faccessRuleId\x12+\n" +
+	"\x06action\x18\x04 \x01(\x0e2\x13.tarn.v1.LockActionR\x06action\x12\x1f\n" +
+	"\vlock_reason\x18\x05 \x01(\tR\n" +
+	"lockReason\x12\x1d\n" +
+	"\n" +
+	"project_id\x18\x06 \x01(\tR\tprojectId\x12\x17\n" +
+	"\auser_id\x18\a \x01(\tR\x06userId\x12\x1f\n" +
+	"\vby_operator\x18\b \x01(\bR\n" +
+	"byOperator\x129\n" +
+	"\n" +
+	"created_at\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x129\n" +
+	"\n" +
+	"updated_at\x18\n" +
+	" \x01(\v2\x1a.google.protobuf.TimestampR\tupdatedAt*\xf9\x04\n" +
 	"\x06Status\x12\x16\n" +
 	"\x12STATUS_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fSTATUS_CREATING\x10\x01\x12!\n" +
@@ -7783,7 +7974,12 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\fMissingProof\x12\x1d\n" +
 	"\x19MISSING_PROOF_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19MISSING_PROOF_ATTESTATION\x10\x01\x12\x19\n" +
-	"\x15MISSING_PROOF_STONITH\x10\x02B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	"\x15MISSING_PROOF_STONITH\x10\x02*W\n" +
+	"\n" +
+	"LockAction\x12\x1b\n" +
+	"\x17LOCK_ACTION_UNSPECIFIED\x10\x00\x12\x16\n" +
+	"\x12LOCK_ACTION_DELETE\x10\x01\x12\x14\n" +
+	"\x10LOCK_ACTION_SHOW\x10\x02B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_types_proto_rawDescOnce sync.Once
@@ -7797,8 +7993,8 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 	return file_tarn_v1_types_proto_rawDescData
 }
 
-var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 20)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 62)
+var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 21)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 63)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -7820,218 +8016,223 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(HostAdminState)(0),           // 17: tarn.v1.HostAdminState
 	(FenceClass)(0),               // 18: tarn.v1.FenceClass
 	(MissingProof)(0),             // 19: tarn.v1.MissingProof
-	(*ShareType)(nil),             // 20: tarn.v1.ShareType
-	(*Share)(nil),                 // 21: tarn.v1.Share
-	(*Serving)(nil),               // 22: tarn.v1.Serving
-	(*Fencing)(nil),               // 23: tarn.v1.Fencing
-	(*UnknownReplica)(nil),        // 24: tarn.v1.UnknownReplica
-	(*SecondConsent)(nil),         // 25: tarn.v1.SecondConsent
-	(*Preparation)(nil),           // 26: tarn.v1.Preparation
-	(*WriteRight)(nil),            // 27: tarn.v1.WriteRight
-	(*LineageEntry)(nil),          // 28: tarn.v1.LineageEntry
-	(*Consent)(nil),               // 29: tarn.v1.Consent
-	(*LossReport)(nil),            // 30: tarn.v1.LossReport
-	(*Loss)(nil),                  // 31: tarn.v1.Loss
-	(*LostSnapshot)(nil),          // 32: tarn.v1.LostSnapshot
-	(*Replica)(nil),               // 33: tarn.v1.Replica
-	(*ReplicaObservation)(nil),    // 34: tarn.v1.ReplicaObservation
-	(*TransferProgress)(nil),      // 35: tarn.v1.TransferProgress
-	(*ReplicaError)(nil),          // 36: tarn.v1.ReplicaError
-	(*KeepPolicy)(nil),            // 37: tarn.v1.KeepPolicy
-	(*KeepRule)(nil),              // 38: tarn.v1.KeepRule
-	(*RetentionCause)(nil),        // 39: tarn.v1.RetentionCause
-	(*RetentionVerdict)(nil),      // 40: tarn.v1.RetentionVerdict
-	(*RetentionPreview)(nil),      // 41: tarn.v1.RetentionPreview
-	(*DivergentCopy)(nil),         // 42: tarn.v1.DivergentCopy
-	(*PurgeOrder)(nil),            // 43: tarn.v1.PurgeOrder
-	(*DivergentDetail)(nil),       // 44: tarn.v1.DivergentDetail
-	(*DivergentSnapshot)(nil),     // 45: tarn.v1.DivergentSnapshot
-	(*ManageFinding)(nil),         // 46: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 47: tarn.v1.BaseFinding
-	(*ExportLocation)(nil),        // 48: tarn.v1.ExportLocation
-	(*Snapshot)(nil),              // 49: tarn.v1.Snapshot
-	(*SnapshotInstance)(nil),      // 50: tarn.v1.SnapshotInstance
-	(*AccessRule)(nil),            // 51: tarn.v1.AccessRule
-	(*MetadataChange)(nil),        // 52: tarn.v1.MetadataChange
-	(*RuleError)(nil),             // 53: tarn.v1.RuleError
-	(*RefusedRegistration)(nil),   // 54: tarn.v1.RefusedRegistration
-	(*Host)(nil),                  // 55: tarn.v1.Host
-	(*HeldSetting)(nil),           // 56: tarn.v1.HeldSetting
-	(*Pool)(nil),                  // 57: tarn.v1.Pool
-	(*AvailabilityZone)(nil),      // 58: tarn.v1.AvailabilityZone
-	(*QuotaLimits)(nil),           // 59: tarn.v1.QuotaLimits
-	(*QuotaUsage)(nil),            // 60: tarn.v1.QuotaUsage
-	(*UserMessage)(nil),           // 61: tarn.v1.UserMessage
-	(*FieldViolation)(nil),        // 62: tarn.v1.FieldViolation
-	(*NotLeader)(nil),             // 63: tarn.v1.NotLeader
-	(*OwnerSilent)(nil),           // 64: tarn.v1.OwnerSilent
-	(*PlacementFailure)(nil),      // 65: tarn.v1.PlacementFailure
-	(*PoolRefusal)(nil),           // 66: tarn.v1.PoolRefusal
-	(*QuotaExceeded)(nil),         // 67: tarn.v1.QuotaExceeded
-	(*AuditRecord)(nil),           // 68: tarn.v1.AuditRecord
-	(*AuditLink)(nil),             // 69: tarn.v1.AuditLink
-	(*User)(nil),                  // 70: tarn.v1.User
-	nil,                           // 71: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 72: tarn.v1.Share.MetadataEntry
-	nil,                           // 73: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 74: tarn.v1.Replica.MetadataEntry
-	nil,                           // 75: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 76: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 77: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 78: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 79: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 80: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 81: tarn.v1.PlacementFailure.RefusedByEntry
-	(*timestamppb.Timestamp)(nil), // 82: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 83: google.protobuf.Duration
+	(LockAction)(0),               // 20: tarn.v1.LockAction
+	(*ShareType)(nil),             // 21: tarn.v1.ShareType
+	(*Share)(nil),                 // 22: tarn.v1.Share
+	(*Serving)(nil),               // 23: tarn.v1.Serving
+	(*Fencing)(nil),               // 24: tarn.v1.Fencing
+	(*UnknownReplica)(nil),        // 25: tarn.v1.UnknownReplica
+	(*SecondConsent)(nil),         // 26: tarn.v1.SecondConsent
+	(*Preparation)(nil),           // 27: tarn.v1.Preparation
+	(*WriteRight)(nil),            // 28: tarn.v1.WriteRight
+	(*LineageEntry)(nil),          // 29: tarn.v1.LineageEntry
+	(*Consent)(nil),               // 30: tarn.v1.Consent
+	(*LossReport)(nil),            // 31: tarn.v1.LossReport
+	(*Loss)(nil),                  // 32: tarn.v1.Loss
+	(*LostSnapshot)(nil),          // 33: tarn.v1.LostSnapshot
+	(*Replica)(nil),               // 34: tarn.v1.Replica
+	(*ReplicaObservation)(nil),    // 35: tarn.v1.ReplicaObservation
+	(*TransferProgress)(nil),      // 36: tarn.v1.TransferProgress
+	(*ReplicaError)(nil),          // 37: tarn.v1.ReplicaError
+	(*KeepPolicy)(nil),            // 38: tarn.v1.KeepPolicy
+	(*KeepRule)(nil),              // 39: tarn.v1.KeepRule
+	(*RetentionCause)(nil),        // 40: tarn.v1.RetentionCause
+	(*RetentionVerdict)(nil),      // 41: tarn.v1.RetentionVerdict
+	(*RetentionPreview)(nil),      // 42: tarn.v1.RetentionPreview
+	(*DivergentCopy)(nil),         // 43: tarn.v1.DivergentCopy
+	(*PurgeOrder)(nil),            // 44: tarn.v1.PurgeOrder
+	(*DivergentDetail)(nil),       // 45: tarn.v1.DivergentDetail
+	(*DivergentSnapshot)(nil),     // 46: tarn.v1.DivergentSnapshot
+	(*ManageFinding)(nil),         // 47: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 48: tarn.v1.BaseFinding
+	(*ExportLocation)(nil),        // 49: tarn.v1.ExportLocation
+	(*Snapshot)(nil),              // 50: tarn.v1.Snapshot
+	(*SnapshotInstance)(nil),      // 51: tarn.v1.SnapshotInstance
+	(*AccessRule)(nil),            // 52: tarn.v1.AccessRule
+	(*MetadataChange)(nil),        // 53: tarn.v1.MetadataChange
+	(*RuleError)(nil),             // 54: tarn.v1.RuleError
+	(*RefusedRegistration)(nil),   // 55: tarn.v1.RefusedRegistration
+	(*Host)(nil),                  // 56: tarn.v1.Host
+	(*HeldSetting)(nil),           // 57: tarn.v1.HeldSetting
+	(*Pool)(nil),                  // 58: tarn.v1.Pool
+	(*AvailabilityZone)(nil),      // 59: tarn.v1.AvailabilityZone
+	(*QuotaLimits)(nil),           // 60: tarn.v1.QuotaLimits
+	(*QuotaUsage)(nil),            // 61: tarn.v1.QuotaUsage
+	(*UserMessage)(nil),           // 62: tarn.v1.UserMessage
+	(*FieldViolation)(nil),        // 63: tarn.v1.FieldViolation
+	(*NotLeader)(nil),             // 64: tarn.v1.NotLeader
+	(*OwnerSilent)(nil),           // 65: tarn.v1.OwnerSilent
+	(*PlacementFailure)(nil),      // 66: tarn.v1.PlacementFailure
+	(*PoolRefusal)(nil),           // 67: tarn.v1.PoolRefusal
+	(*QuotaExceeded)(nil),         // 68: tarn.v1.QuotaExceeded
+	(*AuditRecord)(nil),           // 69: tarn.v1.AuditRecord
+	(*AuditLink)(nil),             // 70: tarn.v1.AuditLink
+	(*User)(nil),                  // 71: tarn.v1.User
+	(*Lock)(nil),                  // 72: tarn.v1.Lock
+	nil,                           // 73: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 74: tarn.v1.Share.MetadataEntry
+	nil,                           // 75: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 76: tarn.v1.Replica.MetadataEntry
+	nil,                           // 77: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 78: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 79: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 80: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 81: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 82: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 83: tarn.v1.PlacementFailure.RefusedByEntry
+	(*timestamppb.Timestamp)(nil), // 84: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 85: google.protobuf.Duration
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	71,  // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	82,  // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	82,  // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	73,  // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	84,  // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	84,  // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	72,  // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	83,  // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	82,  // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	82,  // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
-	23,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
+	74,  // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	85,  // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	84,  // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	84,  // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	24,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	73,  // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
-	31,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	82,  // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	75,  // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	32,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
+	84,  // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	14,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
-	48,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
-	22,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
+	49,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
+	23,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
 	3,   // 17: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
 	4,   // 18: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	82,  // 19: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	84,  // 19: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
 	5,   // 20: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
 	6,   // 21: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
 	7,   // 22: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	29,  // 23: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	30,  // 24: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	82,  // 25: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	28,  // 26: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	26,  // 27: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	25,  // 28: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	82,  // 29: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	24,  // 30: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	27,  // 31: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
-	82,  // 32: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	43,  // 33: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	82,  // 34: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	82,  // 35: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	82,  // 36: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	29,  // 37: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	25,  // 38: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	30,  // 23: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	31,  // 24: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	84,  // 25: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	29,  // 26: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	27,  // 27: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	26,  // 28: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	84,  // 29: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	25,  // 30: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	28,  // 31: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	84,  // 32: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	44,  // 33: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	84,  // 34: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	84,  // 35: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	84,  // 36: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	30,  // 37: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	26,  // 38: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
 	7,   // 39: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	82,  // 40: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	84,  // 40: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
 	8,   // 41: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
 	18,  // 42: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	82,  // 43: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	83,  // 44: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	82,  // 45: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	83,  // 46: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	32,  // 47: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	82,  // 48: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	82,  // 49: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	30,  // 50: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	42,  // 51: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	84,  // 43: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	85,  // 44: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	84,  // 45: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	85,  // 46: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	33,  // 47: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	84,  // 48: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	84,  // 49: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	31,  // 50: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	43,  // 51: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
 	0,   // 52: tarn.v1.Replica.status:type_name -> tarn.v1.Status
 	1,   // 53: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	82,  // 54: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	82,  // 55: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	82,  // 56: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	74,  // 57: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	48,  // 58: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	53,  // 59: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	82,  // 60: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	36,  // 61: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	42,  // 62: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	34,  // 63: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	82,  // 64: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	83,  // 65: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	35,  // 66: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	84,  // 54: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	84,  // 55: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	84,  // 56: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	76,  // 57: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	49,  // 58: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	54,  // 59: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	84,  // 60: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	37,  // 61: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	43,  // 62: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	35,  // 63: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	84,  // 64: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	85,  // 65: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	36,  // 66: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
 	15,  // 67: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	82,  // 68: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	36,  // 69: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	84,  // 68: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	37,  // 69: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
 	9,   // 70: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	83,  // 71: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	83,  // 72: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	85,  // 71: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	85,  // 72: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
 	10,  // 73: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	82,  // 74: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	38,  // 75: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	83,  // 76: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	83,  // 77: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	84,  // 74: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	39,  // 75: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	85,  // 76: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	85,  // 77: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
 	11,  // 78: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	82,  // 79: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	39,  // 80: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	82,  // 81: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	40,  // 82: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	82,  // 83: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	82,  // 84: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	43,  // 85: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	82,  // 86: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	42,  // 87: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	45,  // 88: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	82,  // 89: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	82,  // 90: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	82,  // 91: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	82,  // 92: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	82,  // 93: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	84,  // 79: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	40,  // 80: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	84,  // 81: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	41,  // 82: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	84,  // 83: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	84,  // 84: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	44,  // 85: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	84,  // 86: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	43,  // 87: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	46,  // 88: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	84,  // 89: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	84,  // 90: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	84,  // 91: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	84,  // 92: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	84,  // 93: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
 	1,   // 94: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	75,  // 95: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	82,  // 96: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	82,  // 97: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	82,  // 98: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	77,  // 95: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	84,  // 96: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	84,  // 97: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	84,  // 98: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
 	0,   // 99: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
 	0,   // 100: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	82,  // 101: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	82,  // 102: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	84,  // 101: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	84,  // 102: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
 	12,  // 103: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	76,  // 104: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	82,  // 105: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	82,  // 106: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	78,  // 104: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	84,  // 105: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	84,  // 106: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
 	13,  // 107: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	77,  // 108: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	82,  // 109: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	57,  // 110: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	79,  // 108: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	84,  // 109: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	58,  // 110: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
 	18,  // 111: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
 	16,  // 112: tarn.v1.Host.state:type_name -> tarn.v1.HostState
 	17,  // 113: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	82,  // 114: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	82,  // 115: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	78,  // 116: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	43,  // 117: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	82,  // 118: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	84,  // 114: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	84,  // 115: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	80,  // 116: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	44,  // 117: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	84,  // 118: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
 	18,  // 119: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	82,  // 120: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	54,  // 121: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	82,  // 122: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	56,  // 123: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	84,  // 120: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	55,  // 121: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	84,  // 122: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	57,  // 123: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
 	2,   // 124: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	79,  // 125: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	82,  // 126: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	80,  // 127: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	82,  // 128: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	82,  // 129: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	83,  // 130: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	83,  // 131: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	81,  // 125: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	84,  // 126: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	82,  // 127: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	84,  // 128: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	84,  // 129: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	85,  // 130: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	85,  // 131: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
 	19,  // 132: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	83,  // 133: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	30,  // 134: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	66,  // 135: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	81,  // 136: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	82,  // 137: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	82,  // 138: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	82,  // 139: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	82,  // 140: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	141, // [141:141] is the sub-list for method output_type
-	141, // [141:141] is the sub-list for method input_type
-	141, // [141:141] is the sub-list for extension type_name
-	141, // [141:141] is the sub-list for extension extendee
-	0,   // [0:141] is the sub-list for field type_name
+	85,  // 133: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	31,  // 134: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	67,  // 135: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	83,  // 136: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	84,  // 137: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	84,  // 138: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	84,  // 139: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	84,  // 140: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	20,  // 141: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	84,  // 142: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	84,  // 143: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	144, // [144:144] is the sub-list for method output_type
+	144, // [144:144] is the sub-list for method input_type
+	144, // [144:144] is the sub-list for extension type_name
+	144, // [144:144] is the sub-list for extension extendee
+	0,   // [0:144] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -8045,8 +8246,8 @@ func file_tarn_v1_types_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
-			NumEnums:      20,
-			NumMessages:   62,
+			NumEnums:      21,
+			NumMessages:   63,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

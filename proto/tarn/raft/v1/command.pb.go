@@ -99,6 +99,9 @@ type Command struct {
 	//	*Command_SoftDeleteShare
 	//	*Command_RestoreShare
 	//	*Command_RevertShare
+	//	*Command_CreateLock
+	//	*Command_UpdateLock
+	//	*Command_DeleteLock
 	Verb          isCommand_Verb `protobuf_oneof:"verb"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -674,6 +677,33 @@ func (x *Command) GetRevertShare() *RevertShare {
 	return nil
 }
 
+func (x *Command) GetCreateLock() *CreateLock {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_CreateLock); ok {
+			return x.CreateLock
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetUpdateLock() *UpdateLock {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_UpdateLock); ok {
+			return x.UpdateLock
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetDeleteLock() *DeleteLock {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_DeleteLock); ok {
+			return x.DeleteLock
+		}
+	}
+	return nil
+}
+
 type isCommand_Verb interface {
 	isCommand_Verb()
 }
@@ -892,6 +922,18 @@ type Command_RevertShare struct {
 	RevertShare *RevertShare `protobuf:"bytes,212,opt,name=revert_share,json=revertShare,proto3,oneof"`
 }
 
+type Command_CreateLock struct {
+	CreateLock *CreateLock `protobuf:"bytes,220,opt,name=create_lock,json=createLock,proto3,oneof"`
+}
+
+type Command_UpdateLock struct {
+	UpdateLock *UpdateLock `protobuf:"bytes,221,opt,name=update_lock,json=updateLock,proto3,oneof"`
+}
+
+type Command_DeleteLock struct {
+	DeleteLock *DeleteLock `protobuf:"bytes,222,opt,name=delete_lock,json=deleteLock,proto3,oneof"`
+}
+
 func (*Command_PutShareType) isCommand_Verb() {}
 
 func (*Command_DeleteShareType) isCommand_Verb() {}
@@ -998,6 +1040,12 @@ func (*Command_RestoreShare) isCommand_Verb() {}
 
 func (*Command_RevertShare) isCommand_Verb() {}
 
+func (*Command_CreateLock) isCommand_Verb() {}
+
+func (*Command_UpdateLock) isCommand_Verb() {}
+
+func (*Command_DeleteLock) isCommand_Verb() {}
+
 // AuditNote is what the proposer knows for the audit record; the state machine adds the
 // number, the epochs, the result and the hash.
 // RequestKey names one change that a caller asked for, however often it is asked.
@@ -1090,6 +1138,7 @@ type KeptOutcome struct {
 	//	*KeptOutcome_Host
 	//	*KeptOutcome_PurgeOrder
 	//	*KeptOutcome_User
+	//	*KeptOutcome_Lock
 	Record        isKeptOutcome_Record `protobuf_oneof:"record"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1276,6 +1325,15 @@ func (x *KeptOutcome) GetUser() *v1.User {
 	return nil
 }
 
+func (x *KeptOutcome) GetLock() *v1.Lock {
+	if x != nil {
+		if x, ok := x.Record.(*KeptOutcome_Lock); ok {
+			return x.Lock
+		}
+	}
+	return nil
+}
+
 type isKeptOutcome_Record interface {
 	isKeptOutcome_Record()
 }
@@ -1316,6 +1374,10 @@ type KeptOutcome_User struct {
 	User *v1.User `protobuf:"bytes,28,opt,name=user,proto3,oneof"`
 }
 
+type KeptOutcome_Lock struct {
+	Lock *v1.Lock `protobuf:"bytes,29,opt,name=lock,proto3,oneof"`
+}
+
 func (*KeptOutcome_ShareType) isKeptOutcome_Record() {}
 
 func (*KeptOutcome_Share) isKeptOutcome_Record() {}
@@ -1333,6 +1395,8 @@ func (*KeptOutcome_Host) isKeptOutcome_Record() {}
 func (*KeptOutcome_PurgeOrder) isKeptOutcome_Record() {}
 
 func (*KeptOutcome_User) isKeptOutcome_Record() {}
+
+func (*KeptOutcome_Lock) isKeptOutcome_Record() {}
 
 // Refusal is raftfsm.Error.
 type Refusal struct {
@@ -3059,8 +3123,10 @@ func (x *ResetSnapshotStatus) GetStatus() v1.Status {
 }
 
 type AllowAccess struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	AccessRule    *v1.AccessRule         `protobuf:"bytes,1,opt,name=access_rule,json=accessRule,proto3" json:"access_rule,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	AccessRule *v1.AccessRule         `protobuf:"bytes,1,opt,name=access_rule,json=accessRule,proto3" json:"access_rule,omitempty"`
+	// Locks of the new rule. From command version 7 on.
+	Locks         []*v1.Lock `protobuf:"bytes,2,rep,name=locks,proto3" json:"locks,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3098,6 +3164,13 @@ func (*AllowAccess) Descriptor() ([]byte, []int) {
 func (x *AllowAccess) GetAccessRule() *v1.AccessRule {
 	if x != nil {
 		return x.AccessRule
+	}
+	return nil
+}
+
+func (x *AllowAccess) GetLocks() []*v1.Lock {
+	if x != nil {
+		return x.Locks
 	}
 	return nil
 }
@@ -3208,6 +3281,156 @@ func (x *DenyAccess) GetId() string {
 	return ""
 }
 
+// The verbs of locks exist from command version 7 on.
+type CreateLock struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Lock          *v1.Lock               `protobuf:"bytes,1,opt,name=lock,proto3" json:"lock,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CreateLock) Reset() {
+	*x = CreateLock{}
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CreateLock) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CreateLock) ProtoMessage() {}
+
+func (x *CreateLock) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CreateLock.ProtoReflect.Descriptor instead.
+func (*CreateLock) Descriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *CreateLock) GetLock() *v1.Lock {
+	if x != nil {
+		return x.Lock
+	}
+	return nil
+}
+
+type UpdateLock struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Unset: it stays.
+	Action        v1.LockAction `protobuf:"varint,2,opt,name=action,proto3,enum=tarn.v1.LockAction" json:"action,omitempty"`
+	LockReason    *string       `protobuf:"bytes,3,opt,name=lock_reason,json=lockReason,proto3,oneof" json:"lock_reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateLock) Reset() {
+	*x = UpdateLock{}
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateLock) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateLock) ProtoMessage() {}
+
+func (x *UpdateLock) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateLock.ProtoReflect.Descriptor instead.
+func (*UpdateLock) Descriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *UpdateLock) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *UpdateLock) GetAction() v1.LockAction {
+	if x != nil {
+		return x.Action
+	}
+	return v1.LockAction(0)
+}
+
+func (x *UpdateLock) GetLockReason() string {
+	if x != nil && x.LockReason != nil {
+		return *x.LockReason
+	}
+	return ""
+}
+
+type DeleteLock struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteLock) Reset() {
+	*x = DeleteLock{}
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteLock) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteLock) ProtoMessage() {}
+
+func (x *DeleteLock) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteLock.ProtoReflect.Descriptor instead.
+func (*DeleteLock) Descriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *DeleteLock) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
 type PutQuota struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Limits        *v1.QuotaLimits        `protobuf:"bytes,1,opt,name=limits,proto3" json:"limits,omitempty"`
@@ -3217,7 +3440,7 @@ type PutQuota struct {
 
 func (x *PutQuota) Reset() {
 	*x = PutQuota{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[34]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3229,7 +3452,7 @@ func (x *PutQuota) String() string {
 func (*PutQuota) ProtoMessage() {}
 
 func (x *PutQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[34]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3242,7 +3465,7 @@ func (x *PutQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutQuota.ProtoReflect.Descriptor instead.
 func (*PutQuota) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{34}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *PutQuota) GetLimits() *v1.QuotaLimits {
@@ -3263,7 +3486,7 @@ type ResetQuota struct {
 
 func (x *ResetQuota) Reset() {
 	*x = ResetQuota{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[35]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3275,7 +3498,7 @@ func (x *ResetQuota) String() string {
 func (*ResetQuota) ProtoMessage() {}
 
 func (x *ResetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[35]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3288,7 +3511,7 @@ func (x *ResetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetQuota.ProtoReflect.Descriptor instead.
 func (*ResetQuota) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{35}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ResetQuota) GetProjectId() string {
@@ -3321,7 +3544,7 @@ type DeleteMessage struct {
 
 func (x *DeleteMessage) Reset() {
 	*x = DeleteMessage{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[36]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3333,7 +3556,7 @@ func (x *DeleteMessage) String() string {
 func (*DeleteMessage) ProtoMessage() {}
 
 func (x *DeleteMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[36]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3346,7 +3569,7 @@ func (x *DeleteMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMessage.ProtoReflect.Descriptor instead.
 func (*DeleteMessage) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{36}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *DeleteMessage) GetId() string {
@@ -3365,7 +3588,7 @@ type RegisterHost struct {
 
 func (x *RegisterHost) Reset() {
 	*x = RegisterHost{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[37]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3377,7 +3600,7 @@ func (x *RegisterHost) String() string {
 func (*RegisterHost) ProtoMessage() {}
 
 func (x *RegisterHost) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[37]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3390,7 +3613,7 @@ func (x *RegisterHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterHost.ProtoReflect.Descriptor instead.
 func (*RegisterHost) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{37}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RegisterHost) GetHost() *v1.Host {
@@ -3411,7 +3634,7 @@ type SetHostAdminState struct {
 
 func (x *SetHostAdminState) Reset() {
 	*x = SetHostAdminState{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[38]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3423,7 +3646,7 @@ func (x *SetHostAdminState) String() string {
 func (*SetHostAdminState) ProtoMessage() {}
 
 func (x *SetHostAdminState) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[38]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3436,7 +3659,7 @@ func (x *SetHostAdminState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetHostAdminState.ProtoReflect.Descriptor instead.
 func (*SetHostAdminState) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{38}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SetHostAdminState) GetId() string {
@@ -3469,7 +3692,7 @@ type RemoveHost struct {
 
 func (x *RemoveHost) Reset() {
 	*x = RemoveHost{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[39]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3481,7 +3704,7 @@ func (x *RemoveHost) String() string {
 func (*RemoveHost) ProtoMessage() {}
 
 func (x *RemoveHost) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[39]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3494,7 +3717,7 @@ func (x *RemoveHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveHost.ProtoReflect.Descriptor instead.
 func (*RemoveHost) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{39}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RemoveHost) GetId() string {
@@ -3515,7 +3738,7 @@ type PurgeDivergentCopy struct {
 
 func (x *PurgeDivergentCopy) Reset() {
 	*x = PurgeDivergentCopy{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[40]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3527,7 +3750,7 @@ func (x *PurgeDivergentCopy) String() string {
 func (*PurgeDivergentCopy) ProtoMessage() {}
 
 func (x *PurgeDivergentCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[40]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3540,7 +3763,7 @@ func (x *PurgeDivergentCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDivergentCopy.ProtoReflect.Descriptor instead.
 func (*PurgeDivergentCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{40}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PurgeDivergentCopy) GetOrder() *v1.PurgeOrder {
@@ -3572,7 +3795,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[41]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3584,7 +3807,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[41]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3597,7 +3820,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{41}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *JoinToken) GetHash() string {
@@ -3681,7 +3904,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[42]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3693,7 +3916,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[42]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3706,7 +3929,7 @@ func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeJoinToken.ProtoReflect.Descriptor instead.
 func (*RevokeJoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{42}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *RevokeJoinToken) GetHash() string {
@@ -3734,7 +3957,7 @@ type UserRecord struct {
 
 func (x *UserRecord) Reset() {
 	*x = UserRecord{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[43]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3746,7 +3969,7 @@ func (x *UserRecord) String() string {
 func (*UserRecord) ProtoMessage() {}
 
 func (x *UserRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[43]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3759,7 +3982,7 @@ func (x *UserRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserRecord.ProtoReflect.Descriptor instead.
 func (*UserRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{43}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *UserRecord) GetUser() *v1.User {
@@ -3789,7 +4012,7 @@ type PutUser struct {
 
 func (x *PutUser) Reset() {
 	*x = PutUser{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[44]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3801,7 +4024,7 @@ func (x *PutUser) String() string {
 func (*PutUser) ProtoMessage() {}
 
 func (x *PutUser) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[44]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3814,7 +4037,7 @@ func (x *PutUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutUser.ProtoReflect.Descriptor instead.
 func (*PutUser) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{44}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *PutUser) GetUser() *v1.User {
@@ -3850,7 +4073,7 @@ type RevokeUser struct {
 
 func (x *RevokeUser) Reset() {
 	*x = RevokeUser{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3862,7 +4085,7 @@ func (x *RevokeUser) String() string {
 func (*RevokeUser) ProtoMessage() {}
 
 func (x *RevokeUser) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3875,7 +4098,7 @@ func (x *RevokeUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeUser.ProtoReflect.Descriptor instead.
 func (*RevokeUser) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{45}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RevokeUser) GetId() string {
@@ -3908,7 +4131,7 @@ type PutJoinToken struct {
 
 func (x *PutJoinToken) Reset() {
 	*x = PutJoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3920,7 +4143,7 @@ func (x *PutJoinToken) String() string {
 func (*PutJoinToken) ProtoMessage() {}
 
 func (x *PutJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3933,7 +4156,7 @@ func (x *PutJoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutJoinToken.ProtoReflect.Descriptor instead.
 func (*PutJoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{46}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *PutJoinToken) GetToken() *JoinToken {
@@ -3954,7 +4177,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3966,7 +4189,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3979,7 +4202,7 @@ func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseJoinToken.ProtoReflect.Descriptor instead.
 func (*UseJoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{47}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *UseJoinToken) GetHash() string {
@@ -4021,7 +4244,7 @@ type Transitions struct {
 
 func (x *Transitions) Reset() {
 	*x = Transitions{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4033,7 +4256,7 @@ func (x *Transitions) String() string {
 func (*Transitions) ProtoMessage() {}
 
 func (x *Transitions) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4046,7 +4269,7 @@ func (x *Transitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transitions.ProtoReflect.Descriptor instead.
 func (*Transitions) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{48}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Transitions) GetReplicas() []*ReplicaTransition {
@@ -4126,7 +4349,7 @@ type ReplicaTransition struct {
 
 func (x *ReplicaTransition) Reset() {
 	*x = ReplicaTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4138,7 +4361,7 @@ func (x *ReplicaTransition) String() string {
 func (*ReplicaTransition) ProtoMessage() {}
 
 func (x *ReplicaTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4151,7 +4374,7 @@ func (x *ReplicaTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaTransition.ProtoReflect.Descriptor instead.
 func (*ReplicaTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{49}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ReplicaTransition) GetId() string {
@@ -4290,7 +4513,7 @@ type SnapshotTransition struct {
 
 func (x *SnapshotTransition) Reset() {
 	*x = SnapshotTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4302,7 +4525,7 @@ func (x *SnapshotTransition) String() string {
 func (*SnapshotTransition) ProtoMessage() {}
 
 func (x *SnapshotTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4315,7 +4538,7 @@ func (x *SnapshotTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotTransition.ProtoReflect.Descriptor instead.
 func (*SnapshotTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{50}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SnapshotTransition) GetSnapshotId() string {
@@ -4379,7 +4602,7 @@ type HostTransition struct {
 
 func (x *HostTransition) Reset() {
 	*x = HostTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4391,7 +4614,7 @@ func (x *HostTransition) String() string {
 func (*HostTransition) ProtoMessage() {}
 
 func (x *HostTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4404,7 +4627,7 @@ func (x *HostTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostTransition.ProtoReflect.Descriptor instead.
 func (*HostTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{51}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *HostTransition) GetId() string {
@@ -4439,7 +4662,7 @@ type PurgeTransition struct {
 
 func (x *PurgeTransition) Reset() {
 	*x = PurgeTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4451,7 +4674,7 @@ func (x *PurgeTransition) String() string {
 func (*PurgeTransition) ProtoMessage() {}
 
 func (x *PurgeTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4464,7 +4687,7 @@ func (x *PurgeTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTransition.ProtoReflect.Descriptor instead.
 func (*PurgeTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{52}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *PurgeTransition) GetHostId() string {
@@ -4492,7 +4715,7 @@ type RemovalTransition struct {
 
 func (x *RemovalTransition) Reset() {
 	*x = RemovalTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4504,7 +4727,7 @@ func (x *RemovalTransition) String() string {
 func (*RemovalTransition) ProtoMessage() {}
 
 func (x *RemovalTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4517,7 +4740,7 @@ func (x *RemovalTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovalTransition.ProtoReflect.Descriptor instead.
 func (*RemovalTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{53}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RemovalTransition) GetReplicaId() string {
@@ -4548,7 +4771,7 @@ type ShareTransition struct {
 
 func (x *ShareTransition) Reset() {
 	*x = ShareTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4560,7 +4783,7 @@ func (x *ShareTransition) String() string {
 func (*ShareTransition) ProtoMessage() {}
 
 func (x *ShareTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4573,7 +4796,7 @@ func (x *ShareTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareTransition.ProtoReflect.Descriptor instead.
 func (*ShareTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{54}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ShareTransition) GetId() string {
@@ -4645,7 +4868,7 @@ type FoundEpochs struct {
 
 func (x *FoundEpochs) Reset() {
 	*x = FoundEpochs{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4657,7 +4880,7 @@ func (x *FoundEpochs) String() string {
 func (*FoundEpochs) ProtoMessage() {}
 
 func (x *FoundEpochs) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4670,7 +4893,7 @@ func (x *FoundEpochs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundEpochs.ProtoReflect.Descriptor instead.
 func (*FoundEpochs) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{55}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *FoundEpochs) GetExpectedEpoch() uint64 {
@@ -4727,7 +4950,7 @@ type DismissUnknownReplica struct {
 
 func (x *DismissUnknownReplica) Reset() {
 	*x = DismissUnknownReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4739,7 +4962,7 @@ func (x *DismissUnknownReplica) String() string {
 func (*DismissUnknownReplica) ProtoMessage() {}
 
 func (x *DismissUnknownReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4752,7 +4975,7 @@ func (x *DismissUnknownReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DismissUnknownReplica.ProtoReflect.Descriptor instead.
 func (*DismissUnknownReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{56}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *DismissUnknownReplica) GetShareId() string {
@@ -4783,7 +5006,7 @@ type CommitDemotion struct {
 
 func (x *CommitDemotion) Reset() {
 	*x = CommitDemotion{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4795,7 +5018,7 @@ func (x *CommitDemotion) String() string {
 func (*CommitDemotion) ProtoMessage() {}
 
 func (x *CommitDemotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4808,7 +5031,7 @@ func (x *CommitDemotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitDemotion.ProtoReflect.Descriptor instead.
 func (*CommitDemotion) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{57}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *CommitDemotion) GetShareId() string {
@@ -4860,7 +5083,7 @@ type CommitSeal struct {
 
 func (x *CommitSeal) Reset() {
 	*x = CommitSeal{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4872,7 +5095,7 @@ func (x *CommitSeal) String() string {
 func (*CommitSeal) ProtoMessage() {}
 
 func (x *CommitSeal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4885,7 +5108,7 @@ func (x *CommitSeal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitSeal.ProtoReflect.Descriptor instead.
 func (*CommitSeal) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{58}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *CommitSeal) GetShareId() string {
@@ -4938,7 +5161,7 @@ type CommitProof struct {
 
 func (x *CommitProof) Reset() {
 	*x = CommitProof{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4950,7 +5173,7 @@ func (x *CommitProof) String() string {
 func (*CommitProof) ProtoMessage() {}
 
 func (x *CommitProof) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4963,7 +5186,7 @@ func (x *CommitProof) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitProof.ProtoReflect.Descriptor instead.
 func (*CommitProof) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{59}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *CommitProof) GetShareId() string {
@@ -5025,7 +5248,7 @@ type Activate struct {
 
 func (x *Activate) Reset() {
 	*x = Activate{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5037,7 +5260,7 @@ func (x *Activate) String() string {
 func (*Activate) ProtoMessage() {}
 
 func (x *Activate) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5050,7 +5273,7 @@ func (x *Activate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activate.ProtoReflect.Descriptor instead.
 func (*Activate) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{60}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Activate) GetShareId() string {
@@ -5100,7 +5323,7 @@ type AcknowledgeLoss struct {
 
 func (x *AcknowledgeLoss) Reset() {
 	*x = AcknowledgeLoss{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5112,7 +5335,7 @@ func (x *AcknowledgeLoss) String() string {
 func (*AcknowledgeLoss) ProtoMessage() {}
 
 func (x *AcknowledgeLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5125,7 +5348,7 @@ func (x *AcknowledgeLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeLoss.ProtoReflect.Descriptor instead.
 func (*AcknowledgeLoss) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{61}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *AcknowledgeLoss) GetShareId() string {
@@ -5152,7 +5375,7 @@ type CheckHash struct {
 
 func (x *CheckHash) Reset() {
 	*x = CheckHash{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5164,7 +5387,7 @@ func (x *CheckHash) String() string {
 func (*CheckHash) ProtoMessage() {}
 
 func (x *CheckHash) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5177,7 +5400,7 @@ func (x *CheckHash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckHash.ProtoReflect.Descriptor instead.
 func (*CheckHash) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{62}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *CheckHash) GetIndex() uint64 {
@@ -5203,7 +5426,7 @@ type InitCluster struct {
 
 func (x *InitCluster) Reset() {
 	*x = InitCluster{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5215,7 +5438,7 @@ func (x *InitCluster) String() string {
 func (*InitCluster) ProtoMessage() {}
 
 func (x *InitCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5228,7 +5451,7 @@ func (x *InitCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitCluster.ProtoReflect.Descriptor instead.
 func (*InitCluster) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{63}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *InitCluster) GetClusterId() string {
@@ -5248,7 +5471,7 @@ type SetCommandVersion struct {
 
 func (x *SetCommandVersion) Reset() {
 	*x = SetCommandVersion{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5260,7 +5483,7 @@ func (x *SetCommandVersion) String() string {
 func (*SetCommandVersion) ProtoMessage() {}
 
 func (x *SetCommandVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5273,7 +5496,7 @@ func (x *SetCommandVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCommandVersion.ProtoReflect.Descriptor instead.
 func (*SetCommandVersion) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{64}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *SetCommandVersion) GetVersion() uint32 {
@@ -5297,7 +5520,7 @@ type SetLeaseWait struct {
 
 func (x *SetLeaseWait) Reset() {
 	*x = SetLeaseWait{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5309,7 +5532,7 @@ func (x *SetLeaseWait) String() string {
 func (*SetLeaseWait) ProtoMessage() {}
 
 func (x *SetLeaseWait) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5322,7 +5545,7 @@ func (x *SetLeaseWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLeaseWait.ProtoReflect.Descriptor instead.
 func (*SetLeaseWait) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{65}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *SetLeaseWait) GetWait() *durationpb.Duration {
@@ -5355,7 +5578,7 @@ type SnapshotHeader struct {
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5367,7 +5590,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5380,7 +5603,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{66}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *SnapshotHeader) GetFormat() uint32 {
@@ -5451,6 +5674,7 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_KeptOutcome
 	//	*SnapshotRecord_KeptAudit
 	//	*SnapshotRecord_Removal
+	//	*SnapshotRecord_Lock
 	Record        isSnapshotRecord_Record `protobuf_oneof:"record"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5458,7 +5682,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5470,7 +5694,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5483,7 +5707,7 @@ func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
 func (*SnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{67}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *SnapshotRecord) GetRecord() isSnapshotRecord_Record {
@@ -5628,6 +5852,15 @@ func (x *SnapshotRecord) GetRemoval() *v1.PurgeOrder {
 	return nil
 }
 
+func (x *SnapshotRecord) GetLock() *v1.Lock {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_Lock); ok {
+			return x.Lock
+		}
+	}
+	return nil
+}
+
 type isSnapshotRecord_Record interface {
 	isSnapshotRecord_Record()
 }
@@ -5693,6 +5926,10 @@ type SnapshotRecord_Removal struct {
 	Removal *v1.PurgeOrder `protobuf:"bytes,150,opt,name=removal,proto3,oneof"`
 }
 
+type SnapshotRecord_Lock struct {
+	Lock *v1.Lock `protobuf:"bytes,220,opt,name=lock,proto3,oneof"`
+}
+
 func (*SnapshotRecord_ShareType) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Share) isSnapshotRecord_Record() {}
@@ -5723,6 +5960,8 @@ func (*SnapshotRecord_KeptAudit) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Removal) isSnapshotRecord_Record() {}
 
+func (*SnapshotRecord_Lock) isSnapshotRecord_Record() {}
+
 // KeptAudit is an audit record that outlasts the newest ones.
 type KeptAudit struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5734,7 +5973,7 @@ type KeptAudit struct {
 
 func (x *KeptAudit) Reset() {
 	*x = KeptAudit{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5746,7 +5985,7 @@ func (x *KeptAudit) String() string {
 func (*KeptAudit) ProtoMessage() {}
 
 func (x *KeptAudit) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5759,7 +5998,7 @@ func (x *KeptAudit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptAudit.ProtoReflect.Descriptor instead.
 func (*KeptAudit) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{68}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *KeptAudit) GetRecord() *v1.AuditRecord {
@@ -5787,7 +6026,7 @@ type PurgeUnknownReplica struct {
 
 func (x *PurgeUnknownReplica) Reset() {
 	*x = PurgeUnknownReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5799,7 +6038,7 @@ func (x *PurgeUnknownReplica) String() string {
 func (*PurgeUnknownReplica) ProtoMessage() {}
 
 func (x *PurgeUnknownReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5812,7 +6051,7 @@ func (x *PurgeUnknownReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeUnknownReplica.ProtoReflect.Descriptor instead.
 func (*PurgeUnknownReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{69}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *PurgeUnknownReplica) GetOrder() *v1.PurgeOrder {
@@ -5826,7 +6065,7 @@ var File_tarn_raft_v1_command_proto protoreflect.FileDescriptor
 
 const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x15tarn/v1/options.proto\x1a\x13tarn/v1/types.proto\"\xfa\x1f\n" +
+	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x15tarn/v1/options.proto\x1a\x13tarn/v1/types.proto\"\xb4!\n" +
 	"\aCommand\x12;\n" +
 	"\vproposed_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"proposedAt\x12\x14\n" +
@@ -5898,13 +6137,19 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x11revoke_join_token\x18\xaa\x01 \x01(\v2\x1d.tarn.raft.v1.RevokeJoinTokenH\x00R\x0frevokeJoinToken\x12L\n" +
 	"\x11soft_delete_share\x18\xd2\x01 \x01(\v2\x1d.tarn.raft.v1.SoftDeleteShareH\x00R\x0fsoftDeleteShare\x12B\n" +
 	"\rrestore_share\x18\xd3\x01 \x01(\v2\x1a.tarn.raft.v1.RestoreShareH\x00R\frestoreShare\x12?\n" +
-	"\frevert_share\x18\xd4\x01 \x01(\v2\x19.tarn.raft.v1.RevertShareH\x00R\vrevertShareB\x06\n" +
+	"\frevert_share\x18\xd4\x01 \x01(\v2\x19.tarn.raft.v1.RevertShareH\x00R\vrevertShare\x12<\n" +
+	"\vcreate_lock\x18\xdc\x01 \x01(\v2\x18.tarn.raft.v1.CreateLockH\x00R\n" +
+	"createLock\x12<\n" +
+	"\vupdate_lock\x18\xdd\x01 \x01(\v2\x18.tarn.raft.v1.UpdateLockH\x00R\n" +
+	"updateLock\x12<\n" +
+	"\vdelete_lock\x18\xde\x01 \x01(\v2\x18.tarn.raft.v1.DeleteLockH\x00R\n" +
+	"deleteLockB\x06\n" +
 	"\x04verb\"J\n" +
 	"\n" +
 	"RequestKey\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04step\x18\x02 \x01(\rR\x04step\x12\x16\n" +
-	"\x06digest\x18\x03 \x01(\fR\x06digest\"\xca\x05\n" +
+	"\x06digest\x18\x03 \x01(\fR\x06digest\"\xef\x05\n" +
 	"\vKeptOutcome\x12\x14\n" +
 	"\x05actor\x18\x01 \x01(\tR\x05actor\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x12\n" +
@@ -5928,7 +6173,8 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x04host\x18\x1a \x01(\v2\r.tarn.v1.HostH\x00R\x04host\x126\n" +
 	"\vpurge_order\x18\x1b \x01(\v2\x13.tarn.v1.PurgeOrderH\x00R\n" +
 	"purgeOrder\x12#\n" +
-	"\x04user\x18\x1c \x01(\v2\r.tarn.v1.UserH\x00R\x04userB\b\n" +
+	"\x04user\x18\x1c \x01(\v2\r.tarn.v1.UserH\x00R\x04user\x12#\n" +
+	"\x04lock\x18\x1d \x01(\v2\r.tarn.v1.LockH\x00R\x04lockB\b\n" +
 	"\x06record\"{\n" +
 	"\aRefusal\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x14\n" +
@@ -6066,16 +6312,30 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x11expected_revision\x18\x02 \x01(\x04R\x10expectedRevision\"N\n" +
 	"\x13ResetSnapshotStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12'\n" +
-	"\x06status\x18\x02 \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\"C\n" +
+	"\x06status\x18\x02 \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\"h\n" +
 	"\vAllowAccess\x124\n" +
 	"\vaccess_rule\x18\x01 \x01(\v2\x13.tarn.v1.AccessRuleR\n" +
-	"accessRule\"\x8c\x01\n" +
+	"accessRule\x12#\n" +
+	"\x05locks\x18\x02 \x03(\v2\r.tarn.v1.LockR\x05locks\"\x8c\x01\n" +
 	"\fUpdateAccess\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x127\n" +
 	"\faccess_level\x18\x02 \x01(\x0e2\x14.tarn.v1.AccessLevelR\vaccessLevel\x123\n" +
 	"\bmetadata\x18\x03 \x01(\v2\x17.tarn.v1.MetadataChangeR\bmetadata\"\x1c\n" +
 	"\n" +
 	"DenyAccess\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"/\n" +
+	"\n" +
+	"CreateLock\x12!\n" +
+	"\x04lock\x18\x01 \x01(\v2\r.tarn.v1.LockR\x04lock\"\x7f\n" +
+	"\n" +
+	"UpdateLock\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
+	"\x06action\x18\x02 \x01(\x0e2\x13.tarn.v1.LockActionR\x06action\x12$\n" +
+	"\vlock_reason\x18\x03 \x01(\tH\x00R\n" +
+	"lockReason\x88\x01\x01B\x0e\n" +
+	"\f_lock_reason\"\x1c\n" +
+	"\n" +
+	"DeleteLock\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"8\n" +
 	"\bPutQuota\x12,\n" +
 	"\x06limits\x18\x01 \x01(\v2\x14.tarn.v1.QuotaLimitsR\x06limits\"h\n" +
@@ -6262,7 +6522,7 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x06 \x01(\tR\tclusterId\x128\n" +
 	"\n" +
-	"lease_wait\x18\a \x01(\v2\x19.google.protobuf.DurationR\tleaseWait\"\xc5\x06\n" +
+	"lease_wait\x18\a \x01(\v2\x19.google.protobuf.DurationR\tleaseWait\"\xeb\x06\n" +
 	"\x0eSnapshotRecord\x123\n" +
 	"\n" +
 	"share_type\x18\x01 \x01(\v2\x12.tarn.v1.ShareTypeH\x00R\tshareType\x12&\n" +
@@ -6283,7 +6543,8 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\fkept_outcome\x18\x16 \x01(\v2\x19.tarn.raft.v1.KeptOutcomeH\x00R\vkeptOutcome\x129\n" +
 	"\n" +
 	"kept_audit\x18\xaa\x01 \x01(\v2\x17.tarn.raft.v1.KeptAuditH\x00R\tkeptAudit\x120\n" +
-	"\aremoval\x18\x96\x01 \x01(\v2\x13.tarn.v1.PurgeOrderH\x00R\aremovalB\b\n" +
+	"\aremoval\x18\x96\x01 \x01(\v2\x13.tarn.v1.PurgeOrderH\x00R\aremoval\x12$\n" +
+	"\x04lock\x18\xdc\x01 \x01(\v2\r.tarn.v1.LockH\x00R\x04lockB\b\n" +
 	"\x06record\"a\n" +
 	"\tKeptAudit\x12,\n" +
 	"\x06record\x18\x01 \x01(\v2\x14.tarn.v1.AuditRecordR\x06record\x12&\n" +
@@ -6303,7 +6564,7 @@ func file_tarn_raft_v1_command_proto_rawDescGZIP() []byte {
 	return file_tarn_raft_v1_command_proto_rawDescData
 }
 
-var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 74)
+var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 77)
 var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*Command)(nil),               // 0: tarn.raft.v1.Command
 	(*RequestKey)(nil),            // 1: tarn.raft.v1.RequestKey
@@ -6339,80 +6600,85 @@ var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*AllowAccess)(nil),           // 31: tarn.raft.v1.AllowAccess
 	(*UpdateAccess)(nil),          // 32: tarn.raft.v1.UpdateAccess
 	(*DenyAccess)(nil),            // 33: tarn.raft.v1.DenyAccess
-	(*PutQuota)(nil),              // 34: tarn.raft.v1.PutQuota
-	(*ResetQuota)(nil),            // 35: tarn.raft.v1.ResetQuota
-	(*DeleteMessage)(nil),         // 36: tarn.raft.v1.DeleteMessage
-	(*RegisterHost)(nil),          // 37: tarn.raft.v1.RegisterHost
-	(*SetHostAdminState)(nil),     // 38: tarn.raft.v1.SetHostAdminState
-	(*RemoveHost)(nil),            // 39: tarn.raft.v1.RemoveHost
-	(*PurgeDivergentCopy)(nil),    // 40: tarn.raft.v1.PurgeDivergentCopy
-	(*JoinToken)(nil),             // 41: tarn.raft.v1.JoinToken
-	(*RevokeJoinToken)(nil),       // 42: tarn.raft.v1.RevokeJoinToken
-	(*UserRecord)(nil),            // 43: tarn.raft.v1.UserRecord
-	(*PutUser)(nil),               // 44: tarn.raft.v1.PutUser
-	(*RevokeUser)(nil),            // 45: tarn.raft.v1.RevokeUser
-	(*PutJoinToken)(nil),          // 46: tarn.raft.v1.PutJoinToken
-	(*UseJoinToken)(nil),          // 47: tarn.raft.v1.UseJoinToken
-	(*Transitions)(nil),           // 48: tarn.raft.v1.Transitions
-	(*ReplicaTransition)(nil),     // 49: tarn.raft.v1.ReplicaTransition
-	(*SnapshotTransition)(nil),    // 50: tarn.raft.v1.SnapshotTransition
-	(*HostTransition)(nil),        // 51: tarn.raft.v1.HostTransition
-	(*PurgeTransition)(nil),       // 52: tarn.raft.v1.PurgeTransition
-	(*RemovalTransition)(nil),     // 53: tarn.raft.v1.RemovalTransition
-	(*ShareTransition)(nil),       // 54: tarn.raft.v1.ShareTransition
-	(*FoundEpochs)(nil),           // 55: tarn.raft.v1.FoundEpochs
-	(*DismissUnknownReplica)(nil), // 56: tarn.raft.v1.DismissUnknownReplica
-	(*CommitDemotion)(nil),        // 57: tarn.raft.v1.CommitDemotion
-	(*CommitSeal)(nil),            // 58: tarn.raft.v1.CommitSeal
-	(*CommitProof)(nil),           // 59: tarn.raft.v1.CommitProof
-	(*Activate)(nil),              // 60: tarn.raft.v1.Activate
-	(*AcknowledgeLoss)(nil),       // 61: tarn.raft.v1.AcknowledgeLoss
-	(*CheckHash)(nil),             // 62: tarn.raft.v1.CheckHash
-	(*InitCluster)(nil),           // 63: tarn.raft.v1.InitCluster
-	(*SetCommandVersion)(nil),     // 64: tarn.raft.v1.SetCommandVersion
-	(*SetLeaseWait)(nil),          // 65: tarn.raft.v1.SetLeaseWait
-	(*SnapshotHeader)(nil),        // 66: tarn.raft.v1.SnapshotHeader
-	(*SnapshotRecord)(nil),        // 67: tarn.raft.v1.SnapshotRecord
-	(*KeptAudit)(nil),             // 68: tarn.raft.v1.KeptAudit
-	(*PurgeUnknownReplica)(nil),   // 69: tarn.raft.v1.PurgeUnknownReplica
-	nil,                           // 70: tarn.raft.v1.UpdateShare.SetMetadataEntry
-	nil,                           // 71: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	nil,                           // 72: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	nil,                           // 73: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	(*timestamppb.Timestamp)(nil), // 74: google.protobuf.Timestamp
-	(*v1.ShareType)(nil),          // 75: tarn.v1.ShareType
-	(*v1.Share)(nil),              // 76: tarn.v1.Share
-	(*v1.Replica)(nil),            // 77: tarn.v1.Replica
-	(*v1.Snapshot)(nil),           // 78: tarn.v1.Snapshot
-	(*v1.AccessRule)(nil),         // 79: tarn.v1.AccessRule
-	(*v1.QuotaLimits)(nil),        // 80: tarn.v1.QuotaLimits
-	(*v1.Host)(nil),               // 81: tarn.v1.Host
-	(*v1.PurgeOrder)(nil),         // 82: tarn.v1.PurgeOrder
-	(*v1.User)(nil),               // 83: tarn.v1.User
-	(*v1.QuotaExceeded)(nil),      // 84: tarn.v1.QuotaExceeded
-	(*durationpb.Duration)(nil),   // 85: google.protobuf.Duration
-	(v1.Status)(0),                // 86: tarn.v1.Status
-	(v1.PromotionMode)(0),         // 87: tarn.v1.PromotionMode
-	(*v1.Consent)(nil),            // 88: tarn.v1.Consent
-	(v1.ReplicaState)(0),          // 89: tarn.v1.ReplicaState
-	(*v1.MetadataChange)(nil),     // 90: tarn.v1.MetadataChange
-	(v1.AccessLevel)(0),           // 91: tarn.v1.AccessLevel
-	(v1.HostAdminState)(0),        // 92: tarn.v1.HostAdminState
-	(*v1.UserMessage)(nil),        // 93: tarn.v1.UserMessage
-	(*v1.ExportLocation)(nil),     // 94: tarn.v1.ExportLocation
-	(*v1.RuleError)(nil),          // 95: tarn.v1.RuleError
-	(*v1.ReplicaError)(nil),       // 96: tarn.v1.ReplicaError
-	(*v1.DivergentCopy)(nil),      // 97: tarn.v1.DivergentCopy
-	(v1.HostState)(0),             // 98: tarn.v1.HostState
-	(*v1.UnknownReplica)(nil),     // 99: tarn.v1.UnknownReplica
-	(v1.FencingProof)(0),          // 100: tarn.v1.FencingProof
-	(*v1.LossReport)(nil),         // 101: tarn.v1.LossReport
-	(*v1.SnapshotInstance)(nil),   // 102: tarn.v1.SnapshotInstance
-	(*v1.AuditRecord)(nil),        // 103: tarn.v1.AuditRecord
-	(*v1.AuditLink)(nil),          // 104: tarn.v1.AuditLink
+	(*CreateLock)(nil),            // 34: tarn.raft.v1.CreateLock
+	(*UpdateLock)(nil),            // 35: tarn.raft.v1.UpdateLock
+	(*DeleteLock)(nil),            // 36: tarn.raft.v1.DeleteLock
+	(*PutQuota)(nil),              // 37: tarn.raft.v1.PutQuota
+	(*ResetQuota)(nil),            // 38: tarn.raft.v1.ResetQuota
+	(*DeleteMessage)(nil),         // 39: tarn.raft.v1.DeleteMessage
+	(*RegisterHost)(nil),          // 40: tarn.raft.v1.RegisterHost
+	(*SetHostAdminState)(nil),     // 41: tarn.raft.v1.SetHostAdminState
+	(*RemoveHost)(nil),            // 42: tarn.raft.v1.RemoveHost
+	(*PurgeDivergentCopy)(nil),    // 43: tarn.raft.v1.PurgeDivergentCopy
+	(*JoinToken)(nil),             // 44: tarn.raft.v1.JoinToken
+	(*RevokeJoinToken)(nil),       // 45: tarn.raft.v1.RevokeJoinToken
+	(*UserRecord)(nil),            // 46: tarn.raft.v1.UserRecord
+	(*PutUser)(nil),               // 47: tarn.raft.v1.PutUser
+	(*RevokeUser)(nil),            // 48: tarn.raft.v1.RevokeUser
+	(*PutJoinToken)(nil),          // 49: tarn.raft.v1.PutJoinToken
+	(*UseJoinToken)(nil),          // 50: tarn.raft.v1.UseJoinToken
+	(*Transitions)(nil),           // 51: tarn.raft.v1.Transitions
+	(*ReplicaTransition)(nil),     // 52: tarn.raft.v1.ReplicaTransition
+	(*SnapshotTransition)(nil),    // 53: tarn.raft.v1.SnapshotTransition
+	(*HostTransition)(nil),        // 54: tarn.raft.v1.HostTransition
+	(*PurgeTransition)(nil),       // 55: tarn.raft.v1.PurgeTransition
+	(*RemovalTransition)(nil),     // 56: tarn.raft.v1.RemovalTransition
+	(*ShareTransition)(nil),       // 57: tarn.raft.v1.ShareTransition
+	(*FoundEpochs)(nil),           // 58: tarn.raft.v1.FoundEpochs
+	(*DismissUnknownReplica)(nil), // 59: tarn.raft.v1.DismissUnknownReplica
+	(*CommitDemotion)(nil),        // 60: tarn.raft.v1.CommitDemotion
+	(*CommitSeal)(nil),            // 61: tarn.raft.v1.CommitSeal
+	(*CommitProof)(nil),           // 62: tarn.raft.v1.CommitProof
+	(*Activate)(nil),              // 63: tarn.raft.v1.Activate
+	(*AcknowledgeLoss)(nil),       // 64: tarn.raft.v1.AcknowledgeLoss
+	(*CheckHash)(nil),             // 65: tarn.raft.v1.CheckHash
+	(*InitCluster)(nil),           // 66: tarn.raft.v1.InitCluster
+	(*SetCommandVersion)(nil),     // 67: tarn.raft.v1.SetCommandVersion
+	(*SetLeaseWait)(nil),          // 68: tarn.raft.v1.SetLeaseWait
+	(*SnapshotHeader)(nil),        // 69: tarn.raft.v1.SnapshotHeader
+	(*SnapshotRecord)(nil),        // 70: tarn.raft.v1.SnapshotRecord
+	(*KeptAudit)(nil),             // 71: tarn.raft.v1.KeptAudit
+	(*PurgeUnknownReplica)(nil),   // 72: tarn.raft.v1.PurgeUnknownReplica
+	nil,                           // 73: tarn.raft.v1.UpdateShare.SetMetadataEntry
+	nil,                           // 74: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	nil,                           // 75: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	nil,                           // 76: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	(*timestamppb.Timestamp)(nil), // 77: google.protobuf.Timestamp
+	(*v1.ShareType)(nil),          // 78: tarn.v1.ShareType
+	(*v1.Share)(nil),              // 79: tarn.v1.Share
+	(*v1.Replica)(nil),            // 80: tarn.v1.Replica
+	(*v1.Snapshot)(nil),           // 81: tarn.v1.Snapshot
+	(*v1.AccessRule)(nil),         // 82: tarn.v1.AccessRule
+	(*v1.QuotaLimits)(nil),        // 83: tarn.v1.QuotaLimits
+	(*v1.Host)(nil),               // 84: tarn.v1.Host
+	(*v1.PurgeOrder)(nil),         // 85: tarn.v1.PurgeOrder
+	(*v1.User)(nil),               // 86: tarn.v1.User
+	(*v1.Lock)(nil),               // 87: tarn.v1.Lock
+	(*v1.QuotaExceeded)(nil),      // 88: tarn.v1.QuotaExceeded
+	(*durationpb.Duration)(nil),   // 89: google.protobuf.Duration
+	(v1.Status)(0),                // 90: tarn.v1.Status
+	(v1.PromotionMode)(0),         // 91: tarn.v1.PromotionMode
+	(*v1.Consent)(nil),            // 92: tarn.v1.Consent
+	(v1.ReplicaState)(0),          // 93: tarn.v1.ReplicaState
+	(*v1.MetadataChange)(nil),     // 94: tarn.v1.MetadataChange
+	(v1.AccessLevel)(0),           // 95: tarn.v1.AccessLevel
+	(v1.LockAction)(0),            // 96: tarn.v1.LockAction
+	(v1.HostAdminState)(0),        // 97: tarn.v1.HostAdminState
+	(*v1.UserMessage)(nil),        // 98: tarn.v1.UserMessage
+	(*v1.ExportLocation)(nil),     // 99: tarn.v1.ExportLocation
+	(*v1.RuleError)(nil),          // 100: tarn.v1.RuleError
+	(*v1.ReplicaError)(nil),       // 101: tarn.v1.ReplicaError
+	(*v1.DivergentCopy)(nil),      // 102: tarn.v1.DivergentCopy
+	(v1.HostState)(0),             // 103: tarn.v1.HostState
+	(*v1.UnknownReplica)(nil),     // 104: tarn.v1.UnknownReplica
+	(v1.FencingProof)(0),          // 105: tarn.v1.FencingProof
+	(*v1.LossReport)(nil),         // 106: tarn.v1.LossReport
+	(*v1.SnapshotInstance)(nil),   // 107: tarn.v1.SnapshotInstance
+	(*v1.AuditRecord)(nil),        // 108: tarn.v1.AuditRecord
+	(*v1.AuditLink)(nil),          // 109: tarn.v1.AuditLink
 }
 var file_tarn_raft_v1_command_proto_depIdxs = []int32{
-	74,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
+	77,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
 	4,   // 1: tarn.raft.v1.Command.audit:type_name -> tarn.raft.v1.AuditNote
 	1,   // 2: tarn.raft.v1.Command.key:type_name -> tarn.raft.v1.RequestKey
 	5,   // 3: tarn.raft.v1.Command.put_share_type:type_name -> tarn.raft.v1.PutShareType
@@ -6437,132 +6703,140 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	31,  // 22: tarn.raft.v1.Command.allow_access:type_name -> tarn.raft.v1.AllowAccess
 	32,  // 23: tarn.raft.v1.Command.update_access:type_name -> tarn.raft.v1.UpdateAccess
 	33,  // 24: tarn.raft.v1.Command.deny_access:type_name -> tarn.raft.v1.DenyAccess
-	34,  // 25: tarn.raft.v1.Command.put_quota:type_name -> tarn.raft.v1.PutQuota
-	35,  // 26: tarn.raft.v1.Command.reset_quota:type_name -> tarn.raft.v1.ResetQuota
-	36,  // 27: tarn.raft.v1.Command.delete_message:type_name -> tarn.raft.v1.DeleteMessage
-	37,  // 28: tarn.raft.v1.Command.register_host:type_name -> tarn.raft.v1.RegisterHost
-	38,  // 29: tarn.raft.v1.Command.set_host_admin_state:type_name -> tarn.raft.v1.SetHostAdminState
-	39,  // 30: tarn.raft.v1.Command.remove_host:type_name -> tarn.raft.v1.RemoveHost
-	46,  // 31: tarn.raft.v1.Command.put_join_token:type_name -> tarn.raft.v1.PutJoinToken
-	47,  // 32: tarn.raft.v1.Command.use_join_token:type_name -> tarn.raft.v1.UseJoinToken
+	37,  // 25: tarn.raft.v1.Command.put_quota:type_name -> tarn.raft.v1.PutQuota
+	38,  // 26: tarn.raft.v1.Command.reset_quota:type_name -> tarn.raft.v1.ResetQuota
+	39,  // 27: tarn.raft.v1.Command.delete_message:type_name -> tarn.raft.v1.DeleteMessage
+	40,  // 28: tarn.raft.v1.Command.register_host:type_name -> tarn.raft.v1.RegisterHost
+	41,  // 29: tarn.raft.v1.Command.set_host_admin_state:type_name -> tarn.raft.v1.SetHostAdminState
+	42,  // 30: tarn.raft.v1.Command.remove_host:type_name -> tarn.raft.v1.RemoveHost
+	49,  // 31: tarn.raft.v1.Command.put_join_token:type_name -> tarn.raft.v1.PutJoinToken
+	50,  // 32: tarn.raft.v1.Command.use_join_token:type_name -> tarn.raft.v1.UseJoinToken
 	20,  // 33: tarn.raft.v1.Command.unmanage_replica:type_name -> tarn.raft.v1.UnmanageReplica
 	15,  // 34: tarn.raft.v1.Command.unmanage_share:type_name -> tarn.raft.v1.UnmanageShare
 	29,  // 35: tarn.raft.v1.Command.unmanage_snapshot:type_name -> tarn.raft.v1.UnmanageSnapshot
-	48,  // 36: tarn.raft.v1.Command.transitions:type_name -> tarn.raft.v1.Transitions
-	57,  // 37: tarn.raft.v1.Command.commit_demotion:type_name -> tarn.raft.v1.CommitDemotion
-	58,  // 38: tarn.raft.v1.Command.commit_seal:type_name -> tarn.raft.v1.CommitSeal
-	59,  // 39: tarn.raft.v1.Command.commit_proof:type_name -> tarn.raft.v1.CommitProof
-	60,  // 40: tarn.raft.v1.Command.activate:type_name -> tarn.raft.v1.Activate
-	62,  // 41: tarn.raft.v1.Command.check_hash:type_name -> tarn.raft.v1.CheckHash
-	63,  // 42: tarn.raft.v1.Command.init_cluster:type_name -> tarn.raft.v1.InitCluster
-	40,  // 43: tarn.raft.v1.Command.purge_divergent_copy:type_name -> tarn.raft.v1.PurgeDivergentCopy
-	69,  // 44: tarn.raft.v1.Command.purge_unknown_replica:type_name -> tarn.raft.v1.PurgeUnknownReplica
-	64,  // 45: tarn.raft.v1.Command.set_command_version:type_name -> tarn.raft.v1.SetCommandVersion
-	44,  // 46: tarn.raft.v1.Command.put_user:type_name -> tarn.raft.v1.PutUser
-	45,  // 47: tarn.raft.v1.Command.revoke_user:type_name -> tarn.raft.v1.RevokeUser
-	56,  // 48: tarn.raft.v1.Command.dismiss_unknown_replica:type_name -> tarn.raft.v1.DismissUnknownReplica
-	65,  // 49: tarn.raft.v1.Command.set_lease_wait:type_name -> tarn.raft.v1.SetLeaseWait
-	61,  // 50: tarn.raft.v1.Command.acknowledge_loss:type_name -> tarn.raft.v1.AcknowledgeLoss
+	51,  // 36: tarn.raft.v1.Command.transitions:type_name -> tarn.raft.v1.Transitions
+	60,  // 37: tarn.raft.v1.Command.commit_demotion:type_name -> tarn.raft.v1.CommitDemotion
+	61,  // 38: tarn.raft.v1.Command.commit_seal:type_name -> tarn.raft.v1.CommitSeal
+	62,  // 39: tarn.raft.v1.Command.commit_proof:type_name -> tarn.raft.v1.CommitProof
+	63,  // 40: tarn.raft.v1.Command.activate:type_name -> tarn.raft.v1.Activate
+	65,  // 41: tarn.raft.v1.Command.check_hash:type_name -> tarn.raft.v1.CheckHash
+	66,  // 42: tarn.raft.v1.Command.init_cluster:type_name -> tarn.raft.v1.InitCluster
+	43,  // 43: tarn.raft.v1.Command.purge_divergent_copy:type_name -> tarn.raft.v1.PurgeDivergentCopy
+	72,  // 44: tarn.raft.v1.Command.purge_unknown_replica:type_name -> tarn.raft.v1.PurgeUnknownReplica
+	67,  // 45: tarn.raft.v1.Command.set_command_version:type_name -> tarn.raft.v1.SetCommandVersion
+	47,  // 46: tarn.raft.v1.Command.put_user:type_name -> tarn.raft.v1.PutUser
+	48,  // 47: tarn.raft.v1.Command.revoke_user:type_name -> tarn.raft.v1.RevokeUser
+	59,  // 48: tarn.raft.v1.Command.dismiss_unknown_replica:type_name -> tarn.raft.v1.DismissUnknownReplica
+	68,  // 49: tarn.raft.v1.Command.set_lease_wait:type_name -> tarn.raft.v1.SetLeaseWait
+	64,  // 50: tarn.raft.v1.Command.acknowledge_loss:type_name -> tarn.raft.v1.AcknowledgeLoss
 	9,   // 51: tarn.raft.v1.Command.set_share_specs:type_name -> tarn.raft.v1.SetShareSpecs
-	42,  // 52: tarn.raft.v1.Command.revoke_join_token:type_name -> tarn.raft.v1.RevokeJoinToken
+	45,  // 52: tarn.raft.v1.Command.revoke_join_token:type_name -> tarn.raft.v1.RevokeJoinToken
 	11,  // 53: tarn.raft.v1.Command.soft_delete_share:type_name -> tarn.raft.v1.SoftDeleteShare
 	12,  // 54: tarn.raft.v1.Command.restore_share:type_name -> tarn.raft.v1.RestoreShare
 	13,  // 55: tarn.raft.v1.Command.revert_share:type_name -> tarn.raft.v1.RevertShare
-	74,  // 56: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
-	3,   // 57: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
-	75,  // 58: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
-	76,  // 59: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
-	77,  // 60: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
-	78,  // 61: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
-	79,  // 62: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
-	80,  // 63: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
-	81,  // 64: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
-	82,  // 65: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
-	83,  // 66: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
-	84,  // 67: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
-	75,  // 68: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
-	76,  // 69: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
-	77,  // 70: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
-	70,  // 71: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
-	76,  // 72: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
-	85,  // 73: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
-	86,  // 74: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
-	77,  // 75: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
-	71,  // 76: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	72,  // 77: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	87,  // 78: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
-	88,  // 79: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
-	85,  // 80: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
-	86,  // 81: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
-	89,  // 82: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
-	78,  // 83: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
-	73,  // 84: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	90,  // 85: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
-	86,  // 86: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
-	79,  // 87: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
-	91,  // 88: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
-	90,  // 89: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
-	80,  // 90: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
-	81,  // 91: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
-	92,  // 92: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
-	82,  // 93: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
-	74,  // 94: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	74,  // 95: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	83,  // 96: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
-	83,  // 97: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
-	41,  // 98: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
-	49,  // 99: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
-	50,  // 100: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
-	51,  // 101: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
-	54,  // 102: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
-	93,  // 103: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
-	52,  // 104: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
-	53,  // 105: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
-	86,  // 106: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
-	89,  // 107: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
-	94,  // 108: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
-	95,  // 109: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
-	74,  // 110: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
-	96,  // 111: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
-	97,  // 112: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	86,  // 113: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
-	74,  // 114: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
-	98,  // 115: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
-	98,  // 116: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
-	86,  // 117: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
-	55,  // 118: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
-	99,  // 119: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	74,  // 120: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	74,  // 121: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	100, // 122: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	101, // 123: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	93,  // 124: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
-	85,  // 125: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	74,  // 126: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	85,  // 127: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	75,  // 128: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	76,  // 129: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	77,  // 130: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	78,  // 131: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	102, // 132: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	79,  // 133: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	80,  // 134: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	93,  // 135: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	81,  // 136: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
-	41,  // 137: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	103, // 138: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
-	43,  // 139: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
-	2,   // 140: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
-	68,  // 141: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	82,  // 142: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	103, // 143: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	104, // 144: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	82,  // 145: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	146, // [146:146] is the sub-list for method output_type
-	146, // [146:146] is the sub-list for method input_type
-	146, // [146:146] is the sub-list for extension type_name
-	146, // [146:146] is the sub-list for extension extendee
-	0,   // [0:146] is the sub-list for field type_name
+	34,  // 56: tarn.raft.v1.Command.create_lock:type_name -> tarn.raft.v1.CreateLock
+	35,  // 57: tarn.raft.v1.Command.update_lock:type_name -> tarn.raft.v1.UpdateLock
+	36,  // 58: tarn.raft.v1.Command.delete_lock:type_name -> tarn.raft.v1.DeleteLock
+	77,  // 59: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
+	3,   // 60: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
+	78,  // 61: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
+	79,  // 62: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
+	80,  // 63: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
+	81,  // 64: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
+	82,  // 65: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
+	83,  // 66: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
+	84,  // 67: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
+	85,  // 68: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
+	86,  // 69: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
+	87,  // 70: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
+	88,  // 71: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
+	78,  // 72: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
+	79,  // 73: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
+	80,  // 74: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
+	73,  // 75: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
+	79,  // 76: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
+	89,  // 77: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
+	90,  // 78: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
+	80,  // 79: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
+	74,  // 80: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	75,  // 81: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	91,  // 82: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
+	92,  // 83: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
+	89,  // 84: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
+	90,  // 85: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
+	93,  // 86: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
+	81,  // 87: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
+	76,  // 88: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	94,  // 89: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
+	90,  // 90: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
+	82,  // 91: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
+	87,  // 92: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
+	95,  // 93: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
+	94,  // 94: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
+	87,  // 95: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
+	96,  // 96: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
+	83,  // 97: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
+	84,  // 98: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
+	97,  // 99: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
+	85,  // 100: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
+	77,  // 101: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	77,  // 102: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	86,  // 103: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
+	86,  // 104: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
+	44,  // 105: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
+	52,  // 106: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
+	53,  // 107: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
+	54,  // 108: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
+	57,  // 109: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
+	98,  // 110: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
+	55,  // 111: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
+	56,  // 112: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
+	90,  // 113: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
+	93,  // 114: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
+	99,  // 115: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
+	100, // 116: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
+	77,  // 117: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
+	101, // 118: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
+	102, // 119: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	90,  // 120: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
+	77,  // 121: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
+	103, // 122: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
+	103, // 123: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
+	90,  // 124: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
+	58,  // 125: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
+	104, // 126: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
+	77,  // 127: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	77,  // 128: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	105, // 129: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	106, // 130: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	98,  // 131: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	89,  // 132: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	77,  // 133: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	89,  // 134: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	78,  // 135: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	79,  // 136: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	80,  // 137: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	81,  // 138: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	107, // 139: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	82,  // 140: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	83,  // 141: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	98,  // 142: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	84,  // 143: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	44,  // 144: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
+	108, // 145: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	46,  // 146: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
+	2,   // 147: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
+	71,  // 148: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
+	85,  // 149: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	87,  // 150: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	108, // 151: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	109, // 152: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	85,  // 153: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	154, // [154:154] is the sub-list for method output_type
+	154, // [154:154] is the sub-list for method input_type
+	154, // [154:154] is the sub-list for extension type_name
+	154, // [154:154] is the sub-list for extension extendee
+	0,   // [0:154] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }
@@ -6624,6 +6898,9 @@ func file_tarn_raft_v1_command_proto_init() {
 		(*Command_SoftDeleteShare)(nil),
 		(*Command_RestoreShare)(nil),
 		(*Command_RevertShare)(nil),
+		(*Command_CreateLock)(nil),
+		(*Command_UpdateLock)(nil),
+		(*Command_DeleteLock)(nil),
 	}
 	file_tarn_raft_v1_command_proto_msgTypes[2].OneofWrappers = []any{
 		(*KeptOutcome_ShareType)(nil),
@@ -6635,11 +6912,13 @@ func file_tarn_raft_v1_command_proto_init() {
 		(*KeptOutcome_Host)(nil),
 		(*KeptOutcome_PurgeOrder)(nil),
 		(*KeptOutcome_User)(nil),
+		(*KeptOutcome_Lock)(nil),
 	}
 	file_tarn_raft_v1_command_proto_msgTypes[8].OneofWrappers = []any{}
 	file_tarn_raft_v1_command_proto_msgTypes[27].OneofWrappers = []any{}
-	file_tarn_raft_v1_command_proto_msgTypes[49].OneofWrappers = []any{}
-	file_tarn_raft_v1_command_proto_msgTypes[67].OneofWrappers = []any{
+	file_tarn_raft_v1_command_proto_msgTypes[35].OneofWrappers = []any{}
+	file_tarn_raft_v1_command_proto_msgTypes[52].OneofWrappers = []any{}
+	file_tarn_raft_v1_command_proto_msgTypes[70].OneofWrappers = []any{
 		(*SnapshotRecord_ShareType)(nil),
 		(*SnapshotRecord_Share)(nil),
 		(*SnapshotRecord_Replica)(nil),
@@ -6655,6 +6934,7 @@ func file_tarn_raft_v1_command_proto_init() {
 		(*SnapshotRecord_KeptOutcome)(nil),
 		(*SnapshotRecord_KeptAudit)(nil),
 		(*SnapshotRecord_Removal)(nil),
+		(*SnapshotRecord_Lock)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -6662,7 +6942,7 @@ func file_tarn_raft_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_raft_v1_command_proto_rawDesc), len(file_tarn_raft_v1_command_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   74,
+			NumMessages:   77,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

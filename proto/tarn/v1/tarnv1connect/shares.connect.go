@@ -31,6 +31,8 @@ const (
 	SnapshotServiceName = "tarn.v1.SnapshotService"
 	// AccessRuleServiceName is the fully-qualified name of the AccessRuleService service.
 	AccessRuleServiceName = "tarn.v1.AccessRuleService"
+	// LockServiceName is the fully-qualified name of the LockService service.
+	LockServiceName = "tarn.v1.LockService"
 	// QuotaServiceName is the fully-qualified name of the QuotaService service.
 	QuotaServiceName = "tarn.v1.QuotaService"
 	// MessageServiceName is the fully-qualified name of the MessageService service.
@@ -241,6 +243,16 @@ const (
 	// AccessRuleServiceDenyAccessProcedure is the fully-qualified name of the AccessRuleService's
 	// DenyAccess RPC.
 	AccessRuleServiceDenyAccessProcedure = "/tarn.v1.AccessRuleService/DenyAccess"
+	// LockServiceCreateLockProcedure is the fully-qualified name of the LockService's CreateLock RPC.
+	LockServiceCreateLockProcedure = "/tarn.v1.LockService/CreateLock"
+	// LockServiceGetLockProcedure is the fully-qualified name of the LockService's GetLock RPC.
+	LockServiceGetLockProcedure = "/tarn.v1.LockService/GetLock"
+	// LockServiceListLocksProcedure is the fully-qualified name of the LockService's ListLocks RPC.
+	LockServiceListLocksProcedure = "/tarn.v1.LockService/ListLocks"
+	// LockServiceUpdateLockProcedure is the fully-qualified name of the LockService's UpdateLock RPC.
+	LockServiceUpdateLockProcedure = "/tarn.v1.LockService/UpdateLock"
+	// LockServiceDeleteLockProcedure is the fully-qualified name of the LockService's DeleteLock RPC.
+	LockServiceDeleteLockProcedure = "/tarn.v1.LockService/DeleteLock"
 	// QuotaServiceGetQuotaProcedure is the fully-qualified name of the QuotaService's GetQuota RPC.
 	QuotaServiceGetQuotaProcedure = "/tarn.v1.QuotaService/GetQuota"
 	// QuotaServiceUpdateQuotaProcedure is the fully-qualified name of the QuotaService's UpdateQuota
@@ -2556,6 +2568,200 @@ func (UnimplementedAccessRuleServiceHandler) UpdateAccessRule(context.Context, *
 
 func (UnimplementedAccessRuleServiceHandler) DenyAccess(context.Context, *v1.GetRequest) (*v1.Empty, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.AccessRuleService.DenyAccess is not implemented"))
+}
+
+// LockServiceClient is a client for the tarn.v1.LockService service.
+type LockServiceClient interface {
+	CreateLock(context.Context, *v1.CreateLockRequest) (*v1.Lock, error)
+	GetLock(context.Context, *v1.GetRequest) (*v1.Lock, error)
+	ListLocks(context.Context, *v1.ListLocksRequest) (*v1.ListLocksResponse, error)
+	UpdateLock(context.Context, *v1.UpdateLockRequest) (*v1.Lock, error)
+	DeleteLock(context.Context, *v1.GetRequest) (*v1.Empty, error)
+}
+
+// NewLockServiceClient constructs a client for the tarn.v1.LockService service. By default, it uses
+// the Connect protocol with the binary Protobuf Codec, asks for gzipped responses, and sends
+// uncompressed requests. To use the gRPC or gRPC-Web protocols, supply the connect.WithGRPC() or
+// connect.WithGRPCWeb() options.
+//
+// The URL supplied here should be the base URL for the Connect or gRPC server (for example,
+// http://api.acme.com or https://acme.com/grpc).
+func NewLockServiceClient(httpClient connect.HTTPClient, baseURL string, opts ...connect.ClientOption) LockServiceClient {
+	baseURL = strings.TrimRight(baseURL, "/")
+	lockServiceMethods := v1.File_tarn_v1_shares_proto.Services().ByName("LockService").Methods()
+	return &lockServiceClient{
+		createLock: connect.NewClient[v1.CreateLockRequest, v1.Lock](
+			httpClient,
+			baseURL+LockServiceCreateLockProcedure,
+			connect.WithSchema(lockServiceMethods.ByName("CreateLock")),
+			connect.WithClientOptions(opts...),
+		),
+		getLock: connect.NewClient[v1.GetRequest, v1.Lock](
+			httpClient,
+			baseURL+LockServiceGetLockProcedure,
+			connect.WithSchema(lockServiceMethods.ByName("GetLock")),
+			connect.WithClientOptions(opts...),
+		),
+		listLocks: connect.NewClient[v1.ListLocksRequest, v1.ListLocksResponse](
+			httpClient,
+			baseURL+LockServiceListLocksProcedure,
+			connect.WithSchema(lockServiceMethods.ByName("ListLocks")),
+			connect.WithClientOptions(opts...),
+		),
+		updateLock: connect.NewClient[v1.UpdateLockRequest, v1.Lock](
+			httpClient,
+			baseURL+LockServiceUpdateLockProcedure,
+			connect.WithSchema(lockServiceMethods.ByName("UpdateLock")),
+			connect.WithClientOptions(opts...),
+		),
+		deleteLock: connect.NewClient[v1.GetRequest, v1.Empty](
+			httpClient,
+			baseURL+LockServiceDeleteLockProcedure,
+			connect.WithSchema(lockServiceMethods.ByName("DeleteLock")),
+			connect.WithClientOptions(opts...),
+		),
+	}
+}
+
+// lockServiceClient implements LockServiceClient.
+type lockServiceClient struct {
+	createLock *connect.Client[v1.CreateLockRequest, v1.Lock]
+	getLock    *connect.Client[v1.GetRequest, v1.Lock]
+	listLocks  *connect.Client[v1.ListLocksRequest, v1.ListLocksResponse]
+	updateLock *connect.Client[v1.UpdateLockRequest, v1.Lock]
+	deleteLock *connect.Client[v1.GetRequest, v1.Empty]
+}
+
+// CreateLock calls tarn.v1.LockService.CreateLock.
+func (c *lockServiceClient) CreateLock(ctx context.Context, req *v1.CreateLockRequest) (*v1.Lock, error) {
+	response, err := c.createLock.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// GetLock calls tarn.v1.LockService.GetLock.
+func (c *lockServiceClient) GetLock(ctx context.Context, req *v1.GetRequest) (*v1.Lock, error) {
+	response, err := c.getLock.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListLocks calls tarn.v1.LockService.ListLocks.
+func (c *lockServiceClient) ListLocks(ctx context.Context, req *v1.ListLocksRequest) (*v1.ListLocksResponse, error) {
+	response, err := c.listLocks.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// UpdateLock calls tarn.v1.LockService.UpdateLock.
+func (c *lockServiceClient) UpdateLock(ctx context.Context, req *v1.UpdateLockRequest) (*v1.Lock, error) {
+	response, err := c.updateLock.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// DeleteLock calls tarn.v1.LockService.DeleteLock.
+func (c *lockServiceClient) DeleteLock(ctx context.Context, req *v1.GetRequest) (*v1.Empty, error) {
+	response, err := c.deleteLock.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// LockServiceHandler is an implementation of the tarn.v1.LockService service.
+type LockServiceHandler interface {
+	CreateLock(context.Context, *v1.CreateLockRequest) (*v1.Lock, error)
+	GetLock(context.Context, *v1.GetRequest) (*v1.Lock, error)
+	ListLocks(context.Context, *v1.ListLocksRequest) (*v1.ListLocksResponse, error)
+	UpdateLock(context.Context, *v1.UpdateLockRequest) (*v1.Lock, error)
+	DeleteLock(context.Context, *v1.GetRequest) (*v1.Empty, error)
+}
+
+// NewLockServiceHandler builds an HTTP handler from the service implementation. It returns the path
+// on which to mount the handler and the handler itself.
+//
+// By default, handlers support the Connect, gRPC, and gRPC-Web protocols with the binary Protobuf
+// and JSON codecs. They also support gzip compression.
+func NewLockServiceHandler(svc LockServiceHandler, opts ...connect.HandlerOption) (string, http.Handler) {
+	lockServiceMethods := v1.File_tarn_v1_shares_proto.Services().ByName("LockService").Methods()
+	lockServiceCreateLockHandler := connect.NewUnaryHandlerSimple(
+		LockServiceCreateLockProcedure,
+		svc.CreateLock,
+		connect.WithSchema(lockServiceMethods.ByName("CreateLock")),
+		connect.WithHandlerOptions(opts...),
+	)
+	lockServiceGetLockHandler := connect.NewUnaryHandlerSimple(
+		LockServiceGetLockProcedure,
+		svc.GetLock,
+		connect.WithSchema(lockServiceMethods.ByName("GetLock")),
+		connect.WithHandlerOptions(opts...),
+	)
+	lockServiceListLocksHandler := connect.NewUnaryHandlerSimple(
+		LockServiceListLocksProcedure,
+		svc.ListLocks,
+		connect.WithSchema(lockServiceMethods.ByName("ListLocks")),
+		connect.WithHandlerOptions(opts...),
+	)
+	lockServiceUpdateLockHandler := connect.NewUnaryHandlerSimple(
+		LockServiceUpdateLockProcedure,
+		svc.UpdateLock,
+		connect.WithSchema(lockServiceMethods.ByName("UpdateLock")),
+		connect.WithHandlerOptions(opts...),
+	)
+	lockServiceDeleteLockHandler := connect.NewUnaryHandlerSimple(
+		LockServiceDeleteLockProcedure,
+		svc.DeleteLock,
+		connect.WithSchema(lockServiceMethods.ByName("DeleteLock")),
+		connect.WithHandlerOptions(opts...),
+	)
+	return "/tarn.v1.LockService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch r.URL.Path {
+		case LockServiceCreateLockProcedure:
+			lockServiceCreateLockHandler.ServeHTTP(w, r)
+		case LockServiceGetLockProcedure:
+			lockServiceGetLockHandler.ServeHTTP(w, r)
+		case LockServiceListLocksProcedure:
+			lockServiceListLocksHandler.ServeHTTP(w, r)
+		case LockServiceUpdateLockProcedure:
+			lockServiceUpdateLockHandler.ServeHTTP(w, r)
+		case LockServiceDeleteLockProcedure:
+			lockServiceDeleteLockHandler.ServeHTTP(w, r)
+		default:
+			http.NotFound(w, r)
+		}
+	})
+}
+
+// UnimplementedLockServiceHandler returns CodeUnimplemented from all methods.
+type UnimplementedLockServiceHandler struct{}
+
+func (UnimplementedLockServiceHandler) CreateLock(context.Context, *v1.CreateLockRequest) (*v1.Lock, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.LockService.CreateLock is not implemented"))
+}
+
+func (UnimplementedLockServiceHandler) GetLock(context.Context, *v1.GetRequest) (*v1.Lock, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.LockService.GetLock is not implemented"))
+}
+
+func (UnimplementedLockServiceHandler) ListLocks(context.Context, *v1.ListLocksRequest) (*v1.ListLocksResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.LockService.ListLocks is not implemented"))
+}
+
+func (UnimplementedLockServiceHandler) UpdateLock(context.Context, *v1.UpdateLockRequest) (*v1.Lock, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.LockService.UpdateLock is not implemented"))
+}
+
+func (UnimplementedLockServiceHandler) DeleteLock(context.Context, *v1.GetRequest) (*v1.Empty, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.LockService.DeleteLock is not implemented"))
 }
 
 // QuotaServiceClient is a client for the tarn.v1.QuotaService service.
