@@ -66,7 +66,7 @@ func (tx *txn) applyShare(cmd *raftv1.Command) (proto.Message, *Error) {
 	case *raftv1.Command_SoftDeleteShare:
 		return answer(tx.softDeleteShare(v.SoftDeleteShare))
 	case *raftv1.Command_RestoreShare:
-		return answer(tx.restoreShare(v.RestoreShare))
+		return answer(tx.restoreShare(v.RestoreShare, cmd.GetProposedAt()))
 	case *raftv1.Command_RevertShare:
 		return answer(tx.revertShare(v.RevertShare))
 	case *raftv1.Command_UnmanageShare:

@@ -53,3 +53,14 @@ func TestDeletionForGoodIsNotTakenBack(t *testing.T) {
 	n.do(&raftv1.DeleteShare{Id: "t"})
 	n.refused(FailedPrecondition, "status", &raftv1.SoftDeleteShare{Id: "t", Keep: durationpb.New(time.Hour)})
 }
+
+func TestShareIsRestoredAfterAWrongClock(t *testing.T) {
+	n := world(t)
+	n.share("s", "")
+	n.do(&raftv1.SoftDeleteShare{Id: "s", Keep: durationpb.New(time.Hour)})
+	n.at = n.at.AddDate(1, 0, 0)
+	n.share("t", "")
+	n.refused(FailedPrecondition, "status", &raftv1.RestoreShare{Id: "s"})
+	n.at = n.at.AddDate(-1, 0, 0)
+	n.do(&raftv1.RestoreShare{Id: "s"})
+}

@@ -59,7 +59,7 @@ func destructiveMethods() []string {
 		"DeleteShare", "DeleteReplica", "DeleteSnapshot", "DeleteShareType", "PurgeDivergentCopy", "PurgeUnknownReplica", "ResetShareStatus", "ResetReplicaStatus",
 		"ResetReplicaState", "ResetSnapshotStatus", "ResetQuota", "PromoteReplica", "RemoveHost", "RemoveRaftServer", "RemoveProjectAccess",
 		"UnmanageShare", "UnmanageReplica", "UnmanageSnapshot", "ShrinkShare", "CreateJoinToken", "DenyAccess", "CreateUser", "RevokeUser",
-		"DismissUnknownReplica", "RenewUser", "RevokeJoinToken", "DeleteLock",
+		"DismissUnknownReplica", "RenewUser", "RevokeJoinToken", "DeleteLock", "SoftDeleteShare", "RevertShare",
 	}
 }
 

@@ -418,3 +418,15 @@ func TestNewTokenAtAFollower(t *testing.T) {
 		t.Errorf("at a follower: %s, %v", res.Status, res.Header)
 	}
 }
+
+// TestSoftDeletionNeedsTheRightToDelete: it ends in the deletion of all that the share has.
+func TestSoftDeletionNeedsTheRightToDelete(t *testing.T) {
+	s := newServer(t)
+	blue := s.member("blue")
+	s.host("one", "az1")
+	req := &tarnv1.SoftDeleteShareRequest{Id: s.share(blue, s.shareType(s.operator(), "gold"), "docs").GetId()}
+	for _, action := range []string{"share:delete", "share_replica:delete", "share_snapshot:delete"} {
+		s.follow(fmt.Sprintf("%q: \"role:operator\"\n", action))
+		wantCode(t, second(blue.Shares.SoftDeleteShare(t.Context(), req)), connect.CodePermissionDenied)
+	}
+}

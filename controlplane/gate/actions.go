@@ -240,13 +240,18 @@ func ways(msg any) []use {
 	add(used(msg, func(m *tarnv1.AllowAccessRequest) bool { return len(m.GetLocks()) > 0 }), "locks", actLock)
 	add(publishes(msg), "is_public", actPublish)
 	add(used(msg, func(m interface{ GetFollowType() bool }) bool { return m.GetFollowType() }), "follow_type", actApplyType)
+	// A soft deletion ends in all three, and a policy.yaml may be older than its own action.
+	_, softly := msg.(*tarnv1.SoftDeleteShareRequest)
+	for _, action := range []string{"share:delete", "share_replica:delete", "share_snapshot:delete"} {
+		add(softly, "", action)
+	}
 	if key := costlySpec(msg); key != "" {
 		add(true, "extra_specs."+key, actCostlySpecs)
 	}
 	return out
 }
 
-// use is a field of a request and the action that it stands for.
+// use is a field of a request and the action that it stands for; without a field, the whole request.
 type use struct{ field, action string }
 
 // forceAction names what force does in a request; a message that nobody thought of has

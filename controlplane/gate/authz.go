@@ -92,14 +92,12 @@ func (a authorize) allow(who Caller, req connect.AnyRequest) error {
 		return nil
 	}
 	p := a.policies.Policy()
-	if !p.Allows(m.action, who.subject()) {
-		return Denied("role %s may not call %s: the policy gives %s to others", who.role(), procedure, m.action)
-	}
-	if err := justified(p, m.action, who, req.Any()); err != nil {
-		return err
-	}
-	for _, way := range ways(req.Any()) {
-		if !p.Allows(way.action, who.subject()) {
+	for _, way := range append([]use{{action: m.action}}, ways(req.Any())...) {
+		switch {
+		case p.Allows(way.action, who.subject()):
+		case way.field == "":
+			return Denied("role %s may not call %s: the policy gives %s to others", who.role(), procedure, way.action)
+		default:
 			return Denied("field %s is for operators, or whom the policy gives %s to", way.field, way.action)
 		}
 		if err := justified(p, way.action, who, req.Any()); err != nil {

@@ -42,11 +42,15 @@ func TestSoftlyDeletedShareGoesInTheEnd(t *testing.T) {
 		t.Errorf("restored when its time was over: %v, there: %v", err, there())
 	}
 	p.run(2 * time.Minute)
+	if len(p.fsm.View().ReplicasOfShare("s")) != 2 {
+		t.Error("a leader deletes by a clock that it has had for five minutes")
+	}
+	p.run(steadyClock)
 	if there() {
-		t.Errorf("three minutes later: %v", p.fsm.View().ReplicasOfShare("s"))
+		t.Errorf("an hour later: %v", p.fsm.View().ReplicasOfShare("s"))
 	}
 	p.restore(saved)
-	p.run(2 * time.Minute)
+	p.run(steadyClock + 2*time.Minute)
 	if s, _ := p.fsm.View().Share("s"); !s.GetIsSoftDeleted() {
 		t.Errorf("from a backup, which may not know that somebody restored it: %v", s)
 	}
