@@ -114,3 +114,25 @@ func TestFailoverEndsARevert(t *testing.T) {
 	}
 	checkInvariants(t, n.f.View())
 }
+
+// TestInterruptedRevert: the next epoch asks for no snapshot that the owner may lack.
+func TestInterruptedRevert(t *testing.T) {
+	n := revertible(t)
+	last := func() *tarnv1.LineageEntry {
+		l := n.getShare("s").GetFencing().GetLineage()
+		return l[len(l)-1]
+	}
+	reset := &raftv1.ResetShareStatus{Id: "s", Status: tarnv1.Status_STATUS_AVAILABLE}
+	n.do(&raftv1.RevertShare{Id: "s", SnapshotId: "two"})
+	n.do(reset)
+	if e := last(); e.GetReverted() || e.GetBaseGuid() != 0 {
+		t.Errorf("given up: %v", e)
+	}
+	n.do(&raftv1.RevertShare{Id: "s", SnapshotId: "two"})
+	n.do(&raftv1.PromoteReplica{Id: "s-r2", OpId: "op", Mode: forced, ExpectedEpoch: last().GetEpoch(), AllowOutOfSync: true})
+	n.do(&raftv1.CancelPromotion{ShareId: "s", OpId: "op"})
+	if e := last(); e.GetReverted() || e.GetBaseGuid() != 0x12 {
+		t.Errorf("after a cancelled promotion: %v", e)
+	}
+	checkInvariants(t, n.f.View())
+}

@@ -254,7 +254,11 @@ func (tx *txn) giveBack(s *tarnv1.Share) *tarnv1.Share {
 	next := changeShare(s)
 	next.Fencing.Proof = tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED
 	clearProgress(next.GetFencing())
-	tx.nextEpoch(next.GetFencing(), owner.GetHeadGuid())
+	base := owner.GetHeadGuid()
+	if l := s.GetFencing().GetLineage(); reverting(s) {
+		base = l[len(l)-1].GetBaseGuid() // the owner may have put its head aside
+	}
+	tx.nextEpoch(next.GetFencing(), base)
 	return tx.saveShare(s, next)
 }
 

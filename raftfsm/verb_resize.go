@@ -53,7 +53,7 @@ func (tx *txn) checkResize(s *tarnv1.Share, c *raftv1.ResizeShare) *Error {
 }
 
 // resetShareStatus is an administrator's correction. It sets the status of the
-// replica that the share shows, and ends a resize that hangs.
+// replica that the share shows, and ends a resize or a revert that hangs.
 func (tx *txn) resetShareStatus(c *raftv1.ResetShareStatus) (*tarnv1.Share, *Error) {
 	s, ok := tx.s.Share(c.GetId())
 	if !ok {
@@ -65,6 +65,12 @@ func (tx *txn) resetShareStatus(c *raftv1.ResetShareStatus) (*tarnv1.Share, *Err
 	}
 	if c.GetStatus() == tarnv1.Status_STATUS_AVAILABLE {
 		next := changeShare(s)
+		if reverting(s) {
+			if fencing(s) || Unsettled(s) {
+				return nil, refuse(FailedPrecondition, "id", "the share's active replica is not settled: `tarn share show` says what to do")
+			}
+			tx.nextEpoch(next.GetFencing(), 0) // the owner goes on with whatever it has
+		}
 		next.ResizeStatus, next.PendingSizeGib = tarnv1.Status_STATUS_AVAILABLE, 0
 		s = tx.saveShare(s, next)
 	}

@@ -21,6 +21,7 @@ var shownProperties = []string{
 var settable = []string{
 	PropQuota, PropReadOnly, PropCanMount, PropMountpoint, PropOverlay, PropZoned, PropATime, PropRefQuota, "reservation", "refreservation", "compression",
 	"recordsize", "sharenfs", "sharesmb", "snapdir", "xattr", "acltype", "exec", "setuid", "devices", "encryption", "keyformat", "keylocation",
+	"copies", "checksum", "aclinherit", "aclmode", "sync",
 }
 
 // options turns properties into arguments, natives first, so that a dataset is at

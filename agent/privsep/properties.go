@@ -17,6 +17,7 @@ var natives = map[string]func(p Policy, value string) error{
 	"sharenfs": enum("off"), "sharesmb": enum("off"),
 	"snapdir": enum("hidden", "visible"), "xattr": enum("on", "off", "sa", "dir"),
 	"acltype": enum("off", "noacl", "posix", "posixacl", "nfsv4"), "compression": word, "encryption": word,
+	"copies": amount, "checksum": word, "aclinherit": word, "aclmode": word, "sync": word,
 	"keyformat": enum("raw"),
 	"keylocation": func(p Policy, v string) error {
 		if v == "prompt" {

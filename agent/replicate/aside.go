@@ -2,6 +2,7 @@ package replicate
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"time"
@@ -13,7 +14,13 @@ import (
 // sealHead turns what was written outside the lineage into a snapshot.
 func (w *Worker) sealHead(ctx context.Context) error {
 	full := w.l.dataset() + "@" + w.unused(naming.DivergentPrefix+strconv.FormatUint(w.s.wroteUnder(w.s.f.marks), 10))
-	if err := w.cfg.Engine.Snapshot(ctx, full); err != nil {
+	err := w.cfg.Engine.Snapshot(ctx, full)
+	if errors.Is(err, zfs.ErrQuota) { // what is put aside has no limits
+		if err = w.cfg.Engine.Set(ctx, w.l.dataset(), unlimited()); err == nil {
+			err = w.cfg.Engine.Snapshot(ctx, full)
+		}
+	}
+	if err != nil {
 		return err
 	}
 	w.s.modified, w.s.wantPull = false, true

@@ -14,7 +14,10 @@ import (
 // no opinion on: how data are written there, and what is seen of them. Not what limits,
 // reserves, exports or mounts. In groups, as some engines and versions lack some of them.
 func carriedProps() [][]string {
-	return [][]string{{zfs.PropATime}, {"compression", "recordsize", "exec", "snapdir"}, {"xattr"}, {"acltype"}}
+	return [][]string{
+		{zfs.PropATime}, {"compression", "recordsize", "exec", "snapdir", "copies", "checksum", "aclinherit"},
+		{"xattr"}, {"acltype", "aclmode", "sync"},
+	}
 }
 
 // carried are the properties that a dataset put aside has of its own, for what takes its

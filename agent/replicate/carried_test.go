@@ -44,6 +44,7 @@ func (h *testHost) administered() map[string]string {
 	props := map[string]string{zfs.PropATime: on}
 	if pooled(h.fs) != nil {
 		props["compression"], props["recordsize"] = "gzip-2", "32768"
+		props["copies"], props["checksum"], props["aclinherit"] = "2", "sha256", "passthrough"
 	}
 	return props
 }

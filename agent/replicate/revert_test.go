@@ -1,10 +1,12 @@
 package replicate
 
 import (
+	"strings"
 	"sync/atomic"
 	"testing"
 
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
 	"tarn/zfs/zfstest/realzfs"
 )
 
@@ -55,4 +57,34 @@ func crashesOfARevert(t *testing.T, on maker, points crashes) {
 		a.clean()
 		return dead
 	})
+}
+
+// TestRevertOfAFullShare: its quota refuses the snapshot of what is put aside.
+func TestRevertOfAFullShare(t *testing.T) {
+	c, a, b := pairOn(t, onHookedDirectory)
+	a.write("kept\n")
+	c.until("in sync", inSync(a, b))
+	kept := a.head()
+	c.must(a.fs.Set(t.Context(), a.dataset(), map[string]string{zfs.PropRefQuota: "65536"}))
+	a.write(strings.Repeat("full\n", 1<<16))
+	a.lease.set(2)
+	a.reverted(a.active(2), 2, kept, a)
+	c.until("served again", func() bool { return a.report().GetWritable() && a.report().GetObservedEpoch() == 2 })
+	c.reads(a, a.dataset(), "kept\n")
+}
+
+// TestRevertIsGivenUp where somebody has destroyed the snapshot.
+func TestRevertIsGivenUp(t *testing.T) {
+	c, a, b := pairOn(t, inMemory)
+	a.write("kept\n")
+	a.lease.set(2)
+	a.reverted(a.active(2), 2, 12345, a)
+	c.until("the way out is named", func() bool { return strings.Contains(a.report().GetError().GetMessage(), "reset-state") })
+	a.lease.set(3)
+	a.assign(a.active(3))
+	b.assign(b.secondary(3, a))
+	c.until("served again", func() bool { return a.report().GetWritable() && a.report().GetObservedEpoch() == 3 })
+	a.write("new\n")
+	c.until("the copy follows", inSync(a, b))
+	c.reads(b, b.dataset(), "kept\nnew\n")
 }

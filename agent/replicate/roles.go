@@ -15,6 +15,7 @@ var (
 	errEpochAhead = errors.New("the dataset is sealed under a later epoch than the assignment's: waiting for a newer assignment")
 	errMissing    = errors.New("the dataset is missing: restore it, or promote another replica and delete this one")
 	errNoBase     = errors.New("the dataset lacks the snapshot from which its epoch starts: somebody has rolled it back, or destroyed that. Promote another replica: this one then follows it, and what it has is put aside")
+	errNoRevert   = errors.New("the dataset lacks the snapshot to revert to: `tarn share reset-state SHARE available` gives the revert up, and the share is served as it was")
 	errUnsent     = errors.New("the dataset was written as the active replica's until its host was lost, and nobody else may have all of that: it is kept; `tarn host orphans list` shows it")
 	errNoSource   = errors.New("assignment names no source to pull from")
 	errNoOrigin   = errors.New("no replica has the snapshot that the share is made from: repair one that should have it, or delete the share")
@@ -34,7 +35,7 @@ func active(s *state) []rule {
 	ro := f.ds.ReadOnly
 	var rules []rule
 	if s.reverting() {
-		rules = append(parting(s), must(!s.hasBase(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DIVERGED, errNoBase)))
+		rules = append(parting(s), must(!s.hasBase(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DIVERGED, errNoRevert)))
 	}
 	rules = append(rules,
 		must(suspended && s.reachable(), do(doUnexport)),

@@ -46,7 +46,7 @@ func (c *shareRevert) await(ctx context.Context, a *app, s *tarnv1.Share) (*tarn
 	a.held = heldUp{share: s.GetId(), by: active}
 	end, err := awaitAvailable(ctx, a, c.waitFlags, "share "+c.Share, s.GetId(), a.api.Shares.GetShare)
 	if err == nil && end.GetFencing().GetOwnerReplicaId() != s.GetFencing().GetOwnerReplicaId() {
-		err = fail(exitFailure, "another replica took over while share %s was being reverted, and may have the data from before", c.Share).
+		err = fail(exitFailure, "the revert was interrupted, and share %s may have the data from before", c.Share).
 			next("look at them, and repeat the command if it is so")
 	}
 	return end, err
