@@ -170,6 +170,9 @@ func createShare(ctx context.Context, c *call) (reply, error) {
 		return reply{}, o.err
 	}
 	s, err := c.api.shares.CreateShare(ctx, req)
+	if err == nil {
+		s.Progress = "" // null in this one answer
+	}
 	return one(c, http.StatusOK, "share", shareDetail, s, err)
 }
 

@@ -1,45 +1,67 @@
 package e2e
 
 import (
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"testing"
 
 	"tarn/cmd/tarn/dev"
 )
 
-// TestAPIPage runs the commands of docs/api.md as they stand there: an operator's with the
-// program, all others in one shell with curl alone.
+// TestAPIPage runs the commands of docs/api.md as they stand there, and its program in Python.
 func TestAPIPage(t *testing.T) {
-	c := start(t, dev.Options{Servers: 3, Agents: 2, Zones: 2})
-	c.must("share-type", "create", "gold", "--replication-type", "readable", "--rpo", "5s")
-	bin, dir := t.TempDir(), t.TempDir()
-	if err := os.Symlink(suite.binary, filepath.Join(bin, "tarn")); err != nil {
-		t.Fatal(err)
-	}
-	var operator, user strings.Builder
-	for _, b := range blocks(t, "api.md", "sh", "sh operator", "go") {
-		switch b.kind {
-		case "sh operator":
-			operator.WriteString(b.text)
-		case "sh":
-			user.WriteString(b.text)
-		}
-	}
-	for _, script := range []string{operator.String(), user.String()} {
-		cmd := exec.CommandContext(t.Context(), "bash", "-euo", "pipefail", "-c", script)
-		cmd.Dir = dir
-		cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "TARN_CONFIG="+c.ClientConfig(),
-			"NODE="+net.JoinHostPort(c.Nodes()[1].IP, strconv.Itoa(c.Nodes()[1].Port)))
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%v\n%s\n%s", err, script, out)
-		}
+	c, page, shell := apiPage(t)
+	if out := shell(page["sh"] + "/usr/bin/python3 - <<'END'\n" + page["python"] + "END\n"); !strings.Contains(out, " is active") {
+		t.Errorf("the page printed:\n%s", out)
 	}
 	if out := c.must("replica", "list", "--share", "web", "--project", "blue"); strings.Count(out, "active") != 1 {
 		t.Errorf("after the page:\n%s", out)
 	}
+}
+
+// TestAPIPageInGo runs the page's program in a module of its own. It needs the sources and Go.
+func TestAPIPageInGo(t *testing.T) {
+	c, page, shell := apiPage(t)
+	c.must("share", "create", "web", "--type", "gold", "--size", "1", "--project", "blue", "--wait")
+	out := shell("cat >main.go <<'END'\n" + page["go"] + `END
+		sed 's/^module tarn$/module example/' "$PROTO/../go.mod" >go.mod
+		cp "$PROTO/../go.sum" .
+		go mod edit -require tarn@v0.0.0 -replace tarn="$(dirname "$PROTO")"
+		TARN_TOKEN=$(cat alice.token) go run -mod=mod .`)
+	if !strings.Contains(out, "web STATUS_AVAILABLE") {
+		t.Errorf("the program printed:\n%s", out)
+	}
+}
+
+// apiPage starts a cluster and does the operator's part. It returns the page's blocks by kind, and
+// the user's shell.
+func apiPage(t *testing.T) (c *cluster, page map[string]string, shell func(script string) string) {
+	t.Helper()
+	c, page = start(t, dev.Options{Servers: 3, Agents: 2, Zones: 2}), map[string]string{}
+	c.must("share-type", "create", "gold", "--replication-type", "readable", "--rpo", "5s")
+	bin, dir := t.TempDir(), t.TempDir()
+	proto, err := filepath.Abs("../../proto")
+	if err == nil {
+		err = os.Symlink(suite.binary, filepath.Join(bin, "tarn"))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, b := range blocks(t, "api.md", "sh", "sh operator", "go", "python") {
+		page[b.kind] += b.text
+	}
+	shell = func(script string) string {
+		cmd := exec.CommandContext(t.Context(), "bash", "-euo", "pipefail", "-c", script)
+		cmd.Dir = dir
+		cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "TARN_CONFIG="+c.ClientConfig(), "NODE="+c.Nodes()[1].Address(), "PROTO="+proto)
+		out, err := cmd.CombinedOutput()
+		if err != nil {
+			t.Fatalf("%v\n%s\n%s", err, script, out)
+		}
+		return string(out)
+	}
+	shell(page["sh operator"])
+	return c, page, shell
 }

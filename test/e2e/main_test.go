@@ -28,6 +28,8 @@ type settings struct {
 	clients int
 	// storage of the clusters that are measured: "dir" or "zfs".
 	storage string
+	// wire is a directory with recordings of a real Manila.
+	wire string
 }
 
 // suite is written once, before any test runs.
@@ -40,6 +42,7 @@ func TestMain(m *testing.M) {
 	flag.IntVar(&suite.among, "among", 0, "among how many shares to measure what another one costs, and how many to drain; 2000 for the figures")
 	flag.IntVar(&suite.clients, "clients", 0, "how many clients measure Manila's API; 1, 8 and 64 for the figures")
 	flag.StringVar(&suite.storage, "storage", "dir", "what measurements with -among use: dir, or zfs for real pools")
+	flag.StringVar(&suite.wire, "manila-wire", "", "directory with recordings of a real Manila, to compare answers with")
 	flag.Parse()
 	os.Exit(runSuite(m))
 }

@@ -161,6 +161,34 @@ func TestOpenStackClient(t *testing.T) {
 	}
 }
 
+// TestOpenStackGuide has the guide's other steps with the newer client, as an operator.
+func TestOpenStackGuide(t *testing.T) {
+	c := start(t, dev.Options{Servers: 3, Agents: 2, Zones: 2})
+	o := c.cloud("operator", "openstack", "share")
+	o.says("type create gold False --snapshot-support True", "snapshot_support : True")
+	o.says("type set gold --extra-specs replication_type=readable")
+	o.says("type list", "replication_type : readable")
+	o.says("create NFS 1 --name web --share-type gold --availability-zone az1 --wait", "status | available")
+	o.says("replica create web --availability-zone az2 --wait", "status | available")
+	web := shareID(c, "web")
+	first, second := c.replicaAt(web, "az1", isWritable).GetId(), c.replicaAt(web, "az2", isInSync).GetId()
+	o.says("replica promote " + second)
+	c.replicaAt(web, "az2", isWritable)
+	c.replicaAt(web, "az1", isInSync)
+	o.says("replica list --share web", second+" | available | active", first+" | available | in_sync")
+	c.must("access", "allow", "web", "127.0.0.0/24", "--wait")
+	rule := firstColumn(o.says("access list web", "127.0.0.0/24 | rw | active"))
+	o.says("export location list web", second)
+	o.says("instance export location list "+second, second)
+	o.says("snapshot create web --name monday --wait", "status | available")
+	o.says("snapshot show monday", "share_id | "+web)
+	o.says("snapshot delete monday --wait")
+	o.says("access delete web " + rule + " --wait")
+	o.says("replica resync " + first)
+	o.says("replica set " + first + " --status error --replica-state out_of_sync")
+	o.says("replica delete " + first + " --force --wait")
+}
+
 // firstColumn is the id of the first row of a table.
 func firstColumn(table string) string {
 	lines := strings.Split(table, "\n")
