@@ -21,6 +21,10 @@ const (
 	pollGrace = 10 * time.Second
 	// stalePause follows an answer older than what is known: that node lags behind.
 	stalePause = 200 * time.Millisecond
+	// A pass over all assignments is followed by a pause gatherFactor times as long, up to gatherMost.
+	// So a host with thousands takes many changes in one pass.
+	gatherFactor = 20
+	gatherMost   = 50 * time.Millisecond
 )
 
 // follower makes the host do what it is assigned.
@@ -89,8 +93,9 @@ func (f *follower) poll(ctx context.Context, changes bool) error {
 	if err != nil {
 		return err
 	}
+	begun := time.Now()
 	f.assign(next, resp.GetPurges())
-	return nil
+	return wait(ctx, min(gatherFactor*time.Since(begun), gatherMost))
 }
 
 // assign makes what runs here equal to the whole set of assignments. Rights that

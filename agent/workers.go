@@ -181,11 +181,9 @@ func (w *workers) live(ctx context.Context, u *unit) {
 func (u *unit) assign(a *tarnv1.Assignment) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if proto.Equal(u.assignment, a) {
-		return
-	}
-	u.assignment = a
-	if u.worker != nil {
+	same := u.assignment == a || proto.Equal(u.assignment, a)
+	u.assignment = a // also an equal one: the next sets have this pointer, and need no comparison
+	if !same && u.worker != nil {
 		u.worker.Assign(u.assignment)
 	}
 }

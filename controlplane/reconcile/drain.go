@@ -132,6 +132,9 @@ func (r *round) drainStep(shareID string, step schedule.DrainStep) {
 		r.replace(shareID, step.ReplicaID)
 	case schedule.DrainPromote:
 		share, _ := r.view.Share(shareID)
+		if !r.takeDrainTurn(share) {
+			return
+		}
 		r.propose(&raftv1.Command{Verb: &raftv1.Command_PromoteReplica{PromoteReplica: &raftv1.PromoteReplica{
 			Id: step.ReplicaID, OpId: r.ids(), Mode: tarnv1.PromotionMode_PROMOTION_MODE_PLANNED,
 			ExpectedEpoch: share.GetFencing().GetEpoch(), CatchUp: r.view.CommandVersion() >= raftfsm.Version6,

@@ -130,11 +130,17 @@ func TestDrainStopsFewSharesAtATime(t *testing.T) {
 	most := 0
 	for range 600 {
 		w.run(tick)
-		stopped := 0
+		stopped, prepared := 0, 0
 		for s := range w.fsm.View().Shares() {
+			if s.GetFencing().GetPreparing() != nil {
+				prepared++
+			}
 			if s.GetFencing().GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING {
 				stopped++
 			}
+		}
+		if prepared > preparesAtOnce {
+			t.Fatalf("%d promotions are prepared at the same time", prepared)
 		}
 		most = max(most, stopped)
 	}

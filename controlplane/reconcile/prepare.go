@@ -62,7 +62,7 @@ func (r *round) cancelLate(s *shareFacts, target *tarnv1.Replica) {
 func (r *round) begin(s *shareFacts, target *tarnv1.Replica) {
 	p := s.fencing.GetPreparing()
 	owner, _ := r.view.Replica(s.owner())
-	r.stopping()[owner.GetHostId()]++
+	r.moving().stopping[owner.GetHostId()]++
 	r.propose(&raftv1.Command{Verb: &raftv1.Command_PromoteReplica{PromoteReplica: &raftv1.PromoteReplica{
 		Id: target.GetId(), OpId: p.GetOpId(), Mode: tarnv1.PromotionMode_PROMOTION_MODE_PLANNED,
 		ExpectedEpoch: s.fencing.GetEpoch(), AllowOutOfSync: p.GetAllowOutOfSync(), Wait: r.stopTime(s),

@@ -89,8 +89,8 @@ type round struct {
 	// strange is what hosts have of unknown replicas, by share, once it was looked for.
 	strange map[string][]*tarnv1.UnknownReplica
 	looked  bool
-	// stops is counted when a promotion needs it (see stopping).
-	stops map[string]int
+	// moves are counted when a promotion needs them (see moving).
+	moves *moves
 	// inv is built when a drain needs it.
 	inv *schedule.Inventory
 }

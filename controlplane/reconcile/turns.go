@@ -2,33 +2,52 @@ package reconcile
 
 import tarnv1 "tarn/proto/tarn/v1"
 
-// stopsAtOnce is how many shares of one host planned promotions stop at a time. A host that is
-// drained may own thousands. Clients cannot write to a share from the moment that its host was
-// told to stop, so it is told when it can do so soon.
-const stopsAtOnce = 8
+const (
+	// stopsAtOnce is how many shares of one host planned promotions stop at a time. A host that is
+	// drained may own thousands. Clients cannot write to a share from the moment that its host was
+	// told to stop, so it is told when it can do so soon.
+	stopsAtOnce = 8
+	// preparesAtOnce is how many promotions a drain prepares at a time. Each costs the host a
+	// snapshot and a look for open files every second.
+	preparesAtOnce = 6 * stopsAtOnce
+)
+
+// moves counts the planned promotions that take shares from each host. One that takes long is not
+// counted, so that it holds up no others.
+type moves struct{ preparing, stopping map[string]int }
 
 // turn reports that the share's owner may be told to stop now. After the preparation's time it
 // may in any case.
 func (r *round) turn(s *shareFacts) bool {
 	owner, _ := r.view.Replica(s.owner())
-	return r.stopping()[owner.GetHostId()] < stopsAtOnce || r.timeUp(s)
+	return r.moving().stopping[owner.GetHostId()] < stopsAtOnce || r.timeUp(s)
 }
 
-// stopping counts the shares, by the host of their owner, that planned promotions have stopped.
-// One that takes long holds up no others.
-func (r *round) stopping() map[string]int {
-	if r.stops != nil {
-		return r.stops
+// takeDrainTurn reports that a drain may begin the share's promotion now, and counts it.
+func (r *round) takeDrainTurn(share *tarnv1.Share) bool {
+	owner, _ := r.view.Replica(share.GetFencing().GetOwnerReplicaId())
+	preparing := r.moving().preparing
+	preparing[owner.GetHostId()]++
+	return preparing[owner.GetHostId()] <= preparesAtOnce
+}
+
+func (r *round) moving() *moves {
+	if r.moves != nil {
+		return r.moves
 	}
-	r.stops = make(map[string]int)
+	r.moves = &moves{map[string]int{}, map[string]int{}}
 	for share := range r.view.Shares() {
 		f := share.GetFencing()
-		if f.GetPhase() != tarnv1.FencingPhase_FENCING_PHASE_FENCING || f.GetMode() != tarnv1.PromotionMode_PROMOTION_MODE_PLANNED ||
-			!r.within(f.GetStartedAt(), r.policy.StopTime) {
+		count, since := r.moves.stopping, f.GetStartedAt()
+		if p := f.GetPreparing(); p != nil && !p.GetCancelled() {
+			count, since = r.moves.preparing, p.GetSince()
+		} else if f.GetPhase() != tarnv1.FencingPhase_FENCING_PHASE_FENCING || f.GetMode() != tarnv1.PromotionMode_PROMOTION_MODE_PLANNED {
 			continue
 		}
-		owner, _ := r.view.Replica(f.GetOwnerReplicaId())
-		r.stops[owner.GetHostId()]++
+		if r.within(since, r.policy.StopTime) {
+			owner, _ := r.view.Replica(f.GetOwnerReplicaId())
+			count[owner.GetHostId()]++
+		}
 	}
-	return r.stops
+	return r.moves
 }

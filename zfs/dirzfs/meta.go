@@ -195,6 +195,20 @@ func (m meta) below(root string) ([]*datasetRec, error) {
 	return append([]*datasetRec{top}, all...), err
 }
 
+// cloneOf names a clone of the snapshot; "" if it has none. Only the records of clones are decoded.
+func (m meta) cloneOf(s *snapRec) (string, error) {
+	c := m.tx.Bucket(bucketDataset).Cursor()
+	for name, data := c.First(); name != nil; name, data = c.Next() {
+		if !bytes.Contains(data, []byte("Origin")) {
+			continue
+		}
+		if d, err := m.dataset(string(name)); err != nil || d.Origin == s.TXG {
+			return string(name), err
+		}
+	}
+	return "", nil
+}
+
 // snapshots gives those of a dataset in createtxg order.
 func (m meta) snapshots(ds zfs.GUID) ([]*snapRec, error) {
 	return list(m.tx.Bucket(bucketSnap), idKey(uint64(ds)), func(s *snapRec, _ string) { s.Dataset = ds })

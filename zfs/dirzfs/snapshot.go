@@ -242,14 +242,10 @@ func (m meta) removable(ds *datasetRec, s *snapRec) error {
 	if m.p.uses.add(s.TXG, 0) > 0 {
 		return fmt.Errorf("%w: %s is being sent", zfs.ErrBusy, full)
 	}
-	all, err := m.below(m.p.name)
-	if err != nil {
+	if clone, err := m.cloneOf(s); err != nil {
 		return err
-	}
-	for _, d := range all {
-		if d.Origin == s.TXG {
-			return fmt.Errorf("%w: %s is the origin of %s", zfs.ErrHasClones, full, d.Name)
-		}
+	} else if clone != "" {
+		return fmt.Errorf("%w: %s is the origin of %s", zfs.ErrHasClones, full, clone)
 	}
 	if newest, err := m.newest(ds.GUID); err != nil || newest.GUID != s.GUID {
 		return err
