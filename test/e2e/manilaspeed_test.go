@@ -48,6 +48,7 @@ func TestManilaSpeed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	var creations []func() // after all reads, since they keep the hosts busy
 	for _, name := range []string{leader, c.followerOf(leader)} {
 		node, err := c.Node(name)
 		if err != nil {
@@ -60,9 +61,15 @@ func TestManilaSpeed(t *testing.T) {
 		at := "https://" + node.Address() + "/v2/default/"
 		clients.measure(t, "replica list, "+where, http.MethodGet, at+"share-replicas/detail?share_id="+web.GetId(), nil)
 		clients.measure(t, "replica show, "+where, http.MethodGet, at+"share-replicas/"+all[0].GetId(), nil)
-		clients.measure(t, "share create, "+where, http.MethodPost, at+"shares", func() string {
-			return fmt.Sprintf(`{"share": {"name": %q, "size": 1, "share_proto": "NFS", "share_type": "gold"}}`, uuid.NewString())
+		creations = append(creations, func() {
+			clients.measure(t, "share create, "+where, http.MethodPost, at+"shares", func() string {
+				return fmt.Sprintf(`{"share": {"name": %q, "size": 1, "share_proto": "NFS", "share_type": "gold"}}`, uuid.NewString())
+			})
 		})
+	}
+	for _, create := range creations {
+		c.available(len(c.everyShare()))
+		create()
 	}
 }
 
