@@ -115,7 +115,7 @@ func (a *Agent) join(cfg Config, peers *peers, held *heldSettings, counters *met
 	if a.ring, err = newRing(cfg, peers, a.storage, a.registry, counters, news); err != nil {
 		return err
 	}
-	if a.renewer, err = newRenewer(cfg, peers, a.ring); err != nil {
+	if a.renewer, err = newRenewer(cfg, peers); err != nil {
 		return err
 	}
 	reports, inquiries := newReports(a.nfs, news), newInquiries((&examiner{cfg, a.storage, a.workers}).answer, news)
@@ -141,7 +141,7 @@ func (a *Agent) HostID() string { return a.control.host }
 func (a *Agent) Registry() *prometheus.Registry { return a.registry }
 
 // Ready returns nil while assignments have been received and can be acted on: every
-// pool is there, the NFS server answers, and no other life of the host goes on.
+// pool is there, the NFS server and the control plane answer, and no other life of the host goes on.
 func (a *Agent) Ready() error {
 	if a.clones.superseded() {
 		return fmt.Errorf("%w: %s", ErrAnotherLife, a.clones.remedy())
@@ -149,7 +149,7 @@ func (a *Agent) Ready() error {
 	if a.workers.Revision() == 0 {
 		return errors.New("no assignments received from the control plane yet")
 	}
-	return errors.Join(a.pools.Err(), a.nfs.trouble())
+	return errors.Join(a.pools.Err(), a.nfs.trouble(), a.control.silence(a.cfg.ReportInterval+a.cfg.Lease.Duration))
 }
 
 // Close releases the storage of an Agent that will not Run.

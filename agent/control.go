@@ -3,6 +3,8 @@ package agent
 import (
 	"context"
 	"fmt"
+	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +17,9 @@ import (
 
 // callTimeout bounds one call to the control plane with all its attempts.
 const callTimeout = 10 * time.Second
+
+// nodesFile below the data directory has the addresses of all control-plane nodes.
+const nodesFile = "control_nodes"
 
 // controlLink is the way to the control plane, for one session of one host.
 type controlLink struct {
@@ -39,7 +44,8 @@ func newControlLink(cfg Config, material *identity.Material, revoked *identity.R
 	conf.NextProtos = []string{"h2"}
 	c := &controlLink{host: material.Identity().ID, session: session.String(), dialer: identity.NewDialer(conf, revoked.Check), requests: requests}
 	c.client, err = client.New(client.Config{
-		Addresses: cfg.Join, Learns: true, TLS: conf, DialTLS: c.dialer.DialTLS, Attempt: cfg.Lease.Renew, Logger: cfg.Logger,
+		Addresses: cfg.Join, Learns: true, NodesFile: filepath.Join(cfg.DataDir, nodesFile),
+		TLS: conf, DialTLS: c.dialer.DialTLS, Attempt: cfg.Lease.Renew, Logger: cfg.Logger,
 	})
 	if err != nil {
 		return nil, err
@@ -48,6 +54,15 @@ func newControlLink(cfg Config, material *identity.Material, revoked *identity.R
 		c.ControlPlane = c.client.Agent
 	}
 	return c, nil
+}
+
+// silence is an error if the control plane has not answered for longer than limit.
+func (c *controlLink) silence(limit time.Duration) error {
+	since := time.Since(time.Unix(0, c.answered.Load()))
+	if since <= limit {
+		return nil
+	}
+	return fmt.Errorf("the control plane has not answered for %s; its nodes are %s", since.Round(time.Second), strings.Join(c.client.Nodes(), ", "))
 }
 
 // call makes one bounded call to the control plane, counts it and notes when the

@@ -84,14 +84,14 @@ func unlessRevoked(conf *tls.Config, revoked *identity.Revocations) *tls.Config 
 
 // newRenewer keeps this host's certificate valid, by asking the control plane; nil if that is
 // within this process.
-func newRenewer(cfg Config, peers *peers, ring *ringPart) (*identity.Renewer, error) {
+func newRenewer(cfg Config, peers *peers) (*identity.Renewer, error) {
 	if cfg.ControlPlane != nil {
 		return nil, nil
 	}
 	return identity.NewRenewer(identity.RenewerConfig{
 		Dir: cfg.PKIDir, Material: peers.material, Logger: cfg.Logger,
 		Sign: func(ctx context.Context, csr []byte) ([]byte, error) {
-			return client.Renew(ctx, client.Config{Addresses: ring.controlNodes(cfg.Join), TLS: peers.controlTLS(), Logger: cfg.Logger}, csr)
+			return client.Renew(ctx, client.Config{Addresses: peers.control.client.Nodes(), TLS: peers.controlTLS(), Logger: cfg.Logger}, csr)
 		},
 	})
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -205,13 +204,4 @@ func (p *ringPart) follow(orders *tarnv1.GossipOrders) {
 	if changed {
 		p.news.send() // the rotation waits for this host's word
 	}
-}
-
-// controlNodes are the configured addresses, and those that the ring sees.
-func (p *ringPart) controlNodes(configured []string) []string {
-	if p == nil {
-		return configured
-	}
-	seen, _ := p.ring.ControlNodes()
-	return append(slices.Clone(configured), seen...)
 }

@@ -161,7 +161,7 @@ func New(cfg Config) (http.Handler, error) {
 }
 
 func mount(mux *http.ServeMux, c *core, g *gate.Gate) {
-	chain := g.Interceptors(noting{core: c})
+	chain := connect.WithHandlerOptions(g.Interceptors(noting{core: c}), connect.WithInterceptors(connect.UnaryInterceptorFunc(c.tellNodes)))
 	common := connect.WithHandlerOptions(chain, connect.WithReadMaxBytes(maxRequest), connect.WithCompressMinBytes(compressFrom))
 	people := connect.WithHandlerOptions(common, gate.Strict())
 	mux.Handle(tarnv1connect.NewShareTypeServiceHandler(&shareTypes{c}, people))

@@ -32,6 +32,9 @@ const (
 	// KeepsKeysHeader comes with every answer of a cluster that remembers keys, which it
 	// does for 10 minutes.
 	KeepsKeysHeader = "Tarn-Keeps-Keys"
+	// NodesHeader, with any value, asks for the addresses of all control-plane nodes. The leader's
+	// answer has them under the same name, separated by spaces.
+	NodesHeader = "Tarn-Nodes"
 	// WarningHeader comes with an answer that its caller should look at twice: a sentence in
 	// Go's quotes, for each warning one.
 	WarningHeader = "Tarn-Warning"
@@ -51,6 +54,9 @@ type Config struct {
 	Addresses []string
 	// Learns says that Client.Learn will name nodes, so that Addresses may be empty.
 	Learns bool
+	// NodesFile makes the client learn all nodes from answers, and keep their addresses in this
+	// file for the next client with the same Addresses. Empty: it learns only of leaders.
+	NodesFile string
 	// TLS carries the caller's certificate and verifies the server; required.
 	// It is cloned.
 	TLS *tls.Config
@@ -126,6 +132,9 @@ type Client struct {
 // if nobody knows. A wrong address costs an attempt: nodes show certificates.
 func (c *Client) Learn(addresses []string, leader string) { c.nodes.learn(addresses, leader) }
 
+// Nodes returns the addresses that the client knows, the configured ones first.
+func (c *Client) Nodes() []string { return c.nodes.all() }
+
 // New returns a client that has not yet called anybody. Close it after use.
 func New(cfg Config) (*Client, error) {
 	if err := cfg.check(); err != nil {
@@ -135,7 +144,10 @@ func New(cfg Config) (*Client, error) {
 	cfg.Addresses = slices.Clone(cfg.Addresses)
 	transport := newTransport(cfg.TLS)
 	transport.DialTLSContext = cfg.DialTLS
-	follow := &follower{cfg: cfg, nodes: newNodes(cfg.Addresses), keeps: new(atomic.Bool), reached: new(atomic.Bool)}
+	follow := &follower{cfg: cfg, nodes: newNodes(slices.Clone(cfg.Addresses)), keeps: new(atomic.Bool), reached: new(atomic.Bool)}
+	if cfg.NodesFile != "" {
+		follow.nodes.setMembers(cfg.keptNodes())
+	}
 	return assemble(transport, follow), nil
 }
 

@@ -45,6 +45,9 @@ func (f *follower) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 			req.Header().Set(ProjectHeader, f.cfg.Project)
 		}
 		req.Header().Set(DirectHeader, "yes") // the next request goes to the leader, too
+		if f.cfg.NodesFile != "" {
+			req.Header().Set(NodesHeader, "yes")
+		}
 		if f.cfg.Token != "" {
 			req.Header().Set("Authorization", "Bearer "+f.cfg.Token)
 		}
@@ -154,6 +157,7 @@ func (c *call) learn(res connect.AnyResponse, err error) {
 		said = rpc.Meta().Get(KeepsKeysHeader)
 	} else if err == nil {
 		said = res.Header().Get(KeepsKeysHeader)
+		c.keepNodes(res.Header().Get(NodesHeader))
 		c.warn(res.Header().Values(WarningHeader))
 	}
 	if said != "" {

@@ -18,7 +18,8 @@ type nodes struct {
 	given   int
 	leader  string
 	anybody string
-	told    string // the leader that learn heard of last
+	told    string   // the leader that learn heard of last
+	members []string // as the cluster named them last
 }
 
 func newNodes(addresses []string) *nodes {
@@ -59,13 +60,29 @@ func (n *nodes) follow(address string) {
 func (n *nodes) learn(addresses []string, leader string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for _, address := range addresses {
-		n.add(address)
-		n.leader, n.anybody = cmp.Or(n.leader, address), cmp.Or(n.anybody, address)
-	}
+	n.addAll(addresses)
 	if leader != "" && leader != n.told {
 		n.add(leader)
 		n.told, n.leader = leader, leader
+	}
+}
+
+// setMembers replaces the learned addresses, and reports whether members differ from the last ones.
+func (n *nodes) setMembers(members []string) (changed bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if slices.Equal(n.members, members) {
+		return false
+	}
+	n.members, n.known = members, n.known[:n.given]
+	n.addAll(members)
+	return true
+}
+
+func (n *nodes) addAll(addresses []string) {
+	for _, address := range addresses {
+		n.add(address)
+		n.leader, n.anybody = cmp.Or(n.leader, address), cmp.Or(n.anybody, address)
 	}
 }
 

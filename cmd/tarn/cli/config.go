@@ -68,6 +68,9 @@ func (a *app) configPath() string {
 	return filepath.Join(a.env["HOME"], ".config", "tarn", "client.toml")
 }
 
+// nodesFile has the addresses of all control-plane nodes, as the last command learned them.
+func (a *app) nodesFile() string { return a.configPath() + ".nodes" }
+
 func dialConfigured(a *app) (*client.Client, error) {
 	path := a.configPath()
 	cfg, err := LoadClientConfig(path)
@@ -100,6 +103,7 @@ func dialConfigured(a *app) (*client.Client, error) {
 	a.face = face{addresses: cfg.Addresses, tls: material.ClientConfig(identity.RoleControl), caFile: filepath.Join(cfg.PKI, identity.CAFile)}
 	return client.New(client.Config{
 		Addresses: cfg.Addresses,
+		NodesFile: a.nodesFile(),
 		TLS:       a.face.tls,
 		Project:   project,
 		Reason:    a.Because,
@@ -127,6 +131,7 @@ func (a *app) dialWithToken(cfg ClientConfig) (*client.Client, error) {
 // clientWith is a client of whoever has the token. Only operators choose a project.
 func (a *app) clientWith(token identity.Token, project string) (*client.Client, error) {
 	return client.New(client.Config{
-		Addresses: a.face.addresses, TLS: token.ClientConfig(), Token: token.Reveal(), Project: project, Reason: a.Because, Reach: reach, Logger: a.logger(), Warn: a.warn,
+		Addresses: a.face.addresses, NodesFile: a.nodesFile(), TLS: token.ClientConfig(), Token: token.Reveal(),
+		Project: project, Reason: a.Because, Reach: reach, Logger: a.logger(), Warn: a.warn,
 	})
 }

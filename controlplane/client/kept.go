@@ -1,0 +1,43 @@
+package client
+
+import (
+	"net"
+	"os"
+	"slices"
+	"strings"
+
+	"tarn/internal/durable"
+)
+
+// Config.NodesFile has two lines: the configured addresses, and those of the cluster that
+// answered there.
+
+// keptNodes reads the file. One of other configured addresses does not count: they may be those
+// of another cluster with the same authority, such as one restored from a backup.
+func (c *Config) keptNodes() []string {
+	text, _ := os.ReadFile(c.NodesFile) // the first answer replaces what cannot be read
+	configured, members, _ := strings.Cut(string(text), "\n")
+	if !slices.Equal(strings.Fields(configured), c.Addresses) {
+		return nil
+	}
+	return addressesIn(members)
+}
+
+// keepNodes takes the nodes that an answer names, and writes them down if they have changed.
+func (f *follower) keepNodes(said string) {
+	members := addressesIn(said)
+	if f.cfg.NodesFile == "" || len(members) == 0 || !f.nodes.setMembers(members) {
+		return
+	}
+	text := strings.Join(f.cfg.Addresses, " ") + "\n" + strings.Join(members, " ") + "\n"
+	if err := durable.Replace(f.cfg.NodesFile, []byte(text)); err != nil {
+		f.cfg.Logger.Info("the addresses of the control-plane nodes are not kept for the next start", "err", err)
+	}
+}
+
+func addressesIn(text string) []string {
+	return slices.DeleteFunc(strings.Fields(text), func(word string) bool {
+		_, _, err := net.SplitHostPort(word)
+		return err != nil
+	})
+}
