@@ -16,7 +16,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// TestChangeAmongMany makes and deletes two hundred shares on two hosts that have none, and
+// TestChangeAmongMany makes and deletes two hundred shares on a host that has none, and
 // again among as many as -among says. It prints what a share costs all processes together.
 func TestChangeAmongMany(t *testing.T) {
 	if suite.among == 0 {
@@ -24,6 +24,7 @@ func TestChangeAmongMany(t *testing.T) {
 	}
 	// The clocks are those of production, nearly: what is done each second anyway is no part of this.
 	c := start(t, dev.Options{Servers: 1, Agents: 2, Zones: 2, Pace: 4, Storage: suite.storage})
+	c.must("host", "disable", "agent1", "--reason", "all shares go to agent2, which has the room")
 	c.shareType("gold", "60s")
 	c.raiseQuota(int64(2*suite.among + 1000))
 	madeAlone, deletedAlone := c.costOfShares()
