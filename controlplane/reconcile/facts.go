@@ -134,7 +134,7 @@ func (r *round) reverted(s *shareFacts) {
 	r.batch.Shares = append(r.batch.Shares, &raftv1.ShareTransition{Id: s.GetId(), RevertedEpoch: s.fencing.GetEpoch()})
 	if l := s.fencing.GetLineage(); !l[len(l)-1].GetReverted() {
 		r.complain(s, shareResource(s), actionRevert,
-			"A promotion interrupted the revert, and the share may have the data from before. Look at them, and revert the share again if it is so.")
+			"A promotion came while the share was being reverted, and the share may have the data from before. Look at them, and revert the share again if it is so.")
 	}
 }
 
