@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -533,5 +534,19 @@ func TestAgentsWithoutTokensAreServed(t *testing.T) {
 		if err != nil || res.GetAnotherLife() {
 			t.Fatal(res, err)
 		}
+	}
+}
+
+func TestStatusNamesAHostWithoutNFSServer(t *testing.T) {
+	s := newServer(t)
+	host := hostRecord(uuid.NewString(), "one", "az1")
+	host.Capabilities = map[string]string{"nfs_server": "false"}
+	agent := s.client(s.tls(identity.Subject{Role: identity.RoleAgent, ID: host.GetId()}))
+	if _, err := agent.Agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: host}); err != nil {
+		t.Fatal(err)
+	}
+	status, err := s.operator().Operator.GetStatus(t.Context(), &tarnv1.GetStatusRequest{})
+	if err != nil || !strings.Contains(strings.Join(status.GetProblems(), "\n"), "host one has no NFS server") {
+		t.Errorf("%v, %v", status.GetProblems(), err)
 	}
 }

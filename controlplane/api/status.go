@@ -84,6 +84,9 @@ func (t *tally) machines() {
 		default:
 			t.out.HostsUp++
 		}
+		if h.GetCapabilities()["nfs_server"] == "false" {
+			t.problem("host %s has no NFS server running: install nfs-kernel-server there, then `systemctl enable --now nfs-server`", h.GetName())
+		}
 		for _, held := range h.GetHeldSettings() {
 			t.problem("host %s goes on with %s %q: its configuration says %q; first %s", h.GetName(), held.GetKey(), held.GetInForce(), held.GetConfigured(), held.GetFirst())
 		}

@@ -187,7 +187,7 @@ func (a *app) printWaiting(path string) {
 	}
 }
 
-// kindOfFile tells whose configuration a file is by a key that only one kind has.
+// kindOfFile tells whose configuration a file is by a key that only one kind has, or by its name.
 func kindOfFile(path string) (string, error) {
 	if ext := strings.ToLower(filepath.Ext(path)); ext == ".yaml" || ext == ".yml" {
 		return "policy", nil
@@ -203,6 +203,10 @@ func kindOfFile(path string) (string, error) {
 		if _, ok := any[k.key]; ok {
 			return k.kind, nil
 		}
+	}
+	switch kind := strings.TrimSuffix(filepath.Base(path), ".toml"); kind {
+	case "controlplane", "agent", "client":
+		return kind, nil
 	}
 	return "", fmt.Errorf("%s: its keys do not tell what it configures: give --kind", path)
 }

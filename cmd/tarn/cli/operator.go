@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -114,6 +115,9 @@ func printStatus(a *app, w io.Writer, s *tarnv1.ClusterStatus) error {
 	if s.GetLeaseWait() != nil {
 		fmt.Fprintf(w, "leases    run out at most %s after their last grant\n", s.GetLeaseWait().AsDuration())
 	}
+	if machines {
+		fmt.Fprintf(w, "quorum    %s\n", quorumText(s.GetRaftServers()))
+	}
 	for _, p := range s.GetProblems() {
 		fmt.Fprintf(w, "problem   %s\n", printable(p))
 	}
@@ -122,6 +126,20 @@ func printStatus(a *app, w io.Writer, s *tarnv1.ClusterStatus) error {
 	}
 	fmt.Fprintln(w)
 	return raftView.printList(a, w, s.GetRaftServers())
+}
+
+// quorumText says what the loss of control-plane nodes would mean.
+func quorumText(servers []*tarnv1.RaftServer) string {
+	var voters []string
+	for _, s := range servers {
+		if s.GetVoter() {
+			voters = append(voters, s.GetAddress())
+		}
+	}
+	if len(voters) >= 3 {
+		return fmt.Sprintf("shares are served while %d of the %d control-plane nodes run", len(voters)/2+1, len(voters))
+	}
+	return "if " + strings.Join(voters, " or ") + " stops, every active replica stops serving within seconds; three control-plane nodes prevent that"
 }
 
 func worstLag(s *tarnv1.ClusterStatus) string {
