@@ -134,5 +134,6 @@ func TestInterruptedRevert(t *testing.T) {
 	if e := last(); e.GetReverted() || e.GetBaseGuid() != 0x12 {
 		t.Errorf("after a cancelled promotion: %v", e)
 	}
+	n.refused(FailedPrecondition, "id", &raftv1.DeleteSnapshot{Id: "two"})
 	checkInvariants(t, n.f.View())
 }

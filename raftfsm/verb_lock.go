@@ -119,7 +119,7 @@ func (tx *txn) checkLock(l *tarnv1.Lock) *Error {
 // checkLockable refuses a lock on what is being removed: it would not stop that.
 func (tx *txn) checkLockable(l *tarnv1.Lock) *Error {
 	s, _ := tx.s.Share(l.GetShareId())
-	if owner, _ := tx.owner(s); leaving(owner.GetStatus()) {
+	if owner, _ := tx.owner(s); beingRemoved(owner.GetStatus()) {
 		return refuse(FailedPrecondition, "share_id", "the share is %s", statusWord(owner.GetStatus()))
 	}
 	switch rule, _ := tx.s.AccessRule(l.GetAccessRuleId()); {

@@ -47,7 +47,13 @@ func reverting(s *tarnv1.Share) bool {
 // revertsTo reports a revert to the snapshot that has not ended.
 func revertsTo(s *tarnv1.Share, snap *tarnv1.Snapshot) bool {
 	l := s.GetFencing().GetLineage()
-	return reverting(s) && len(l) > 0 && l[len(l)-1].GetReverted() && l[len(l)-1].GetBaseGuid() == snap.GetGuid()
+	return revertNeeds(s, snap) && l[len(l)-1].GetReverted()
+}
+
+// revertNeeds reports that an unfinished revert needs the snapshot, also after a cancelled promotion.
+func revertNeeds(s *tarnv1.Share, snap *tarnv1.Snapshot) bool {
+	l := s.GetFencing().GetLineage()
+	return reverting(s) && len(l) > 0 && l[len(l)-1].GetBaseGuid() == snap.GetGuid()
 }
 
 // checkRevert says why a share cannot be reverted to any snapshot now.

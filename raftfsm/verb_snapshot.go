@@ -141,7 +141,7 @@ func (tx *txn) deleteSnapshot(c *raftv1.DeleteSnapshot) (*tarnv1.Snapshot, *Erro
 }
 
 func (tx *txn) checkSnapshotDeletable(snap *tarnv1.Snapshot, force bool) *Error {
-	if s, _ := tx.s.Share(snap.GetShareId()); revertsTo(s, snap) {
+	if s, _ := tx.s.Share(snap.GetShareId()); revertNeeds(s, snap) {
 		return refuse(FailedPrecondition, "id", "the share is being reverted to the snapshot; wait until it is available")
 	}
 	st := tx.s.SnapshotStatus(snap)

@@ -22,7 +22,7 @@ func (tx *txn) softDeleteShare(c *raftv1.SoftDeleteShare) (*tarnv1.Share, *Error
 	case c.GetKeep().AsDuration() <= 0:
 		return nil, refuse(InvalidArgument, "keep", "must be positive")
 	}
-	if st := tx.s.ShareStatus(s); !deletable(st) || leaving(st) {
+	if st := tx.s.ShareStatus(s); !deletable(st) || beingRemoved(st) {
 		return nil, refuse(FailedPrecondition, "status", "share is %s; delete it softly when it is available", statusWord(st))
 	}
 	if err := checkUnlocked(tx.s.LocksOfShare(s.GetId())); err != nil {
@@ -46,13 +46,18 @@ func (tx *txn) restoreShare(c *raftv1.RestoreShare, proposed *timestamppb.Timest
 		return s, nil
 	}
 	end := s.GetScheduledToBeDeletedAt()
-	if owner, _ := tx.owner(s); leaving(owner.GetStatus()) || end != nil && !proposed.AsTime().Before(end.AsTime()) {
+	if owner, _ := tx.owner(s); beingRemoved(owner.GetStatus()) || end != nil && !proposed.AsTime().Before(end.AsTime()) {
 		return nil, refuse(FailedPrecondition, "status", "the share is being deleted for good; it cannot be restored any more")
 	}
 	next := changeShare(s)
 	next.IsSoftDeleted, next.ScheduledToBeDeletedAt = false, nil
 	next.AccessRevision = tx.s.index
 	return tx.saveShare(s, next), nil
+}
+
+// beingRemoved reports a status in which a host removes the replica. It goes on trying after an error.
+func beingRemoved(st tarnv1.Status) bool {
+	return leaving(st) || st == tarnv1.Status_STATUS_ERROR_DELETING
 }
 
 // checkNotDeleted refuses what only a share in use needs.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"tarn/agent/naming"
@@ -235,6 +236,8 @@ func (e *entry) wants(clean bool) (string, bool) {
 	if name, ok := e.missing(); ok {
 		return name, true
 	}
+	// A revert that was given up can leave a head with which no secondary counts as ready.
+	clean = clean && !strings.HasPrefix(e.seen.Head.Name, naming.DivergentPrefix)
 	if clean || len(e.Peers) == 0 {
 		return "", false
 	}

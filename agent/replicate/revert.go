@@ -44,6 +44,7 @@ func parting(s *state) []rule {
 	// own, so that divergence is always a matter of GUIDs.
 	unknown := f.ds.Written < 0 && f.marks.role == rolePrimary && !strings.HasPrefix(f.versions.Newest().Name, naming.DivergentPrefix)
 	dirty := s.modified || former && (f.ds.Written > 0 || unknown)
+	dirty = dirty && (!s.reverting() || s.hasBase()) // an owner that cannot revert keeps its data as they are
 	return []rule{
 		must(leave && s.reachable(), do(doUnexport)),
 		must(leave && s.mounted() || former && s.open(), do(doUnmount)),

@@ -80,11 +80,11 @@ func TestRevertIsGivenUp(t *testing.T) {
 	a.lease.set(2)
 	a.reverted(a.active(2), 2, 12345, a)
 	c.until("the way out is named", func() bool { return strings.Contains(a.report().GetError().GetMessage(), "reset-state") })
+	c.must(a.fs.Snapshot(t.Context(), a.dataset()+"@tarn-divergent-1")) // as a revert leaves it that got further
 	a.lease.set(3)
 	a.assign(a.active(3))
 	b.assign(b.secondary(3, a))
 	c.until("served again", func() bool { return a.report().GetWritable() && a.report().GetObservedEpoch() == 3 })
-	a.write("new\n")
-	c.until("the copy follows", inSync(a, b))
-	c.reads(b, b.dataset(), "kept\nnew\n")
+	c.until("the copy can take over", func() bool { return inSync(a, b)() && b.report().GetReady() && b.report().GetObservedEpoch() == 3 })
+	c.reads(a, a.dataset(), "kept\n")
 }

@@ -105,6 +105,9 @@ func (r *round) drainPlan(shareID string) []schedule.DrainStep {
 	}
 	steps := schedule.PlanDrain(plan)
 	for i := range steps {
+		if steps[i].Action == schedule.DrainPromote && share.GetResizeStatus() == tarnv1.Status_STATUS_REVERTING {
+			steps[i] = schedule.DrainStep{Leaving: steps[i].Leaving, Reason: fmt.Sprintf("share %s (%s) waits for the end of its revert", share.GetName(), shareID)}
+		}
 		if steps[i].Action == schedule.DrainPromote && r.pausing(f) {
 			steps[i] = schedule.DrainStep{Leaving: steps[i].Leaving, Reason: fmt.Sprintf(
 				"share %s (%s) waits: its write permission changed less than %s ago", share.GetName(), shareID, r.policy.DrainPause)}

@@ -45,7 +45,7 @@ func (c *shareRevert) await(ctx context.Context, a *app, s *tarnv1.Share) (*tarn
 	a.goesOn("the share is reverted all the same", "`tarn share show "+s.GetId()+"` says when")
 	a.held = heldUp{share: s.GetId(), by: active}
 	end, err := awaitAvailable(ctx, a, c.waitFlags, "share "+c.Share, s.GetId(), a.api.Shares.GetShare)
-	if err == nil && end.GetFencing().GetOwnerReplicaId() != s.GetFencing().GetOwnerReplicaId() {
+	if err == nil && end.GetFencing().GetEpoch() != s.GetFencing().GetEpoch() {
 		err = fail(exitFailure, "the revert was interrupted, and share %s may have the data from before", c.Share).
 			next("look at them, and repeat the command if it is so")
 	}
