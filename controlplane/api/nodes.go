@@ -15,7 +15,12 @@ func (c *core) tellNodes(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
 		res, err := next(ctx, req)
 		if err == nil && req.Header().Get(client.NodesHeader) != "" && c.Cluster.IsLeader() {
-			res.Header().Set(client.NodesHeader, strings.Join(c.Authority.Addresses(), " "))
+			servers, _ := c.Cluster.Servers() // without a list the caller keeps what it knows
+			var all []string
+			for _, s := range servers {
+				all = append(all, s.Addr)
+			}
+			res.Header().Set(client.NodesHeader, strings.Join(all, " "))
 		}
 		return res, err
 	}

@@ -45,7 +45,8 @@ func (f *follower) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 			req.Header().Set(ProjectHeader, f.cfg.Project)
 		}
 		req.Header().Set(DirectHeader, "yes") // the next request goes to the leader, too
-		if f.cfg.NodesFile != "" {
+		// The renewal of a lease must not wait for a disk.
+		if f.cfg.NodesFile != "" && req.Spec().Procedure != tarnv1connect.AgentServiceRenewLeaseProcedure {
 			req.Header().Set(NodesHeader, "yes")
 		}
 		if f.cfg.Token != "" {

@@ -26,7 +26,12 @@ func (c *Config) keptNodes() []string {
 // keepNodes takes the nodes that an answer names, and writes them down if they have changed.
 func (f *follower) keepNodes(said string) {
 	members := addressesIn(said)
-	if f.cfg.NodesFile == "" || len(members) == 0 || !f.nodes.setMembers(members) {
+	if f.cfg.NodesFile == "" || len(members) == 0 {
+		return
+	}
+	f.nodes.keeping.Lock()
+	defer f.nodes.keeping.Unlock()
+	if !f.nodes.setMembers(members) {
 		return
 	}
 	text := strings.Join(f.cfg.Addresses, " ") + "\n" + strings.Join(members, " ") + "\n"

@@ -13,6 +13,8 @@ const maxLearned = 16
 // position; those that any node answers have their own, so that they do not all
 // gather at the leader.
 type nodes struct {
+	keeping sync.Mutex // held while members are written to their file
+
 	mu      sync.Mutex
 	known   []string
 	given   int
