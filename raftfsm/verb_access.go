@@ -41,6 +41,9 @@ func (tx *txn) allowAccess(c *raftv1.AllowAccess) (*tarnv1.AccessRule, *Error) {
 		AccessTo: asked.GetAccessTo(), AccessLevel: asked.GetAccessLevel(), Metadata: asked.GetMetadata(),
 		CreatedAt: tx.now, Revision: tx.s.index,
 	}
+	if tx.s.minVersion >= Version7 && asked.GetAccessToGiven() != rule.GetAccessTo() {
+		rule.AccessToGiven = asked.GetAccessToGiven()
+	}
 	tx.putRule(rule)
 	for _, lock := range c.GetLocks() {
 		if _, err := tx.createLock(lock); err != nil {

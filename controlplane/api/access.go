@@ -41,7 +41,7 @@ func newRule(req *tarnv1.AllowAccessRequest) *tarnv1.AccessRule {
 	}
 	return &tarnv1.AccessRule{
 		Id: idOr(req.GetId()), ShareId: req.GetShareId(), AccessType: gate.AccessIP,
-		AccessTo: to, AccessLevel: level, Metadata: req.GetMetadata(),
+		AccessTo: to, AccessToGiven: req.GetAccessTo(), AccessLevel: level, Metadata: req.GetMetadata(),
 	}
 }
 

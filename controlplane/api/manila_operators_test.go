@@ -52,7 +52,7 @@ func TestManilaMachines(t *testing.T) {
 		{admin, "2.95", "GET", "/v2/services?status=nonsense", "", http.StatusOK, `{"services":[]}`},
 		{admin, "2.83", "PUT", "/v2/services/disable", `{"host":"one@dir","binary":"manila-share","disabled_reason":"new disks"}`, http.StatusOK, `"disabled_reason":"new disks","host":"one@dir","status":"disabled"`},
 		{admin, "2.83", "GET", "/v2/services?status=disabled", "", http.StatusOK, `"disabled_reason":"new disks"`},
-		{admin, "2.7", "PUT", "/v2/services/enable", `{"host":"one@dir","binary":"manila-share"}`, http.StatusOK, `{"binary":"manila-share","host":"one@dir","status":"enabled"}`},
+		{admin, "2.7", "PUT", "/v2/services/enable", `{"host":"one@dir","binary":"manila-share"}`, http.StatusOK, `{"binary":"manila-share","disabled":false,"host":"one@dir","status":"enabled"}`},
 		{admin, "2.7", "PUT", "/v2/services/disable", `{"host":"one@dir","binary":"manila-share"}`, http.StatusOK, `"status":"disabled"`},
 		{admin, "2.82", "PUT", "/v2/services/disable", `{"host":"one@dir","binary":"manila-share","disabled_reason":"x"}`, http.StatusBadRequest, "disabled_reason"},
 		{admin, "2.95", "PUT", "/v2/services/enable", `{"host":"one@other","binary":"manila-share"}`, http.StatusNotFound, "one@other"},

@@ -206,3 +206,33 @@ func TestManilaReplicaStates(t *testing.T) {
 		{member, "POST", "/v2/snapshots", `{"snapshot": {"share_id": "{share}"}}`, http.StatusRequestEntityTooLarge, "snapshots"},
 	}, "{share}", share.GetId(), "{copy}", r.GetId())
 }
+
+// TestManilaSpellings: filters, sort keys and values as the clients send them.
+func TestManilaSpellings(t *testing.T) {
+	s := newServer(t)
+	s.host("one", "a")
+	s.host("two", "b")
+	share, _, _, snapshot := s.replicated("web", map[string]string{"replication_type": "readable", "snapshot_support": "true"})
+	admin, stranger := s.manila(t, ""), s.manila(t, "blue")
+	stranger.version = "2.46"
+	const ok = http.StatusOK
+	s.refuse([]refusalRow{
+		{admin, "GET", "/v2/shares?all_tenants=1&project_id=default", "", ok, "SHARE"},
+		{admin, "GET", "/v2/shares?all_tenants=1&project_id=Default", "", ok, "shares:[]"},
+		{admin, "GET", "/v2/shares?user_id=nobody", "", ok, "shares:[]"},
+		{admin, "GET", "/v2/snapshots?all_tenants=1&project_id=blue", "", ok, "snapshots:[]"},
+		{admin, "GET", "/v2/shares?display_name~=x", "", ok, "shares:[]"},
+		{admin, "GET", "/v2/shares?status=odd&with_count=1", "", ok, "count:0"},
+		{admin, "GET", "/v2/shares?sort_key=share_type_id", "", ok, "SHARE"},
+		{admin, "GET", "/v2/shares?sort_key=updated_at", "", ok, "SHARE"},
+		{admin, "GET", "/v2/snapshots?sort_key=display_name", "", ok, "SNAP"},
+		{admin, "GET", "/v2/types?extra_specs={'replication_type':'dr'}", "", ok, "share_types:[]"},
+		{admin, "GET", "/v2/share_instances?export_location_path=x", "", ok, "share_instances:[]"},
+		{admin, "POST", "/v2/shares/SHARE/action", `{"allow_access": {"access_type": "ip", "access_to": "192.0.2.1/32"}}`, ok, "192.0.2.1/32"},
+		{admin, "GET", "/v2/share-access-rules?share_id=SHARE", "", ok, "192.0.2.1/32"},
+		{admin, "PUT", "/v2/shares/SHARE", `{"share": {"display_name": null, "is_public": true}}`, ok, " name:<nil>"},
+		{stranger, "GET", "/v2/shares/SHARE/export_locations", "", ok, ""},
+		{admin, "POST", "/v2/shares", `{"share": {"size": 1, "share_proto": "NFS", "share_type": "web", "share_network_id": "", "availability_zone": "x"}}`, http.StatusNotFound, "zone x"},
+		{admin, "GET", "/v2/share-networks/x/subnets", "", http.StatusNotFound, "share servers"},
+	}, "SHARE", share, "SNAP", snapshot)
+}

@@ -256,7 +256,7 @@ func TestManilaShares(t *testing.T) {
 		{member, "POST", "/v2/shares", `{"share": {"share_proto": "NFS", "size": 100000, "share_type": "gold"}}`, http.StatusRequestEntityTooLarge},
 		{member, "POST", "/v2/shares", `{"share": {"share_proto": "NFS", "size": 1, "share_type": "gold", "share_network_id": "x"}}`, http.StatusBadRequest},
 		{member, "POST", "/v2/shares", `{"share": {"share_proto": "NFS", "size": 1, "share_type": "gold", "is_public": true}}`, http.StatusForbidden},
-		{member, "POST", "/v2/shares", `{"share": {"share_proto": "NFS", "size": 1, "share_type": "gold", "availability_zone": "nowhere"}}`, http.StatusBadRequest},
+		{member, "POST", "/v2/shares", `{"share": {"share_proto": "NFS", "size": 1, "share_type": "gold", "availability_zone": "nowhere"}}`, http.StatusNotFound},
 	} {
 		row.run(ids)
 	}

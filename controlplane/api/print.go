@@ -103,7 +103,7 @@ func printRule(v *raftfsm.View, who gate.Caller, r *tarnv1.AccessRule) *tarnv1.A
 	out := v.ProjectRule(r)
 	for l := range v.LocksOfRule(r) {
 		if l.GetAction() == tarnv1.LockAction_LOCK_ACTION_SHOW && !who.Holds(l) {
-			out.AccessTo = "******"
+			out.AccessTo, out.AccessToGiven = "******", ""
 		}
 	}
 	return out

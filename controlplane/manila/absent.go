@@ -22,5 +22,8 @@ func absentRoutes() (all []route) {
 			}},
 		)
 	}
-	return all
+	unknown := func(_ context.Context, c *call) (reply, error) {
+		return reply{}, refuse(http.StatusNotFound, "Share network %s could not be found: %s.", c.vars[0], noNetworks)
+	}
+	return append(all, route{"GET share-networks/*/subnets", since(51), unknown}, route{"POST share-networks/*/subnets", since(51), unknown})
 }

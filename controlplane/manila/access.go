@@ -1,6 +1,7 @@
 package manila
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 
@@ -48,7 +49,7 @@ var accessDetail = view[rule]{
 	{name: "id", of: func(_ *call, r rule) any { return r.GetId() }},
 	{name: "share_id", of: func(_ *call, r rule) any { return r.GetShareId() }},
 	{name: "access_level", of: func(_ *call, r rule) any { return accessLevels[r.GetAccessLevel()] }},
-	{name: "access_to", of: func(_ *call, r rule) any { return r.GetAccessTo() }},
+	{name: "access_to", of: func(_ *call, r rule) any { return accessTo(r) }},
 	{name: "access_type", of: func(_ *call, r rule) any { return r.GetAccessType() }},
 	{name: "state", span: span{until: 27}, of: func(_ *call, r rule) any { return olderAccessState(r) }},
 	{name: "state", span: since(28), of: func(_ *call, r rule) any { return accessStates[r.GetState()] }},
@@ -57,6 +58,9 @@ var accessDetail = view[rule]{
 	{name: "updated_at", span: since(33), of: func(_ *call, r rule) any { return r.GetUpdatedAt() }},
 	{name: "metadata", span: since(45), of: func(_ *call, r rule) any { return r.GetMetadata() }},
 }
+
+// accessTo has the spelling of the request: programs find their rule again by comparing the text.
+func accessTo(r rule) string { return cmp.Or(r.GetAccessToGiven(), r.GetAccessTo()) }
 
 func olderAccessState(r rule) any {
 	switch r.GetState() {
@@ -81,7 +85,7 @@ func rulesOf(ctx context.Context, c *call, shareID string) (reply, error) {
 	for _, r := range found.GetAccessRules() {
 		like := func(key, value string) bool { return c.version < 82 || q.text(key) == "" || q.text(key) == value }
 		level, _ := accessLevels[r.GetAccessLevel()].(string)
-		if contains(r.GetMetadata(), wanted) && like("access_type", r.GetAccessType()) && like("access_to", r.GetAccessTo()) && like("access_level", level) {
+		if contains(r.GetMetadata(), wanted) && like("access_type", r.GetAccessType()) && like("access_to", accessTo(r)) && like("access_level", level) {
 			out = append(out, r)
 		}
 	}

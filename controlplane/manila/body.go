@@ -81,6 +81,16 @@ func (o *object) given(keys ...string) *string {
 	return nil
 }
 
+// changed is like given, where null takes the value away.
+func (o *object) changed(keys ...string) *string {
+	for _, key := range keys {
+		if _, ok := o.fields[key]; ok {
+			return new(o.text(keys...))
+		}
+	}
+	return nil
+}
+
 // yes also takes the words that Manila does.
 func (o *object) yes(key string) bool {
 	if !o.has(key) {
@@ -105,7 +115,7 @@ func (o *object) needed(key string) string {
 
 // without refuses what tarn does not have.
 func (o *object) without(key, reason string) {
-	if o.has(key) {
+	if o.has(key) && o.fields[key] != "" {
 		o.fail(key, reason)
 	}
 }

@@ -49,8 +49,9 @@ func shareExports(ctx context.Context, c *call) ([]export, error) {
 		out, err := c.api.shares.ListShareExportLocations(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
 		return out.GetExportLocations(), err
 	}
-	if _, err := c.api.shares.GetShare(ctx, &tarnv1.GetRequest{Id: c.vars[0]}); err != nil {
-		return nil, err
+	s, err := c.api.shares.GetShare(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
+	if err != nil || !c.who.Operator && s.GetProjectId() != c.who.Project { // a public share shows no replicas
+		return s.GetExportLocations(), err
 	}
 	found, err := c.api.replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{ShareId: c.vars[0]})
 	var all []export

@@ -70,6 +70,7 @@ func listInstances(ctx context.Context, c *call) (reply, error) {
 		}
 	}
 	return instanceDetail.list(c, "share_instances", "share_instances_links", listing[instance]{
+		keep: func(i instance) bool { return (&query{c: c}).exportedAt(i.GetExportLocations()) },
 		next: func(limit int32, token string) ([]instance, string, int32, error) {
 			page, err := c.api.replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{AllProjects: c.who.AllProjects, Limit: limit, PageToken: token})
 			var out []instance

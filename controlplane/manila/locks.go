@@ -109,11 +109,9 @@ func updateLock(ctx context.Context, c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	req := &tarnv1.UpdateLockRequest{Id: c.vars[0], Action: o.lockAction()}
+	req := &tarnv1.UpdateLockRequest{Id: c.vars[0], Action: o.lockAction(), LockReason: o.changed("lock_reason")}
 	for _, key := range keysOf(o.fields) {
-		if key == "lock_reason" {
-			req.LockReason = new(o.text(key)) // null takes it away
-		} else if key != "resource_action" {
+		if key != "lock_reason" && key != "resource_action" {
 			o.fail(key, "it cannot be changed")
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 )
@@ -58,16 +59,45 @@ func (q *query) sharesLike() func(share) bool {
 	for _, key := range []string{"share_network_id", "share_server_id", "share_group_id"} {
 		q.none = q.none || q.text(key) != ""
 	}
-	description, id, path := q.text("description~"), q.text("export_location_id"), q.text("export_location_path")
-	specs, exactly := q.pairs("extra_specs"), q.text("description")
-	if description+exactly+id+path == "" && len(specs) == 0 {
+	if !slices.ContainsFunc([]string{"description", "description~", "export_location_id", "export_location_path", "extra_specs", "project_id", "user_id"}, q.c.query.Has) {
 		return nil
 	}
+	specs, unlike := q.pairs("extra_specs"), shareDetail.unlike(q.c, "description")
 	return func(s share) bool {
-		exported := func(e export) bool { return (id == "" || e.GetId() == id) && (path == "" || e.GetPath() == path) }
-		return strings.Contains(s.GetDescription(), description) && (exactly == "" || exactly == s.GetDescription()) &&
-			contains(s.GetExtraSpecs(), specs) && (id+path == "" || slices.ContainsFunc(s.GetExportLocations(), exported))
+		return q.ownedBy(s.GetProjectId(), s.GetUserId()) && !unlike(s) && strings.Contains(s.GetDescription(), q.text("description~")) &&
+			contains(s.GetExtraSpecs(), specs) && q.exportedAt(s.GetExportLocations())
 	}
+}
+
+// is tells whether a filter is absent or has exactly this value.
+func (q *query) is(key, value string) bool { return q.text(key) == "" || q.text(key) == value }
+
+func (q *query) ownedBy(project, user string) bool {
+	return q.is("project_id", project) && q.is("user_id", user)
+}
+
+func (q *query) exportedAt(all []export) bool {
+	return q.text("export_location_id")+q.text("export_location_path") == "" || slices.ContainsFunc(all, func(e export) bool {
+		return q.is("export_location_id", e.GetId()) && q.is("export_location_path", e.GetPath())
+	})
+}
+
+// fieldNames are the fields that Manila's database has under other names, which clients use for
+// filters and sorting.
+var fieldNames = map[string]string{
+	"display_name": "name", "display_name~": "name~", "display_description": "description", "display_description~": "description~",
+	"share_type_id": "share_type", "availability_zone_id": "availability_zone",
+}
+
+// queryOf reads a request's query, with filters under the names of fields too.
+func queryOf(r *http.Request) url.Values {
+	values := r.URL.Query()
+	for other, name := range fieldNames {
+		if values.Has(other) && !values.Has(name) {
+			values[name] = values[other]
+		}
+	}
+	return values
 }
 
 // shareOrder returns the order for the service, or one for what it does not sort by.
@@ -76,9 +106,9 @@ func (q *query) shareOrder() (sort string, less func(a, b share) int, err error)
 	if err != nil {
 		return "", nil, err
 	}
-	sort = map[string]string{"created_at": "created_at", "name": "name", "display_name": "name", "size": "size_gib"}[key]
+	sort = map[string]string{"created_at": "created_at", "name": "name", "size": "size_gib"}[key]
 	if sort == "" {
-		less, err = shareDetail.order(q.c)
+		less, err = shareDetail.with(field[share]{name: "updated_at", of: func(_ *call, s share) any { return s.GetUpdatedAt() }}).order(q.c)
 	} else if down {
 		sort = "-" + sort
 	}
@@ -87,7 +117,7 @@ func (q *query) shareOrder() (sort string, less func(a, b share) int, err error)
 
 // order reads sort_key and sort_dir; the default is the newest first.
 func (q *query) order(standard string) (key string, down bool, err error) {
-	key = cmp.Or(q.text("sort_key"), standard)
+	key = cmp.Or(fieldNames[q.text("sort_key")], q.text("sort_key"), standard)
 	switch dir := cmp.Or(q.text("sort_dir"), "desc"); dir {
 	case "asc", "desc":
 		return key, dir == "desc", nil

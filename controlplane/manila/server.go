@@ -137,7 +137,7 @@ func (s *Server) serve(c *call) (reply, error) {
 	if !found.has(c.version) || found.needsHeader(c.version) && !experimental {
 		return reply{}, missing()
 	}
-	c.query = c.r.URL.Query()
+	c.query = queryOf(c.r)
 	return found.run(context.WithValue(c.r.Context(), callKey{}, c), c)
 }
 

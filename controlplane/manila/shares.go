@@ -122,7 +122,7 @@ func listShares(v view[share]) func(context.Context, *call) (reply, error) {
 	return func(ctx context.Context, c *call) (reply, error) {
 		q := query{c: c}
 		req := &tarnv1.ListSharesRequest{
-			AllProjects: c.allTenants(), Name: cmp.Or(q.text("name"), q.text("display_name")), NameContains: q.text("name~"),
+			AllProjects: c.allTenants(), Name: q.text("name"), NameContains: q.text("name~"),
 			Status: tarnv1.Status(q.word("status", statuses)), ShareTypeId: q.text("share_type_id"), SnapshotId: q.text("snapshot_id"),
 			AvailabilityZone: q.text("availability_zone"), Metadata: q.pairs("metadata"),
 			IsSoftDeleted: q.yes("is_soft_deleted") && c.version >= 69, WithPublic: q.yes("is_public"),
@@ -140,7 +140,7 @@ func listShares(v view[share]) func(context.Context, *call) (reply, error) {
 			return reply{}, cmp.Or(err, q.err)
 		}
 		if q.none {
-			return many[share](c, "shares", v, nil, nil)
+			l.keep = func(share) bool { return false }
 		}
 		return v.list(c, "shares", "shares_links", l)
 	}
@@ -172,6 +172,8 @@ func createShare(ctx context.Context, c *call) (reply, error) {
 	s, err := c.api.shares.CreateShare(ctx, req)
 	if err == nil {
 		s.Progress = "" // null in this one answer
+	} else if zone := req.GetAvailabilityZone(); unknownZone(ctx, c, zone) {
+		err = refuse(http.StatusNotFound, "Availability zone %s could not be found.", zone)
 	}
 	return one(c, http.StatusOK, "share", shareDetail, s, err)
 }
@@ -181,7 +183,7 @@ func updateShare(ctx context.Context, c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	req := &tarnv1.UpdateShareRequest{Id: c.vars[0], Name: o.given("display_name", "name"), Description: o.given("display_description", "description")}
+	req := &tarnv1.UpdateShareRequest{Id: c.vars[0], Name: o.changed("display_name", "name"), Description: o.changed("display_description", "description")}
 	if o.has("is_public") {
 		public := o.yes("is_public")
 		req.IsPublic = &public

@@ -60,18 +60,17 @@ func listSnapshots(v view[snapshot]) func(context.Context, *call) (reply, error)
 			AllProjects: c.allTenants(), ShareId: q.text("share_id"), Name: q.text("name"), Status: tarnv1.Status(q.word("status", statuses)),
 		}
 		wanted := q.pairs("metadata")
-		less, err := snapshotDetail.order(c)
+		progress := field[snapshot]{name: "progress", of: func(_ *call, s snapshot) any { return s.GetStatus() == tarnv1.Status_STATUS_AVAILABLE }}
+		less, err := snapshotDetail.with(progress).order(c)
 		if err != nil || q.err != nil {
 			return reply{}, cmp.Or(err, q.err)
-		}
-		if q.none {
-			return many[snapshot](c, "snapshots", v, nil, nil)
 		}
 		return v.list(c, "snapshots", "share_snapshots_links", listing[snapshot]{
 			less: less,
 			keep: func(s snapshot) bool {
-				return strings.Contains(s.GetName(), q.text("name~")) && strings.Contains(s.GetDescription(), q.text("description~")) &&
-					(q.text("size") == "" || q.text("size") == strconv.FormatInt(s.GetSizeGib(), 10)) && contains(s.GetMetadata(), wanted)
+				return !q.none && q.ownedBy(s.GetProjectId(), s.GetUserId()) && q.is("description", s.GetDescription()) &&
+					strings.Contains(s.GetName(), q.text("name~")) && strings.Contains(s.GetDescription(), q.text("description~")) &&
+					q.is("size", strconv.FormatInt(s.GetSizeGib(), 10)) && contains(s.GetMetadata(), wanted)
 			},
 			next: func(limit int32, token string) ([]snapshot, string, int32, error) {
 				req.Limit, req.PageToken = limit, token
@@ -114,7 +113,7 @@ func updateSnapshot(ctx context.Context, c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	req := &tarnv1.UpdateSnapshotRequest{Id: c.vars[0], Name: o.given("display_name", "name"), Description: o.given("display_description", "description")}
+	req := &tarnv1.UpdateSnapshotRequest{Id: c.vars[0], Name: o.changed("display_name", "name"), Description: o.changed("display_description", "description")}
 	if o.err != nil {
 		return reply{}, o.err
 	}

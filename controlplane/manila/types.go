@@ -1,8 +1,10 @@
 package manila
 
 import (
+	"cmp"
 	"context"
 	"net/http"
+	"slices"
 	"strings"
 
 	tarnv1 "tarn/proto/tarn/v1"
@@ -64,12 +66,17 @@ func typeTwice(c *call, t shareType, err error) (reply, error) {
 
 func listTypes(ctx context.Context, c *call) (reply, error) {
 	public, all := c.publicTypes()
+	q := query{c: c}
+	specs := q.pairs("extra_specs")
 	limit, offset, err := c.window()
-	if err != nil {
+	if err = cmp.Or(err, q.err); err != nil {
 		return reply{}, err
 	}
 	found, _, err := listing[shareType]{
-		keep: func(t shareType) bool { return all || t.GetIsPublic() == public },
+		keep: func(t shareType) bool {
+			given := slices.Contains(t.GetProjectAccess(), cmp.Or(c.project, c.who.Project))
+			return (all || t.GetIsPublic() == public || public && given) && contains(t.GetExtraSpecs(), specs)
+		},
 		next: func(limit int32, token string) ([]shareType, string, int32, error) {
 			page, err := c.api.types.ListShareTypes(ctx, &tarnv1.ListShareTypesRequest{Limit: limit, PageToken: token})
 			return page.GetShareTypes(), page.GetNextPageToken(), 0, err

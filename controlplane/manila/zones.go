@@ -3,6 +3,8 @@ package manila
 import (
 	"context"
 
+	"connectrpc.com/connect"
+
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -23,4 +25,13 @@ var zoneDetail = view[zone]{
 func listZones(ctx context.Context, c *call) (reply, error) {
 	found, err := c.api.hosts.ListAvailabilityZones(ctx, &tarnv1.ListAvailabilityZonesRequest{})
 	return many(c, "availability_zones", zoneDetail, found.GetAvailabilityZones(), err)
+}
+
+// unknownZone reports that a zone was named which no host has.
+func unknownZone(ctx context.Context, c *call, zone string) bool {
+	if zone == "" {
+		return false
+	}
+	_, err := c.api.shares.ListShares(ctx, &tarnv1.ListSharesRequest{AvailabilityZone: zone, Limit: 1})
+	return connect.CodeOf(err) == connect.CodeNotFound
 }

@@ -23,14 +23,13 @@ func TestAPIPage(t *testing.T) {
 
 // TestAPIPageInGo runs the page's program in a module of its own. It needs the sources and Go.
 func TestAPIPageInGo(t *testing.T) {
-	c, page, shell := apiPage(t)
-	c.must("share", "create", "web", "--type", "gold", "--size", "1", "--project", "blue", "--wait")
+	_, page, shell := apiPage(t)
 	out := shell("cat >main.go <<'END'\n" + page["go"] + `END
 		sed 's/^module tarn$/module example/' "$PROTO/../go.mod" >go.mod
 		cp "$PROTO/../go.sum" .
 		go mod edit -require tarn@v0.0.0 -replace tarn="$(dirname "$PROTO")"
 		TARN_TOKEN=$(cat alice.token) go run -mod=mod .`)
-	if !strings.Contains(out, "web STATUS_AVAILABLE") {
+	if !strings.Contains(out, " is active") {
 		t.Errorf("the program printed:\n%s", out)
 	}
 }
@@ -55,7 +54,8 @@ func apiPage(t *testing.T) (c *cluster, page map[string]string, shell func(scrip
 	shell = func(script string) string {
 		cmd := exec.CommandContext(t.Context(), "bash", "-euo", "pipefail", "-c", script)
 		cmd.Dir = dir
-		cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "TARN_CONFIG="+c.ClientConfig(), "NODE="+c.Nodes()[1].Address(), "PROTO="+proto)
+		cmd.Env = append(os.Environ(), "PATH="+bin+":"+os.Getenv("PATH"), "TARN_CONFIG="+c.ClientConfig(),
+			"PKI="+filepath.Join(c.Dir(), "pki", "operator"), "NODE="+c.Nodes()[1].Address(), "PROTO="+proto)
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%v\n%s\n%s", err, script, out)

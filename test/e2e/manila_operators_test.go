@@ -11,6 +11,8 @@ func TestManilaOperators(t *testing.T) {
 	c := start(t, dev.Options{Servers: 3, Agents: 2, Zones: 2})
 	m := c.cloud("operator", "manila")
 	m.says("service-list", "manila-share | agent1@dir | az1 | enabled | up")
+	m.says("service-disable agent2@dir manila-share", "True")
+	m.says("service-enable agent2@dir manila-share", "False")
 	m.says("pool-list --detail", "name | agent1@dir#tank", "replication_domain | dev")
 	m.says("availability-zone-list", "az2 | az2")
 	m.says("quota-update blue --shares 7 --share-replicas 9")

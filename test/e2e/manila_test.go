@@ -127,6 +127,8 @@ func TestManilaGuide(t *testing.T) {
 	m.refuses("delete my_share", "share has 2 replicas", "HTTP 409")
 	m.refuses("share-replica-show 11111111-2222-4333-8444-555555555555", "HTTP 404")
 	m.says("share-replica-delete --force " + first.GetId())
+	m.says("share-replica-create my_share --az az3")
+	m.says("share-replica-delete " + c.replicaAt(shareID(c, "my_share"), "az3", isInSync).GetId())
 	m.says("access-deny my_share " + rule)
 	m.says("snapshot-delete my_snapshot")
 	c.eventually(time.Minute, "replica and snapshot are gone", func(ctx context.Context) error {

@@ -58,6 +58,8 @@ var notReplayed = map[string]string{
 	"32x": "of another share",
 	"37":  "of another share type",
 	"41":  "messages about other shares",
+	"50":  "another format; api.TestManilaVersions has these cases",
+	"51":  "the same",
 }
 
 // ownValues are fields of which only the types are compared: names and inventory of a deployment, and prose.
@@ -78,7 +80,7 @@ func TestManilaWire(t *testing.T) {
 	if suite.wire == "" {
 		t.Skip("needs recordings of a real Manila: -manila-wire DIR")
 	}
-	files, err := filepath.Glob(filepath.Join(suite.wire, "[0-4]*.txt"))
+	files, err := filepath.Glob(filepath.Join(suite.wire, "*.txt"))
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no recordings in %s: %v", suite.wire, err)
 	}
@@ -92,7 +94,7 @@ func TestManilaWire(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, e := range exchanges(strings.ReplaceAll(string(text), "availability_zone_", "az")) {
-			if notReplayed[number] != "" || e.path == "/" {
+			if notReplayed[number] != "" || e.path == "/" { // which lists the versions of that Manila
 				continue
 			}
 			compared++

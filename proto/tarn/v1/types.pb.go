@@ -5092,6 +5092,8 @@ type AccessRule struct {
 	Denied bool `protobuf:"varint,11,opt,name=denied,proto3" json:"denied,omitempty"`
 	// Level was changed after creation.
 	LevelChanged bool `protobuf:"varint,12,opt,name=level_changed,json=levelChanged,proto3" json:"level_changed,omitempty"`
+	// access_to as the request had it, where that differs: 192.0.2.1/32.
+	AccessToGiven string `protobuf:"bytes,13,opt,name=access_to_given,json=accessToGiven,proto3" json:"access_to_given,omitempty"`
 	// Output only: worst over the replicas.
 	State         AccessRuleState `protobuf:"varint,40,opt,name=state,proto3,enum=tarn.v1.AccessRuleState" json:"state,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -5210,6 +5212,13 @@ func (x *AccessRule) GetLevelChanged() bool {
 		return x.LevelChanged
 	}
 	return false
+}
+
+func (x *AccessRule) GetAccessToGiven() string {
+	if x != nil {
+		return x.AccessToGiven
+	}
+	return ""
 }
 
 func (x *AccessRule) GetState() AccessRuleState {
@@ -7577,7 +7586,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"created_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x129\n" +
 	"\n" +
 	"updated_at\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\tupdatedAt\x12+\n" +
-	"\x11provider_location\x18\t \x01(\tR\x10providerLocation\"\xc8\x04\n" +
+	"\x11provider_location\x18\t \x01(\tR\x10providerLocation\"\xf0\x04\n" +
 	"\n" +
 	"AccessRule\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
@@ -7596,7 +7605,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\brevision\x18\n" +
 	" \x01(\x04R\brevision\x12\x16\n" +
 	"\x06denied\x18\v \x01(\bR\x06denied\x12#\n" +
-	"\rlevel_changed\x18\f \x01(\bR\flevelChanged\x12.\n" +
+	"\rlevel_changed\x18\f \x01(\bR\flevelChanged\x12&\n" +
+	"\x0faccess_to_given\x18\r \x01(\tR\raccessToGiven\x12.\n" +
 	"\x05state\x18( \x01(\x0e2\x18.tarn.v1.AccessRuleStateR\x05state\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
