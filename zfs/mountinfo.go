@@ -56,6 +56,9 @@ func parseMounts(text string) []mount {
 
 // unescape undoes the \040 that stands for a space and the like.
 func unescape(s string) string {
+	if !strings.Contains(s, `\`) {
+		return s
+	}
 	var b strings.Builder
 	for i := 0; i < len(s); i++ {
 		if s[i] == '\\' && i+3 < len(s) {

@@ -214,6 +214,9 @@ func (g *Ganesha) apply(ctx context.Context, export Export) error {
 		return errors.Join(err, g.outdate(export))
 	}
 	defer b.close()
+	if g.addNew(ctx, b, export) {
+		return nil
+	}
 	inUse, err := b.ids(ctx)
 	if err != nil {
 		return errors.Join(err, g.outdate(export))
@@ -234,6 +237,23 @@ func (g *Ganesha) apply(ctx context.Context, export Export) error {
 		return err
 	}
 	return g.where.enforce(ctx, b, export, ganeshaClients(export, g.config.AnyPort))
+}
+
+// addNew exports what the table does not have, without the list of all exports, which costs more
+// with each. That is for the agent's own Ganesha, which serves what the table has. False: the list
+// is needed.
+func (g *Ganesha) addNew(ctx context.Context, b *bus, export Export) bool {
+	if _, known := g.table.at(export.Mountpoint); known || g.runner == nil {
+		return false
+	}
+	var err error
+	if export.ID, err = g.number(export, nil); err != nil {
+		return false
+	}
+	if _, err := b.show(ctx, export.ID); !errors.Is(err, errNoExport) {
+		return false
+	}
+	return g.table.put(export) == nil && g.where.enforce(ctx, b, export, ganeshaClients(export, g.config.AnyPort)) == nil
 }
 
 // outdate is for a Ganesha that cannot be told: if it starts, it is not to bring back what

@@ -119,3 +119,27 @@ func TestGaneshaLetsGoOfWhatIsRemoved(t *testing.T) {
 	})
 	client.mustNotRead(a + "/hello")
 }
+
+// An export that the table has lost is replaced: its clients do not keep their access.
+func TestGaneshaServesWhatTheTableLacks(t *testing.T) {
+	dir := shortDir(t)
+	server := freePort(t)
+	a := share(t, filepath.Join(dir, "a"))
+	g := newGanesha(t, dir, server)
+	runExporter(t, g)
+	until(t, 2*time.Minute, func() error { return g.runner.answers(t.Context()) })
+	mustApply(t, g, a, exportsOf(shareFSID, rule("w", "127.0.0.5", rw)), false)
+	g.mu.Lock()
+	err := g.table.remove(a)
+	g.mu.Unlock()
+	if err != nil {
+		t.Fatal(err)
+	}
+	mustApply(t, g, a, exportsOf("0198f0aa-1111-7222-8333-444455557777", rule("w", "127.0.0.6", rw)), false)
+	client := newClient(t, 4, "127.0.0.6", server)
+	until(t, 2*time.Minute, func() error {
+		_, err := client.read(a + "/hello")
+		return err
+	})
+	newClient(t, 4, "127.0.0.5", server).mustNotRead(a + "/hello")
+}

@@ -209,6 +209,9 @@ func parseEtab(data []byte) (etab, error) {
 
 // unescape replaces \ooo, which exportfs writes for what would end a word.
 func unescape(s string) string {
+	if !strings.Contains(s, `\`) {
+		return s
+	}
 	var b strings.Builder
 	for i := 0; i < len(s); i++ {
 		if s[i] == '\\' && i+3 < len(s) && octal(s[i+1:i+4]) {
