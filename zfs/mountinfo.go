@@ -15,23 +15,30 @@ type mount struct {
 	options              string // of this mount: "rw,nosuid,relatime"
 }
 
-// mounts lists the ZFS mounts of this process' namespace, in their order. It reads what
-// the kernel says and runs no process.
-func mounts() ([]mount, error) {
+// mounts lists, in their order, the ZFS mounts of this process' namespace whose line has one
+// of the words. Other lines are not parsed: a host may have thousands.
+func mounts(words ...string) ([]mount, error) {
 	text, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
 		return nil, fmt.Errorf("list mounts: %w", err)
 	}
-	return parseMounts(string(text)), nil
+	var list []mount
+	for line := range strings.Lines(string(text)) {
+		plain := unescape(line)
+		if slices.ContainsFunc(words, func(word string) bool { return strings.Contains(plain, word) }) {
+			list = append(list, parseMounts(line)...)
+		}
+	}
+	return list, nil
 }
 
 func mountsOf(dataset string) ([]mount, error) {
-	all, err := mounts()
+	all, err := mounts(dataset)
 	return slices.DeleteFunc(all, func(m mount) bool { return m.dataset != dataset }), err
 }
 
 func deviceMounted(device string) (bool, error) {
-	all, err := mounts()
+	all, err := mounts(device)
 	return slices.ContainsFunc(all, func(m mount) bool { return m.device == device }), err
 }
 

@@ -133,7 +133,10 @@ func unmountBelow(dataset string) {
 // fuseMountsBelow are the mounts of datasets and of what is below them; none where the
 // mounts cannot be read.
 func fuseMountsBelow(datasets ...string) []mount {
-	all, err := mounts()
+	if len(datasets) == 0 {
+		return nil
+	}
+	all, err := mounts(datasets...)
 	if err != nil {
 		return nil
 	}

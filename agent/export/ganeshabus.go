@@ -101,25 +101,22 @@ func (b *bus) remove(ctx context.Context, id uint16) error {
 
 // removeAll takes every export of the mountpoints away.
 func (b *bus) removeAll(ctx context.Context, mountpoints []string) error {
-	for range 2 { // the second time to see that they are gone
-		inUse, err := b.ids(ctx)
-		if err != nil {
+	inUse, err := b.ids(ctx)
+	if err != nil {
+		return err
+	}
+	for id, path := range inUse {
+		if !slices.Contains(mountpoints, path) {
+			continue
+		}
+		if err := b.remove(ctx, id); err != nil {
 			return err
 		}
-		found := false
-		for id, path := range inUse {
-			if slices.Contains(mountpoints, path) {
-				found = true
-				if err := b.remove(ctx, id); err != nil {
-					return err
-				}
-			}
-		}
-		if !found {
-			return nil
+		if _, err := b.show(ctx, id); !errors.Is(err, errNoExport) {
+			return errors.Join(fmt.Errorf("NFS-Ganesha may still serve %s after it was told not to", path), err)
 		}
 	}
-	return fmt.Errorf("NFS-Ganesha still serves one of %v after it was told not to", mountpoints)
+	return nil
 }
 
 // ganeshaExportInfo is an export as Ganesha describes it.

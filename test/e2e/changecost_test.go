@@ -33,27 +33,45 @@ func TestChangeAmongMany(t *testing.T) {
 	c.available(suite.among)
 	t.Logf("FIGURE %d shares made and available within %s", suite.among, time.Since(begun).Round(time.Millisecond))
 	made, deleted := c.costOfShares()
-	t.Logf("FIGURE processor time of a new share: %s alone, %s among %d: %.2f times as much",
-		madeAlone, made, suite.among, float64(made)/float64(madeAlone))
-	t.Logf("FIGURE processor time of a deleted share: %s alone, %s among %d: %.2f times as much",
-		deletedAlone, deleted, suite.among, float64(deleted)/float64(deletedAlone))
+	t.Logf("FIGURE processor time of a new share, alone and among %d: %s", suite.among, made.beside(madeAlone))
+	t.Logf("FIGURE processor time of a deleted share, alone and among %d: %s", suite.among, deleted.beside(deletedAlone))
+}
+
+// processorTime is that of the nodes themselves, and of the programs that they have run, such as zfs.
+type processorTime struct{ nodes, tools time.Duration }
+
+func (p processorTime) all() time.Duration { return p.nodes + p.tools }
+
+func (p processorTime) minus(q processorTime) processorTime {
+	return processorTime{p.nodes - q.nodes, p.tools - q.tools}
+}
+
+func (p processorTime) times(f float64) processorTime {
+	return processorTime{time.Duration(f * float64(p.nodes)), time.Duration(f * float64(p.tools))}
+}
+
+func (p processorTime) beside(alone processorTime) string {
+	pair := func(a, b time.Duration) string {
+		return fmt.Sprintf("%.1f and %.1f ms", 1000*a.Seconds(), 1000*b.Seconds())
+	}
+	return fmt.Sprintf("%s: %.2f times as much (tarn %s, its tools %s)",
+		pair(alone.all(), p.all()), float64(p.all())/float64(alone.all()), pair(alone.nodes, p.nodes), pair(alone.tools, p.tools))
 }
 
 // costOfShares makes two hundred shares and deletes them, and gives the processor time of one
 // for each, beyond what the cluster uses when nothing happens.
-func (c *cluster) costOfShares() (made, deleted time.Duration) {
+func (c *cluster) costOfShares() (made, deleted processorTime) {
 	c.t.Helper()
 	const rest = time.Minute       // what is done now and then is done each minute
 	<-time.After(10 * time.Second) // what was begun before comes to its end
 	start, begun := c.processorTime(), time.Now()
 	<-time.After(rest)
-	idle := float64(c.processorTime()-start) / float64(time.Since(begun))
+	idle := c.processorTime().minus(start).times(1 / time.Since(begun).Seconds())
 	shares := make([]*tarnv1.Share, 200)
-	cost := func(work func()) time.Duration {
+	cost := func(work func()) processorTime {
 		start, begun := c.processorTime(), time.Now()
 		work()
-		used := c.processorTime() - start - time.Duration(idle*float64(time.Since(begun)))
-		return (used / time.Duration(len(shares))).Round(10 * time.Microsecond)
+		return c.processorTime().minus(start).minus(idle.times(time.Since(begun).Seconds())).times(1 / float64(len(shares)))
 	}
 	made = cost(func() {
 		for i := range shares {
@@ -103,9 +121,8 @@ func (c *cluster) available(shares int) {
 	})
 }
 
-// processorTime is that of all nodes and of the programs that they have run, such as zfs,
-// since they began, in steps of 10 ms.
-func (c *cluster) processorTime() (sum time.Duration) {
+// processorTime is that of all nodes since they began, in steps of 10 ms.
+func (c *cluster) processorTime() (sum processorTime) {
 	c.t.Helper()
 	for _, n := range c.Nodes() {
 		_, pid := c.State(n.Name)
@@ -115,12 +132,12 @@ func (c *cluster) processorTime() (sum time.Duration) {
 		}
 		// The command in parentheses may hold anything; fields are counted after it.
 		fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
-		for _, field := range fields[11:15] { // user and system, of the process and of its children
-			ticks, err := strconv.Atoi(field)
+		for i, part := range []*time.Duration{&sum.nodes, &sum.nodes, &sum.tools, &sum.tools} { // user and system, of the process and of its children
+			ticks, err := strconv.Atoi(fields[11+i])
 			if err != nil {
 				c.t.Fatal(err)
 			}
-			sum += time.Duration(ticks) * 10 * time.Millisecond
+			*part += time.Duration(ticks) * 10 * time.Millisecond
 		}
 	}
 	return sum

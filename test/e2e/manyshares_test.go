@@ -58,7 +58,7 @@ func (c *cluster) stage(what string, shares int, work func()) {
 	used, begun := c.processorTime(), time.Now()
 	work()
 	c.t.Logf("FIGURE %d shares %s in %s, %s of processor time each", shares, what,
-		time.Since(begun).Round(time.Second), ((c.processorTime() - used) / time.Duration(shares)).Round(100*time.Microsecond))
+		time.Since(begun).Round(time.Second), (c.processorTime().minus(used).all() / time.Duration(shares)).Round(100*time.Microsecond))
 }
 
 // count waits until so many replicas are as asked for.
