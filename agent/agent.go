@@ -109,6 +109,7 @@ func (a *Agent) join(cfg Config, peers *peers, held *heldSettings, counters *met
 	if a.pools, err = newHostPools(cfg, a.storage, a.exports, a.workers, counters, news, held.again); err != nil {
 		return err
 	}
+	a.pools.orphans.Leased = a.lease.covers
 	if a.streams, err = newStreams(cfg, peers, a.storage, a.pools, a.workers, a.liveness, counters); err != nil {
 		return err
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tarn/internal/config"
+	"tarn/internal/machine"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -140,6 +141,8 @@ type HelperConfig struct {
 	// User that the agent runs as, by name or number: the only one that is served.
 	// Default tarn-agent.
 	User string `toml:"user"`
+	// Adopt lets datasets of the pools outside of Base be taken over and given back.
+	Adopt bool `toml:"adopt"`
 	// DataDir is the helper's own, for root alone: export table, dead-man's hand-over.
 	// Default /var/lib/tarn-helper.
 	DataDir string `toml:"data_dir"`
@@ -227,7 +230,7 @@ func (c Config) Defaults() Config {
 	c.Stream.MaxStreams = cmp.Or(c.Stream.MaxStreams, 64)
 	c.Stream.PlainAdvertise = cmp.Or(c.Stream.PlainAdvertise, c.Stream.PlainListen)
 	if c.Machine == "" {
-		c.Machine = thisMachine()
+		c.Machine = machine.Boot()
 	}
 	c.Log = c.Log.Defaults()
 	pools := make([]PoolConfig, len(c.Pools))

@@ -68,6 +68,9 @@ func (e *examiner) previewRetention(ctx context.Context, q *tarnv1.RetentionQues
 
 // foreseeAdoption says what taking a dataset over would come to.
 func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
+	if len(q.GetCopyOf()) > 0 {
+		return e.foreseeCopy(ctx, q)
+	}
 	pool, _, _ := strings.Cut(q.GetDataset(), "/")
 	if _, ok := e.cfg.pool(pool); !ok {
 		return nil, fmt.Errorf("pool %s is none of this host's: %w", pool, errNotHere)
@@ -76,7 +79,36 @@ func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 	if err != nil {
 		return nil, fmt.Errorf("look at the dataset: %w", err)
 	}
+	if h := e.cfg.Helper; found.GetObstacle() == "" && h.Socket != "" && !h.Adopt && path.Dir(q.GetDataset()) != e.cfg.root(pool) {
+		found.Obstacle = "the helper may not touch datasets outside of " + e.cfg.root(pool) +
+			": write `adopt = true` below [helper] in /etc/tarn/agent.toml, then `systemctl restart tarn-agent`"
+	}
+	found.Dataset = q.GetDataset()
 	return found, nil
+}
+
+// foreseeCopy looks at the dataset that has the newest of the snapshots in question, and is none of tarn's.
+func (e *examiner) foreseeCopy(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
+	holders := map[uint64]string{}
+	for _, p := range e.cfg.Pools {
+		all, err := e.storage.VersionsBelow(ctx, p.Name)
+		if err != nil {
+			return nil, fmt.Errorf("list the snapshots of %s: %w", p.Name, err)
+		}
+		for name, versions := range all {
+			for _, v := range versions {
+				if v.Kind == zfs.KindSnapshot && !strings.HasPrefix(name, e.cfg.root(p.Name)+"/") {
+					holders[uint64(v.GUID)] = max(holders[uint64(v.GUID)], name)
+				}
+			}
+		}
+	}
+	for _, guid := range q.GetCopyOf() {
+		if name := holders[guid]; name != "" {
+			return e.foreseeAdoption(ctx, &tarnv1.ManageQuestion{Dataset: name, Secondary: true, Encrypted: q.GetEncrypted()})
+		}
+	}
+	return &tarnv1.ManageFinding{}, nil
 }
 
 // foreseeBase says how a dataset that is elsewhere would go on from a replica here.

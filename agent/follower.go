@@ -67,6 +67,26 @@ func (f *follower) Run(ctx context.Context) error {
 	}
 }
 
+// begin registers the host. If the control plane does not answer within patience, the replicas
+// that the agent before was serving go on meanwhile.
+func (f *follower) begin(ctx context.Context, patience time.Duration) error {
+	if resumed := f.lease.resumed; len(resumed) > 0 {
+		done := make(chan struct{})
+		late := time.AfterFunc(patience, func() {
+			defer close(done)
+			f.log.Warn("the control plane does not answer; what this host may write is served without it", "replicas", len(resumed))
+			f.lease.follow(resumed)
+			f.workers.apply(assigned.Set{Assignments: resumed})
+		})
+		defer func() {
+			if !late.Stop() {
+				<-done
+			}
+		}()
+	}
+	return f.enlist(ctx)
+}
+
 // enlist registers the host, as a part of this loop.
 func (f *follower) enlist(ctx context.Context) error {
 	f.live.rest(loopFollow) // the storage says what it can do
@@ -107,5 +127,6 @@ func (f *follower) assign(set assigned.Set, purges []*tarnv1.PurgeOrder) {
 	f.reports.expect(set.Revision, set.Assignments)
 	f.purges.Want(purges)
 	f.workers.apply(set)
+	f.lease.saved.changed.send()
 	f.held.assigned(len(set.Assignments))
 }

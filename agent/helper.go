@@ -68,6 +68,9 @@ func RunHelper(ctx context.Context, cfg Config, o HelperOptions) error {
 			return err
 		}
 		serve.Exporter = exporter
+		if serve.Policy.Adopted, err = privsep.OpenAdopted(cfg.Helper.DataDir, cfg.Helper.Adopt); err != nil {
+			return err
+		}
 		group.Go(func() error { return exporter.Run(ctx) })
 	}
 	listener, err := privsep.Listen(ctx, socket, uid)

@@ -4,13 +4,15 @@ import (
 	"regexp"
 	"runtime"
 	"testing"
+
+	"tarn/internal/machine"
 )
 
 // Two lives of an agent are of one machine, and the control plane is told of which.
 func TestMachineIsTold(t *testing.T) {
 	want := ""
 	if runtime.GOOS == "linux" {
-		want = thisMachine()
+		want = machine.Boot()
 		if !regexp.MustCompile("^[0-9a-f]{32}$").MatchString(want) {
 			t.Fatalf("this machine is %q", want)
 		}

@@ -2,14 +2,18 @@ package agent
 
 import (
 	"cmp"
+	"context"
 	"fmt"
+	"path"
 	"path/filepath"
 	"slices"
 	"time"
 
+	"connectrpc.com/connect"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"tarn/agent/lease"
+	"tarn/controlplane/client"
 	"tarn/metrics"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -21,6 +25,9 @@ type hostLease struct {
 	deadman *lease.Deadman // nil: nothing enforces the lease
 	workers *workers
 	actions *prometheus.CounterVec
+	saved   *savedRights
+	// resumed are the assignments of the rights that the agent before has left.
+	resumed []*tarnv1.Assignment
 }
 
 func newHostLease(cfg Config, control *controlLink, workers *workers, live *liveness, clones *cloneGuard, counters *metrics.Agent, news signal) (*hostLease, error) {
@@ -30,16 +37,44 @@ func newHostLease(cfg Config, control *controlLink, workers *workers, live *live
 		return nil, err
 	}
 	l.Keeper, err = lease.NewKeeper(lease.Config{
-		HostID: control.host, SessionID: control.session, Renewer: control, Guard: guard,
+		HostID: control.host, SessionID: control.session, Renewer: renewer{control}, Guard: guard,
 		Every: cfg.Lease.Renew, Margin: cfg.Lease.Margin, Logger: cfg.Logger,
 		Beat: live.turn, AnotherLife: clones.supersede,
-		Renewed: func(result string) { counters.LeaseRenewals.WithLabelValues(result).Inc() },
+		Renewed: func(result string) {
+			counters.LeaseRenewals.WithLabelValues(result).Inc()
+			l.saved.changed.send()
+		},
 		Moved: func(gained, lost int) {
 			counters.LeaseTransitions.WithLabelValues("gained").Add(float64(gained))
 			counters.LeaseTransitions.WithLabelValues("lost").Add(float64(lost))
 		},
 	})
+	l.saved = &savedRights{
+		dir: filepath.Join(cfg.DataDir, rightsDir), machine: cfg.Machine, keeper: l.Keeper, workers: workers,
+		changed: make(signal, 1), log: cfg.Logger, files: map[string]*tarnv1.Assignment{},
+	}
+	if err == nil && !clones.superseded() {
+		l.resumed, err = l.saved.load(l.deadman)
+	}
 	return l, err
+}
+
+// renewer asks the control plane for leases.
+type renewer struct{ control *controlLink }
+
+// RenewLease implements lease.Renewer.
+func (r renewer) RenewLease(ctx context.Context, req *tarnv1.RenewLeaseRequest) (*tarnv1.RenewLeaseResponse, error) {
+	resp, err := r.control.RenewLease(ctx, req)
+	if _, follower := client.Detail[*tarnv1.NotLeader](err); !follower && connect.CodeOf(err) == connect.CodeFailedPrecondition {
+		return nil, fmt.Errorf("%w: %w", lease.ErrReplaced, err)
+	}
+	return resp, err
+}
+
+// covers reports that a dataset may be written now.
+func (l *hostLease) covers(dataset string) bool {
+	r, ok := l.Right(path.Base(dataset))
+	return ok && r.Target.Dataset == dataset && l.Held(r.ShareID, r.ReplicaID, r.Epoch)
 }
 
 // openDeadman prepares the dead-man, if there is to be one.

@@ -91,7 +91,7 @@ func newRenewer(cfg Config, peers *peers) (*identity.Renewer, error) {
 	return identity.NewRenewer(identity.RenewerConfig{
 		Dir: cfg.PKIDir, Material: peers.material, Logger: cfg.Logger,
 		Sign: func(ctx context.Context, csr []byte) ([]byte, error) {
-			return client.Renew(ctx, client.Config{Addresses: peers.control.client.Nodes(), TLS: peers.controlTLS(), Logger: cfg.Logger}, csr)
+			return client.RenewChain(ctx, client.Config{Addresses: peers.control.client.Nodes(), TLS: peers.controlTLS(), Logger: cfg.Logger}, csr)
 		},
 	})
 }

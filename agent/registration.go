@@ -78,14 +78,14 @@ func (m *measured) features(ctx context.Context, cfg Config) map[string]string {
 	able, err := m.Capabilities(ctx)
 	if err != nil {
 		cfg.Logger.Error("storage does not tell what it can do", "err", err)
-		return map[string]string{"storage_engine": cfg.Storage}
+		return map[string]string{"storage_engine": cfg.Storage, standingFeature: "true"}
 	}
 	all := map[string]string{"storage_engine": able.Engine, "storage_version": able.Version}
 	for name, on := range map[string]bool{
 		"zfs_resume": able.Resume, "zfs_bookmarks": able.Bookmarks, "zfs_written": able.Written,
 		"zfs_multi_snapshot": able.MultiSnapshot, "zfs_holds_listed": able.HoldsListed, "zfs_clones": able.Clones,
 		"zfs_compressed": able.Compressed, "zfs_large_blocks": able.LargeBlocks, "zfs_raw": able.Raw,
-		encryptionFeature: able.Encryption, revertFeature: true,
+		encryptionFeature: able.Encryption, revertFeature: true, standingFeature: true,
 	} {
 		all[name] = strconv.FormatBool(on)
 	}
@@ -95,6 +95,10 @@ func (m *measured) features(ctx context.Context, cfg Config) map[string]string {
 
 // revertFeature tells that this agent can take a share back to a snapshot.
 const revertFeature = "revert_to_snapshot_support"
+
+// standingFeature tells that this agent knows standing rights. The leader takes a host without it
+// for one that has none.
+const standingFeature = "standing_rights"
 
 // encryptionFeature is what types with tarn:encryption=on ask of a host.
 const encryptionFeature = "tarn:encryption"

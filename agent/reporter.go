@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -77,6 +79,8 @@ func (r *reporter) once(ctx context.Context, full bool) (want bool, err error) {
 	req := r.reports.compose(full)
 	req.HostId, req.SessionId = r.control.host, r.control.session
 	req.FenceClass, req.FenceTrouble = r.lease.enforcedBy()
+	req.SentAt, req.CertificateEndsAt = timestamppb.Now(), timestamppb.New(r.peers.material.NotAfter())
+	r.lease.saved.tellEnded(req.GetReplicas())
 	if full {
 		req.Pools = poolReports(r.pools.Status())
 	}

@@ -16,6 +16,10 @@ import (
 // retireTimeout bounds the unmounting at the end; the dead-man does what is left.
 const retireTimeout = 10 * time.Second
 
+// ErrRestart, as the cause of the end of Run's context, says that another agent follows at once.
+// Shares then stay served, until their leases end.
+var ErrRestart = errors.New("the agent is started again")
+
 // Run takes part in the cluster until ctx ends. Then the workers stop, what this
 // host serves for writing is unmounted, and the storage is closed; demotion is
 // not for an agent to decide. It returns nil after a clean end. When another life of the
@@ -31,7 +35,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	context.AfterFunc(lasting, stop)
 	a.services(lasting, services)
 	err := a.live(ctx, lasting, services)
-	err = errors.Join(err, a.retire())
+	err = errors.Join(err, a.end(errors.Is(context.Cause(ctx), ErrRestart)))
 	stopLasting()
 	err = errors.Join(err, services.Wait())
 	return errors.Join(err, a.storage.Close())
@@ -76,8 +80,8 @@ func (a *Agent) services(ctx context.Context, group *errgroup.Group) {
 	}
 }
 
-// guard runs the dead-man. It begins when nothing is writable: its first helper says that
-// there is nothing to guard, and what backed an earlier one, which may be dead, lets go.
+// guard runs the dead-man. It begins when nothing is writable without a right: its first helper
+// says that there is nothing else to guard, and what backed an earlier one, which may be dead, lets go.
 func (a *Agent) guard(ctx context.Context, group *errgroup.Group) {
 	if a.lease.deadman != nil {
 		group.Go(func() error { return a.lease.deadman.Run(ctx) })
@@ -92,7 +96,7 @@ func (a *Agent) serveOthers(ctx context.Context, group *errgroup.Group) {
 	}
 }
 
-// begin makes sure that nothing is writable.
+// begin makes sure that nothing is writable without a right.
 func (a *Agent) begin(ctx context.Context) error {
 	if here, ok := a.exports.(export.Recorder); ok {
 		if err := export.Succeed(ctx, a.cfg.DataDir, here); err != nil {
@@ -107,9 +111,11 @@ func (a *Agent) begin(ctx context.Context) error {
 func (a *Agent) work(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	a.workers.begin(ctx)
-	group.Go(func() error { return runAll(ctx, a.lease.Run, a.streams.feed.Run, a.pools.Run, a.nfs.run) })
 	group.Go(func() error {
-		if err := a.follower.enlist(ctx); err != nil {
+		return runAll(ctx, a.lease.Run, a.lease.saved.run, a.streams.feed.Run, a.pools.Run, a.nfs.run)
+	})
+	group.Go(func() error {
+		if err := a.follower.begin(ctx, a.cfg.Lease.Renew); err != nil {
 			return ended(ctx, err)
 		}
 		return runAll(ctx, a.follower.host.Run, a.reporter.Run, a.follower.Run)
@@ -118,6 +124,18 @@ func (a *Agent) work(ctx context.Context) error {
 	// Only now, when nobody starts workers any more, can their end be awaited.
 	a.workers.wait()
 	return err
+}
+
+// end leaves the shares to the next agent, or takes them out of reach. Without a dead-man nothing
+// would end their leases if that agent did not come.
+func (a *Agent) end(restart bool) error {
+	a.lease.Release()
+	restart = restart && a.lease.deadman != nil && !a.clones.superseded()
+	err := a.lease.saved.save(restart)
+	if restart && err == nil {
+		return nil
+	}
+	return errors.Join(err, a.retire())
 }
 
 // retire ends what clients can write. The dead-man keeps what could not be

@@ -25,14 +25,15 @@ const (
 func (n *Node) openLeader() error {
 	var err error
 	n.loop, err = reconcile.NewLoop(reconcile.Config{
-		State:    n.fsm,
-		Proposer: n.commands,
-		Soft:     n.soft,
-		Leases:   n.leases,
-		Policy:   n.policy(),
-		NewID:    newID,
-		Logger:   n.log,
-		Promoted: n.failedOver,
+		State:     n.fsm,
+		Proposer:  n.commands,
+		Soft:      n.soft,
+		Leases:    n.leases,
+		Policy:    n.policy(),
+		NewID:     newID,
+		ThirdVote: n.quorum.ThirdVote,
+		Logger:    n.log,
+		Promoted:  n.failedOver,
 		Observe: func(took time.Duration, _ int) {
 			n.counters.ReconcileDuration.WithLabelValues().Observe(took.Seconds())
 		},

@@ -43,6 +43,7 @@ type Node struct {
 	stream    *consensus.StreamLayer
 	consensus *consensus.Node
 	peers     *peers
+	quorum    *quorum
 	commands  *commandLog
 	gate      *versionGate
 	loop      *reconcile.Loop
@@ -67,7 +68,7 @@ func New(cfg Config) (*Node, error) {
 		return nil, fmt.Errorf("configuration: %w", err)
 	}
 	n := &Node{cfg: cfg}
-	for _, step := range []func() error{n.openIdentity, n.openState, n.openConsensus, n.openLeader, n.openGossip, n.openAPI} {
+	for _, step := range []func() error{n.openIdentity, n.openState, n.openConsensus, n.openQuorum, n.openLeader, n.openGossip, n.openAPI} {
 		if err := step(); err != nil {
 			return nil, err
 		}
@@ -146,6 +147,8 @@ func (n *Node) openConsensus() error {
 		VerifySnapshot:    verifySnapshot,
 		Lead:              n.lead,
 		Peers:             n.peers,
+		Awaited:           func(id string) bool { return n.quorum.Awaits(id) },
+		HandOver:          true,
 		Join:              n.cfg.Join,
 		BootstrapExpect:   n.cfg.BootstrapExpect,
 		Timeouts:          n.cfg.Raft.timeouts(),
@@ -189,7 +192,7 @@ func (n *Node) openAPI() error {
 	if n.audit, err = audit.Open(AuditDir(n.cfg.DataDir), n.id, n.log); err != nil {
 		return err
 	}
-	n.stream.Refused, n.stream.Revoked = n.refusedRaft, n.revoked
+	n.stream.Refused, n.stream.Revoked = n.refusedRaft, func(id string) bool { return n.revoked(id) || n.quorum.Excludes(id) }
 	if n.policies, err = loadPolicy(n.cfg.PolicyFile); err != nil {
 		return err
 	}
@@ -212,6 +215,7 @@ func (n *Node) openAPI() error {
 		Log:           n.commands,
 		Cluster:       n.consensus,
 		Membership:    n.consensus,
+		Quorum:        n.quorum,
 		Soft:          n.soft,
 		Leases:        n.leases,
 		Authority:     api.Authority{CA: n.authority, CAHash: caHash, Addresses: n.addresses},
@@ -251,8 +255,8 @@ func (n *Node) addresses() []string {
 	return out
 }
 
-// Run serves until ctx ends, then stops in order and returns nil. An error means
-// that the node must not go on: its log, its state machine or its port failed.
+// Run serves until ctx ends, then stops in order and returns nil. An error but ErrRestart
+// means that the node must not go on: its log, its state machine or its port failed.
 func (n *Node) Run(ctx context.Context) error {
 	socket, err := n.socket()
 	if err != nil {
@@ -278,6 +282,8 @@ func (n *Node) Run(ctx context.Context) error {
 	group.Go(func() error { return n.followPolicy(ctx) })
 	group.Go(func() error { return n.followRevocations(ctx, l) })
 	group.Go(func() error { return n.gossip.Run(ctx) })
+	group.Go(func() error { return n.quorum.Run(ctx) })
+	group.Go(func() error { return n.tellWaiting(ctx) })
 	if err := errors.Join(group.Wait(), n.audit.Close()); err != nil {
 		return fmt.Errorf("control-plane node %s: %w", n.id, err)
 	}

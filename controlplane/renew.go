@@ -34,5 +34,5 @@ func (n *Node) signOwn(_ context.Context, csr []byte) ([]byte, error) {
 
 // askToSign asks the other control nodes: this one has no ca.key.
 func (n *Node) askToSign(ctx context.Context, csr []byte) ([]byte, error) {
-	return client.Renew(ctx, client.Config{Addresses: n.addresses(), TLS: n.material.ClientConfig(identity.RoleControl), Logger: n.log}, csr)
+	return client.RenewChain(ctx, client.Config{Addresses: n.addresses(), TLS: n.material.ClientConfig(identity.RoleControl), Logger: n.log}, csr)
 }

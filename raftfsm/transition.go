@@ -60,14 +60,17 @@ func (tx *txn) moveHost(t *raftv1.HostTransition) bool {
 }
 
 func (tx *txn) moveShare(t *raftv1.ShareTransition) bool {
-	if t.GetFound() != nil {
+	switch {
+	case t.GetFound() != nil:
 		return tx.foundEpochs(t)
-	}
-	if t.GetRootRevision() != 0 {
+	case t.GetRootRevision() != 0:
 		return tx.rootDone(t)
-	}
-	if t.GetRevertedEpoch() != 0 {
+	case t.GetRevertedEpoch() != 0:
 		return tx.reverted(t)
+	case t.GetIsolation() != nil:
+		return tx.changeIsolation(t)
+	case t.GetForeignEpoch() != 0:
+		return tx.passEpoch(t)
 	}
 	s, ok := tx.s.Share(t.GetId())
 	pending := s.GetPendingSizeGib()

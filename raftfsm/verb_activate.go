@@ -103,6 +103,9 @@ func (tx *txn) checkLeaseProof(s *tarnv1.Share) *Error {
 		return nil
 	}
 	h, _ := tx.s.Host(owner.GetHostId())
+	if MayStand(s) {
+		return refuse(FailedPrecondition, "proof", "host %s serves the share without a lease; attest that the host is down instead", h.GetName())
+	}
 	switch h.GetFenceClass() {
 	case tarnv1.FenceClass_FENCE_CLASS_HELPER, tarnv1.FenceClass_FENCE_CLASS_KERNEL, tarnv1.FenceClass_FENCE_CLASS_WATCHDOG:
 		return nil

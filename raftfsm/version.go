@@ -24,8 +24,8 @@ const (
 	Version6 = 6
 	// Version7 has extra specs of single shares, forced promotions that begin as planned ones,
 	// losses that are kept, orders to destroy replicas' data, zones of pools, people who are more
-	// than their names, and shares that are locked, deleted softly or reverted. It bounds what one
-	// thing of a member's can hold.
+	// than their names, and shares that are locked, deleted softly, reverted or served in isolation.
+	// It bounds what one thing of a member's can hold.
 	Version7 = 7
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version7
@@ -39,9 +39,11 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 		return v.SetCommandVersion.GetVersion()
 	case *raftv1.Command_Transitions:
 		t := v.Transitions
-		rooted := slices.ContainsFunc(t.GetShares(), func(s *raftv1.ShareTransition) bool { return s.GetRootRevision() != 0 || s.GetRevertedEpoch() != 0 })
+		seven := slices.ContainsFunc(t.GetShares(), func(s *raftv1.ShareTransition) bool {
+			return s.GetRootRevision() != 0 || s.GetRevertedEpoch() != 0 || s.GetIsolation() != nil || s.GetForeignEpoch() != 0
+		})
 		found := slices.ContainsFunc(t.GetShares(), func(s *raftv1.ShareTransition) bool { return s.GetFound() != nil })
-		return versionWith(rooted || len(t.GetRemovals()) > 0, found || len(t.GetPurges()) > 0)
+		return versionWith(seven || len(t.GetRemovals()) > 0, found || len(t.GetPurges()) > 0)
 	case *raftv1.Command_PromoteReplica:
 		return promotionVersion(v.PromoteReplica)
 	case *raftv1.Command_CancelPromotion:

@@ -16,8 +16,9 @@ var arrows = map[string][]string{
 	// controlplane/backup, controlplane/audit: saved states and audit files are read without a cluster.
 	"cmd/tarn": {"cmd/tarn", "controlplane", "controlplane/audit", "controlplane/backup", "controlplane/client", "controlplane/identity", "controlplane/schedule",
 		"agent", "agent/lease", "zfs/dirzfs", "metrics", "docs", "proto/tarn/v1"},
-	"docs": {},
-	"controlplane": {"controlplane/api", "controlplane/keystone", "controlplane/gate", "controlplane/audit", "controlplane/backup", "controlplane/policy", "controlplane/client", "controlplane/consensus", "controlplane/identity", "controlplane/observe",
+	"docs":              {},
+	"controlplane/pair": {"controlplane/consensus", "proto/tarn/v1"},
+	"controlplane": {"controlplane/api", "controlplane/pair", "controlplane/keystone", "controlplane/gate", "controlplane/audit", "controlplane/backup", "controlplane/policy", "controlplane/client", "controlplane/consensus", "controlplane/identity", "controlplane/observe",
 		"controlplane/reconcile", "controlplane/assignment", "controlplane/schedule", "controlplane/stonith",
 		"raftfsm", "controlplane/gossip", "controlplane/gossip/control", "metrics", "proto/tarn/v1", "proto/tarn/raft/v1"},
 	"controlplane/gate": {"controlplane/audit", "controlplane/keystone", "controlplane/client", "controlplane/consensus", "controlplane/identity", "controlplane/policy", "controlplane/schedule",

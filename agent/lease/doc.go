@@ -8,6 +8,8 @@
 // the dead-man, a process of its own that outlives a killed or stopped agent,
 // unmounts regardless. No lease is used before the dead-man has confirmed its end.
 //
+// A standing right has no end in time, and the dead-man does not guard it while it lasts.
+//
 // Of tarn the package imports proto and internal/durable only. docs/fencing.md has the rules
 // of leases. Wall clocks decide nothing here.
 package lease

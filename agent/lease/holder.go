@@ -17,12 +17,17 @@ type Holder struct {
 	// beat is when Look was last called; grants of requests sent before fresh are void.
 	beat, fresh time.Duration
 	released    bool
+	// unguarded are standing rights that have ended, and of which the guard has not been told.
+	unguarded []Share
 }
 
 // grant is the right to write one share until an instant.
 type grant struct {
 	share       Share
 	sent, until time.Duration
+	// standing: until does not count. ended is LeaseShare.ends_standing.
+	standing bool
+	ended    uint64
 }
 
 // Asked is one request for the lease, as it left.
@@ -54,7 +59,7 @@ func (h *Holder) Want(shares []Share) (news bool) {
 	h.wanted = next
 	for id, g := range h.grants {
 		if next[id] != g.share {
-			delete(h.grants, id)
+			h.end(g)
 		}
 	}
 	return news
@@ -106,13 +111,38 @@ func (h *Holder) Take(granted []Share, asked Asked, until time.Duration) {
 	}
 }
 
+// Stand notes which of the rights that Take has just recorded are standing ones, and returns their
+// targets. The guard has to forget those.
+func (h *Holder) Stand(answer *tarnv1.RenewLeaseResponse, asked Asked) (standing []Target) {
+	for _, said := range answer.GetGranted() {
+		g, ok := h.grants[said.GetReplicaId()]
+		if !ok || g.sent != asked.Sent || g.share.Epoch != said.GetEpoch() {
+			continue
+		}
+		g.standing, g.ended = said.GetStanding(), said.GetEndsStanding()
+		h.grants[said.GetReplicaId()] = g
+		if g.standing {
+			standing = append(standing, g.share.Target)
+		}
+	}
+	return standing
+}
+
+// end drops a grant.
+func (h *Holder) end(g grant) {
+	delete(h.grants, g.share.ReplicaID)
+	if g.standing {
+		h.unguarded = append(h.unguarded, g.share)
+	}
+}
+
 // Revoke ends rights that the leader says are over, unless the assignment has
 // meanwhile moved on to another epoch.
 func (h *Holder) Revoke(revoked []*tarnv1.LeaseShare, asked Asked) {
 	for _, x := range revoked {
 		s, ok := asked.Shares[x.GetReplicaId()]
 		if g, held := h.grants[x.GetReplicaId()]; ok && held && g.share == s {
-			delete(h.grants, s.ReplicaID)
+			h.end(g)
 		}
 	}
 }
@@ -136,9 +166,9 @@ func (h *Holder) Held(shareID, replicaID string, epoch uint64, now time.Duration
 	return ok && g.share.ShareID == shareID && g.share.Epoch == epoch && h.valid(g, now)
 }
 
-// valid is the law: sent before no pause, the margin not reached, the watch alive.
+// valid is the law: a standing right, or sent before no pause, the margin not reached, the watch alive.
 func (h *Holder) valid(g grant, now time.Duration) bool {
-	return !h.released && g.sent >= h.fresh && now < g.until-h.margin && now-h.beat <= h.margin
+	return !h.released && (g.standing || g.sent >= h.fresh && now < g.until-h.margin && now-h.beat <= h.margin)
 }
 
 // held are the replicas that may be written now.
@@ -155,7 +185,7 @@ func (h *Holder) held(now time.Duration) map[string]bool {
 // deadline is when the first of the held leases ends, the margin not taken off.
 func (h *Holder) deadline(now time.Duration) (first time.Duration, found bool) {
 	for _, g := range h.grants {
-		if h.valid(g, now) && (!found || g.until < first) {
+		if h.valid(g, now) && !g.standing && (!found || g.until < first) {
 			first, found = g.until, true
 		}
 	}

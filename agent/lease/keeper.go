@@ -147,6 +147,7 @@ func (k *Keeper) Want(shares []Share) {
 		}
 	}
 	k.mu.Unlock()
+	k.guardEnded(context.Background())
 	if news {
 		k.renewSoon()
 	}

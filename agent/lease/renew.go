@@ -63,6 +63,9 @@ func (k *Keeper) tell(err error, failing bool) bool {
 	return err != nil
 }
 
+// ErrReplaced is how a Renewer says that the leader has another session for this host.
+var ErrReplaced = errors.New("another agent has registered as this host")
+
 var (
 	errStale     = errors.New("answer carries another nonce")
 	errUnguarded = errors.New("dead-man did not confirm the new deadline")
@@ -80,6 +83,9 @@ func (k *Keeper) renew(ctx context.Context, all bool) error {
 		return nil // nothing was lost by it
 	}
 	if err != nil {
+		if errors.Is(err, ErrReplaced) {
+			k.replaced(ctx)
+		}
 		k.config.Renewed("failed")
 		return err
 	}
@@ -92,11 +98,12 @@ func (k *Keeper) renew(ctx context.Context, all bool) error {
 		return nil
 	}
 	k.revoke(resp.GetRevoked(), asked)
-	if err := k.arm(ctx, granted, until); err != nil {
+	k.guardEnded(ctx)
+	if err := k.arm(ctx, leased(granted, resp), until); err != nil {
 		k.config.Renewed("unguarded")
 		return errors.Join(errUnguarded, err)
 	}
-	k.take(granted, asked, until)
+	k.take(granted, asked, until, resp)
 	if len(granted) < len(asked.Shares) {
 		k.config.Renewed("partial")
 		return nil
@@ -166,10 +173,13 @@ func (k *Keeper) arm(ctx context.Context, shares []Share, until time.Duration) e
 	return k.config.Guard.Arm(ctx, armed)
 }
 
-func (k *Keeper) take(granted []Share, asked Asked, until time.Duration) {
+func (k *Keeper) take(granted []Share, asked Asked, until time.Duration, answer *tarnv1.RenewLeaseResponse) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.holder.Take(granted, asked, until)
+	if standing := k.holder.Stand(answer, asked); len(standing) > 0 && k.config.Guard != nil {
+		k.config.Guard.Disarm(standing...)
+	}
 	k.announce()
 }
 

@@ -36,8 +36,9 @@ type Orphans struct {
 	Exports  replicate.Exporter
 	Roots    map[string]string // by pool: the dataset above all replicas
 	Replicas Replicas
-	Wake     <-chan struct{} // has Run look again
-	Told     func()          // hears that there may be something new to Tell
+	Wake     <-chan struct{}           // has Run look again
+	Told     func()                    // hears that there may be something new to Tell
+	Leased   func(dataset string) bool // it may be written now; nil: none may
 	Log      *slog.Logger
 
 	mu    sync.Mutex
@@ -187,7 +188,7 @@ func withdraw(ctx context.Context, storage replicate.Mounter, exports replicate.
 	return storage.Unmount(ctx, d.Name, false)
 }
 
-// writable are tarn's datasets of a pool that are mounted and could be written.
+// writable are tarn's datasets of a pool that are mounted and could be written, and may not.
 func (o *Orphans) writable(ctx context.Context, pool string) ([]zfs.Dataset, error) {
 	root := o.Roots[pool]
 	list, err := o.Storage.Datasets(ctx, root)
@@ -195,13 +196,12 @@ func (o *Orphans) writable(ctx context.Context, pool string) ([]zfs.Dataset, err
 		return nil, nil
 	}
 	return slices.DeleteFunc(list, func(d zfs.Dataset) bool {
-		return !isReplica(d, root) || !d.Mounted || d.ReadOnly
+		return !isReplica(d, root) || !d.Mounted || d.ReadOnly || o.Leased != nil && o.Leased(d.Name)
 	}), err
 }
 
-// Quiesce takes every writable dataset of tarn's in some pools out of reach, assigned
-// or not: at the start, when there is no lease yet, and at the end, when there is
-// none any more.
+// Quiesce takes the writable datasets of tarn in some pools out of reach, assigned or not, unless
+// they are Leased. It is for the start and the end of an agent.
 func (o *Orphans) Quiesce(ctx context.Context, pools ...string) error {
 	var problems []error
 	for _, pool := range pools {

@@ -69,7 +69,8 @@ func (p Policy) place(dataset string) string {
 func (p Policy) placed(dataset string, assignments []string) error {
 	for _, a := range assignments {
 		dir, ok := strings.CutPrefix(a, "mountpoint=")
-		if ok && dir != "none" && (dir == "" || dir != p.place(dataset)) {
+		former := p.kind(dataset) == kindReplica && p.Adopted.mountedAt(dir)
+		if ok && dir != "none" && !former && (dir == "" || dir != p.place(dataset)) {
 			return fmt.Errorf("%.300q is not where dataset %s is mounted", dir, dataset)
 		}
 	}

@@ -20,13 +20,15 @@ type Pool struct {
 	Mountpoint string
 }
 
-// Policy is what calls are held against. It is a value and has no state.
+// Policy is what calls are held against.
 type Policy struct {
 	Pools []Pool
 	// Base is the dataset below each pool that holds the replicas, one component.
 	Base string
 	// KeyDir holds the keys of encrypted shares; "": none are loaded.
 	KeyDir string
+	// Adopted are datasets outside of the base; nil: there are none.
+	Adopted *Adopted
 
 	also  []string // assignments that tests need besides
 	trees bool     // datasets of any depth, which the engine's tests make
@@ -148,6 +150,9 @@ func (p Policy) mountable(dir string) error {
 	if !filepath.IsAbs(dir) || filepath.Clean(dir) != dir || strings.ContainsAny(dir, "\x00\n") {
 		return fmt.Errorf("%.300q is not a clean absolute path", dir)
 	}
+	if p.Adopted.mountedAt(dir) {
+		return nil
+	}
 	for _, pool := range p.Pools {
 		if root := p.mounts(pool); dir == root || strings.HasPrefix(dir, root+"/") {
 			return nil
@@ -160,7 +165,7 @@ func (p Policy) mountable(dir string) error {
 // would export them all, and what is below one is its clients' to make, links to elsewhere
 // included, which servers follow.
 func (p Policy) exportable(dir string) error {
-	if err := p.mountable(dir); err != nil {
+	if err := p.mountable(dir); err != nil || p.Adopted.mountedAt(dir) {
 		return err
 	}
 	for _, pool := range p.Pools {

@@ -81,24 +81,29 @@ func named(list []byte, wanted zfs.GUID) (names []string) {
 // snapshotsOf lists GUIDs and names of the snapshots of a dataset and what is below it, as far
 // as depth says.
 func (s *Server) snapshotsOf(ctx context.Context, dataset string, depth ...string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience/2)
-	defer cancel()
 	args := append([]string{"list", "-Hp", "-t", "snapshot", "-o", "guid,name", "-r"}, depth...)
 	if !zfs.KernelModule() { // zfs-fuse, where list shows no exact numbers, and get what is no snapshot
 		args = append([]string{"get", "-Hp", "-o", "value,name", "-r"}, append(depth, "guid")...)
 	}
-	cmd, err := s.config.Command(toolZFS, append(args, dataset))
+	return s.zfs(ctx, append(args, dataset)...)
+}
+
+// zfs runs a command of the helper's own, and returns what it printed.
+func (s *Server) zfs(ctx context.Context, args ...string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, patience/2)
+	defer cancel()
+	cmd, err := s.config.Command(toolZFS, args)
 	if err != nil {
 		return nil, err
 	}
 	var out bytes.Buffer
 	cmd.Stdout = &out
 	if err := cmd.Start(); err != nil {
-		return nil, fmt.Errorf("list snapshots: %w", err)
+		return nil, fmt.Errorf("zfs %s: %w", args[0], err)
 	}
 	defer context.AfterFunc(ctx, func() { _ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) })()
 	if err := cmd.Wait(); err != nil {
-		return nil, fmt.Errorf("list snapshots of %s: %w", dataset, err)
+		return nil, fmt.Errorf("zfs %s %s: %w", args[0], args[len(args)-1], err)
 	}
 	return out.Bytes(), nil
 }

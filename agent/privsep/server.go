@@ -194,17 +194,11 @@ func (s *Server) handle(ctx context.Context, conn *net.UnixConn, asked call, fil
 
 // tool runs zfs(8) or zpool(8) on the caller's files.
 func (s *Server) tool(ctx context.Context, conn *net.UnixConn, asked call, files []*os.File) (changes bool, err error) {
-	changes, err = s.config.Policy.Check(asked.Verb, asked.Args)
-	if err != nil {
+	if changes, err = s.allow(ctx, asked); err != nil {
 		return changes, err
 	}
 	if len(files) != 3 {
 		return changes, fmt.Errorf("%w: %d files, three are needed", errMessage, len(files))
-	}
-	if token, ok := continued(asked.Args); ok && asked.Verb == toolZFS {
-		if err := s.checkContinued(ctx, token); err != nil {
-			return changes, err
-		}
 	}
 	cmd, err := s.config.Command(asked.Verb, asked.Args)
 	if err != nil {
@@ -224,6 +218,23 @@ func (s *Server) tool(ctx context.Context, conn *net.UnixConn, asked call, files
 		return changes, s.receiveScreened(ctx, conn, cmd, files)
 	}
 	return changes, follow(ctx, conn, cmd, files)
+}
+
+// allow holds a command against the policy, and against what is on the pools.
+func (s *Server) allow(ctx context.Context, asked call) (changes bool, err error) {
+	if asked.Verb != toolZFS {
+		return s.config.Policy.Check(asked.Verb, asked.Args)
+	}
+	if err := s.noteAdoption(ctx, asked.Args); err != nil {
+		return true, err
+	}
+	if changes, err = s.config.Policy.Check(asked.Verb, asked.Args); err != nil {
+		return changes, err
+	}
+	if token, ok := continued(asked.Args); ok {
+		return changes, s.checkContinued(ctx, token)
+	}
+	return changes, s.beforeRename(ctx, asked.Args)
 }
 
 // deadman starts the guard of leases in a session of its own: it outlives everybody.
@@ -291,7 +302,7 @@ func (s *Server) service(ctx context.Context, asked call) (a answer, changes boo
 	case verbRemount:
 		return a, true, s.remount(asked.Args)
 	case verbUnmount:
-		if err := one(s.config.Policy.Owned)(asked.Args); err != nil {
+		if err := one(s.config.Policy.orAdopted(s.config.Policy.Owned))(asked.Args); err != nil {
 			return a, true, fmt.Errorf("%w: %w", ErrRefused, err)
 		}
 		return a, true, zfs.Unmount(asked.Args[0])
@@ -319,7 +330,7 @@ func (s *Server) service(ctx context.Context, asked call) (a answer, changes boo
 }
 
 func (s *Server) remount(args []string) error {
-	err := two(oneOf("ro", "rw"), s.config.Policy.Owned)(args)
+	err := two(oneOf("ro", "rw"), s.config.Policy.orAdopted(s.config.Policy.Owned))(args)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrRefused, err)
 	}

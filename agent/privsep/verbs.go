@@ -31,9 +31,9 @@ var zfsVerbs = map[string]verb{
 	"set":     {true, Policy.checkSet},
 	"inherit": {true, Policy.checkInherit},
 	"mount": {true, func(p Policy, args []string) error {
-		return shape(args, options{"-o": restricting}, one(p.is(kindReplica)))
+		return shape(args, options{"-o": restricting}, one(p.orAdopted(p.is(kindReplica))))
 	}},
-	"unmount":  {true, func(p Policy, args []string) error { return shape(args, options{"-f": nil}, one(p.Owned)) }},
+	"unmount":  {true, func(p Policy, args []string) error { return shape(args, options{"-f": nil}, one(p.orAdopted(p.Owned))) }},
 	"snapshot": {true, func(p Policy, args []string) error { return shape(args, nil, each(p.snapshot)) }},
 	"rollback": {true, func(p Policy, args []string) error { return shape(args, nil, one(p.snapshot)) }},
 	"hold":     {true, Policy.checkHold},
@@ -233,7 +233,10 @@ func (p Policy) checkRename(args []string) error {
 			}
 			return two(p.snapshot, p.snapshot)(args)
 		}
-		return two(p.below, p.is(kindReplica, kindKept))(args)
+		if len(args) == 2 && p.Adopted.has(args[1]) {
+			return p.is(kindReplica)(args[0])
+		}
+		return two(p.orAdopted(p.below), p.is(kindReplica, kindKept))(args)
 	})
 }
 
@@ -242,8 +245,12 @@ func (p Policy) checkSet(args []string) error {
 		if len(args) < 2 {
 			return errors.New("properties and a dataset are needed")
 		}
-		last := len(args) - 1
-		return errors.Join(each(p.assignment)(args[:last]), p.Owned(args[last]), p.placed(args[last], args[:last]))
+		dataset := args[len(args)-1]
+		changes := slices.DeleteFunc(slices.Clone(args[:len(args)-1]), func(a string) bool { return slices.Contains(p.Adopted.list()[dataset].Assignments, a) })
+		if len(changes) == 0 {
+			return nil
+		}
+		return errors.Join(each(p.assignment)(changes), p.orAdopted(p.Owned)(dataset), p.placed(dataset, changes))
 	})
 }
 
@@ -256,11 +263,14 @@ func (p Policy) checkInherit(args []string) error {
 		if len(args) != 2 {
 			return fmt.Errorf("%d arguments, two are needed", len(args))
 		}
+		if (args[0] == "readonly" || args[0] == "mountpoint") && p.Adopted.has(args[1]) {
+			return nil
+		}
 		if _, known := natives[args[0]]; known {
 			// What the base has is what keeps all below it harmless.
 			return p.below(args[1])
 		}
-		return errors.Join(p.mark(args[0], ""), p.Owned(args[1]))
+		return errors.Join(p.mark(args[0], ""), p.orAdopted(p.Owned)(args[1]))
 	})
 }
 

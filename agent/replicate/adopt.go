@@ -61,6 +61,9 @@ func (w *Worker) record(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if w.s.takesOrphan() && before.props[zfs.PropMountpoint] == "" {
+		before.path = "" // it is named after a replica that is none
+	}
 	err = w.cfg.Engine.Set(ctx, d.Name, map[string]string{markFrom: d.Name, markWas: before.String()})
 	if err != nil {
 		return fmt.Errorf("record what the dataset is like: %w", err)
@@ -107,7 +110,10 @@ func (w *Worker) takeOver(ctx context.Context) error {
 	if err := w.cfg.Engine.Set(ctx, d.Name, props); err != nil {
 		return fmt.Errorf("mark dataset: %w", err)
 	}
-	if err := w.parent(ctx, w.l.root()); err != nil {
+	if _, err = w.cfg.Engine.Dataset(ctx, w.l.root()); errors.Is(err, zfs.ErrNotExist) { // a helper refuses the attempt
+		err = w.parent(ctx, w.l.root())
+	}
+	if err != nil {
 		return fmt.Errorf("make room: %w", err)
 	}
 	if err := w.cfg.Engine.Rename(ctx, d.Name, w.l.dataset()); err != nil {

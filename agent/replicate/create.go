@@ -12,7 +12,7 @@ import (
 
 func (w *Worker) create(ctx context.Context) error {
 	props := resting(w.newMarks(rolePrimary))
-	if size := w.s.a.GetSizeGib(); size > 0 {
+	if size := w.s.a.GetSizeGib(); size > 0 && !w.s.a.GetNoQuota() {
 		props[zfs.PropRefQuota] = strconv.FormatInt(size*gib, 10)
 	}
 	secret, err := w.encryption()

@@ -172,7 +172,7 @@ func (w *Worker) unmount(ctx context.Context, name string) error {
 // quota limits an active replica to the share's size. A secondary has none: what
 // fitted at the source must not be refused here for the sake of older snapshots.
 func (w *Worker) quota(ctx context.Context, name string) error {
-	if w.s.a.GetRole() != tarnv1.Role_ROLE_ACTIVE {
+	if w.s.a.GetRole() != tarnv1.Role_ROLE_ACTIVE || w.s.a.GetNoQuota() {
 		if err := w.cfg.Engine.Set(ctx, name, unlimited()); err != nil {
 			return err
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -23,7 +24,7 @@ func Foresee(ctx context.Context, e Engine, root string, q *tarnv1.ManageQuestio
 		return nil, fmt.Errorf("check name: %w", err)
 	}
 	pool, base, _ := strings.Cut(root, "/")
-	s := &state{a: &tarnv1.Assignment{ManagedFrom: name, SizeGib: q.GetSizeGib(), Role: tarnv1.Role_ROLE_ACTIVE, Encrypted: q.GetEncrypted()}, l: layout{pool: pool, base: base}}
+	s := &state{a: &tarnv1.Assignment{ManagedFrom: name, SizeGib: q.GetSizeGib(), Role: tarnv1.Role_ROLE_ACTIVE, Encrypted: q.GetEncrypted(), TakesOrphan: q.GetTakesOrphan()}, l: layout{pool: pool, base: base}}
 	if q.GetSecondary() {
 		s.a.Role = tarnv1.Role_ROLE_SECONDARY
 	}
@@ -41,7 +42,7 @@ func Foresee(ctx context.Context, e Engine, root string, q *tarnv1.ManageQuestio
 	}
 	out := &tarnv1.ManageFinding{
 		Obstacle: s.unfit().Error(), UsedBytes: d.Used, SizeGib: q.GetSizeGib(), Mounted: d.Mounted, Mountpoint: d.Mountpoint,
-		RenamedBelow: path.Join(pool, base), SwitchedOff: like.exports(),
+		RenamedBelow: path.Join(pool, base), SwitchedOff: like.exports(), HasQuota: d.Quota != 0 || d.RefQuota != 0,
 	}
 	if out.SizeGib == 0 {
 		out.SizeGib = foundSize(&d)
@@ -51,6 +52,9 @@ func Foresee(ctx context.Context, e Engine, root string, q *tarnv1.ManageQuestio
 		return nil, fmt.Errorf("list snapshots: %w", err)
 	}
 	tellSnapshots(out, versions)
+	if !q.GetSecondary() {
+		tellBookmarks(out, versions)
+	}
 	if q.GetSecondary() && out.GetSnapshots() == 0 && out.GetObstacle() == "" {
 		out.Obstacle = unfitf("dataset %s has no snapshot: there is nothing to go on from", name).Error()
 	}
@@ -65,5 +69,14 @@ func tellSnapshots(out *tarnv1.ManageFinding, versions zfs.History) {
 	}
 	if n := versions.Newest(); n.GUID != 0 {
 		out.NewestSnapshot, out.NewestCreatedAt = n.Name, timestamppb.New(n.Creation)
+	}
+}
+
+// tellBookmarks adds what a copy may stand on when the snapshot is gone here, as zrepl leaves it.
+func tellBookmarks(out *tarnv1.ManageFinding, versions zfs.History) {
+	for _, v := range slices.Backward(versions) {
+		if v.Kind != zfs.KindSnapshot && len(out.Guids) < maxForeseen && !slices.Contains(out.Guids, uint64(v.GUID)) {
+			out.Guids = append(out.Guids, uint64(v.GUID))
+		}
 	}
 }

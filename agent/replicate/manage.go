@@ -73,11 +73,11 @@ func (s *state) unfit() unmanageable {
 	switch {
 	case !strings.HasPrefix(d.Name, s.l.pool+"/"):
 		return unfitf("dataset %s is not on pool %s: name a dataset below the pool", d.Name, s.l.pool)
-	case d.Name == root || strings.HasPrefix(d.Name, root+"/"):
+	case d.Name == root || strings.HasPrefix(d.Name, root+"/") && !s.takesOrphan():
 		return unfitf("dataset %s is where tarn keeps its own: rename it to a place outside of %s first", d.Name, root)
 	case strings.HasPrefix(root, d.Name+"/"):
 		return unfitf("dataset %s contains %s, where tarn keeps its own: take over one that does not", d.Name, root)
-	case f.marks.replica != "" && !s.marked(f.marks):
+	case f.marks.replica != "" && !s.marked(f.marks) && !s.takesOrphan():
 		return unfitf("dataset %s carries the marks of replica %s: unmanage that one, or remove its tarn: properties", d.Name, f.marks.replica)
 	case f.volume:
 		return unfitf("%s is no file system: tarn shares file systems, volumes it leaves alone", d.Name)
@@ -97,6 +97,13 @@ func (s *state) unfit() unmanageable {
 		return unfitf("dataset %s has no snapshot in common with the share's active replica: replicate it first, or create the replica without it", d.Name)
 	}
 	return s.tooSmall()
+}
+
+// takesOrphan reports that the dataset to take over is that of a replica which the cluster does
+// not know, as after a restore.
+func (s *state) takesOrphan() bool {
+	f := s.f.former
+	return s.a.GetTakesOrphan() && path.Dir(f.ds.Name) == s.l.root() && f.marks.replica != "" && (f.marks.replica == path.Base(f.ds.Name) || s.marked(f.marks))
 }
 
 // unfitKey: an encrypted dataset is a root of its own, since a key that is inherited

@@ -45,6 +45,12 @@ func scopes() []scoped {
 		{"forced, with writes", false, func(o *options) { forcedOnce(o); o.writes = 1 }},
 		{"forced, nothing ends a lease", false, func(o *options) { forcedOnce(o); o.class, o.unguarded = tarnv1.FenceClass_FENCE_CLASS_NONE, true }},
 		{"agreed to force", false, func(o *options) { forcedOnce(o); o.ahead, o.agreed, o.cancels, o.writes = true, true, 1, 1 }},
+		{"no third vote, planned", false, func(o *options) { plannedOnce(o); o.standing = true }},
+		{"no third vote, taken over", false, takenOver},
+		{"no third vote, a wrong word", false, wrongWord},
+		{"no third vote, then a witness", false, func(o *options) { noThirdVote(o); o.votes = 1 }},
+		{"no third vote, taken over, crashes", true, func(o *options) { takenOver(o); o.crashes = 1 }},
+		{"no third vote, a witness comes twice", true, func(o *options) { noThirdVote(o); o.votes, o.plans = 3, true }},
 		{"agreed to force, new leader, slow clocks", true, func(o *options) {
 			forcedOnce(o)
 			o.ahead, o.agreed, o.leaders, o.drift, o.writes = true, true, 1, true, 1
@@ -131,7 +137,7 @@ func (s *space) allEnd(t *testing.T) (at int32, err error) {
 	}
 	running, tried := 0, 0
 	for i, w := range s.worlds {
-		if !s.m.state(w).fenced() {
+		if is := s.m.state(w); !is.fenced() || is.fencing.GetOnIsolation() != 0 && s.m.opt.forced > 0 { // that one waits for a person
 			continue
 		}
 		if running++; running%97 != 1 {

@@ -15,6 +15,7 @@ import (
 // agent is one host: its agent's memory, its dead-man and its disk.
 type agent struct {
 	up  bool
+	off bool   // the host is, where standing rights make that matter
 	asg uint16 // assignment that it follows
 	// newer: its revision is above the one that a node which lags behind would tell.
 	newer bool
@@ -43,6 +44,8 @@ type right struct {
 	request timer
 	at      uint8 // where the request is
 	answer  bool  // granted
+	// said are the terms of the answer, has those of granted.
+	said, has terms
 	// stray is the answer to an earlier request, which a network might deliver now.
 	stray uint8
 }
@@ -270,6 +273,7 @@ func (r right) rights(host uint8, now time.Duration) *lease.Holder {
 	if r.granted.epoch != 0 {
 		asked := lease.Asked{Sent: now - time.Duration(r.granted.age)*modelTick}
 		out.Take([]lease.Share{wantedShare(host, r.granted.epoch)}, asked, asked.Sent+leaseTicks*modelTick)
+		out.Stand(&tarnv1.RenewLeaseResponse{Granted: []*tarnv1.LeaseShare{r.has.of(host, r.granted.epoch)}}, asked)
 	}
 	out.Look(now)
 	return out

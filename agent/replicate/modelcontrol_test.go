@@ -85,6 +85,9 @@ type planKey struct {
 	heard   [2]uint16
 	since   uint8
 	granted [2]uint8
+	// isolation: the leader decides on standing rights, by the votes and the owner's report.
+	isolation, noThirdVote bool
+	ended                  uint8
 }
 
 type entitledKey struct {
@@ -137,7 +140,8 @@ func (c *control) first(kind string, class tarnv1.FenceClass, apart bool) uint16
 	for i, h := range hostNames {
 		must(&raftv1.RegisterHost{Host: &tarnv1.Host{
 			Id: h, Name: h, AvailabilityZone: fmt.Sprint("z", i), Backend: "m", Address: h + ":1", SessionId: "1", FenceClass: class,
-			Pools: []*tarnv1.Pool{{Name: modelPool, ReplicationDomain: "d", TotalCapacityGib: 100, FreeCapacityGib: 100}},
+			Capabilities: map[string]string{"standing_rights": "true"},
+			Pools:        []*tarnv1.Pool{{Name: modelPool, ReplicationDomain: "d", TotalCapacityGib: 100, FreeCapacityGib: 100}},
 		}})
 	}
 	must(&raftv1.PutShareType{ShareType: &tarnv1.ShareType{Id: "t", Name: "t", ExtraSpecs: map[string]string{"replication_type": kind}}})
@@ -313,11 +317,15 @@ func (c *control) step(key planKey) []uint16 {
 	now, leases := modelTime.Add(time.Hour), observe.NewLeases()
 	soft.Lead(now.Add(-time.Duration(key.since) * modelTick))
 	leases.Lead(now.Add(-time.Duration(key.since) * modelTick))
+	heard := key.heard
+	if key.isolation {
+		heard[0] = c.report(&tarnv1.ReplicaReport{ReplicaId: hostNames[0], ShareId: modelShare})
+	}
 	nobody := &tarnv1.InUse{OpId: c.states.get(key.state).fencing.GetPreparing().GetOpId()}
 	for i, h := range hostNames {
-		if key.heard[i] != 0 {
-			said := proto.CloneOf(c.reports.get(key.heard[i]))
-			said.InUse = nobody
+		if heard[i] != 0 {
+			said := proto.CloneOf(c.reports.get(heard[i]))
+			said.InUse, said.EndedStanding = nobody, uint64(key.ended)
 			soft.Report(&tarnv1.ReportRequest{
 				HostId: h, SessionId: "1", Sequence: 1, Full: true, FenceClass: tarnv1.FenceClass_FENCE_CLASS_HELPER,
 				Replicas: []*tarnv1.ReplicaReport{said},
@@ -330,7 +338,9 @@ func (c *control) step(key planKey) []uint16 {
 	policy.LeaseWait = time.Duration(c.rules.leaseWait) * modelTick
 	ids := 0
 	var list []uint16
-	for _, cmd := range reconcile.Step(policy, view, soft.Snapshot(now, leases), modelTime, func() string { ids++; return fmt.Sprint("id", ids) }) {
+	observed := soft.Snapshot(now, leases)
+	observed.NoThirdVote = key.noThirdVote
+	for _, cmd := range reconcile.Step(policy, view, observed, modelTime, func() string { ids++; return fmt.Sprint("id", ids) }) {
 		if cmd = promotionPart(cmd); cmd != nil {
 			c.rules.edit(c.states.get(key.state), cmd)
 			list = append(list, c.command(cmd))
@@ -350,10 +360,11 @@ func promotionPart(cmd *raftv1.Command) *raftv1.Command {
 	if t == nil {
 		return cmd
 	}
-	if len(t.GetSnapshots()) == 0 {
+	shares := slices.DeleteFunc(t.GetShares(), func(s *raftv1.ShareTransition) bool { return s.GetIsolation() == nil })
+	if len(t.GetSnapshots())+len(shares) == 0 {
 		return nil
 	}
-	return command(&raftv1.Transitions{Snapshots: t.GetSnapshots()})
+	return command(&raftv1.Transitions{Snapshots: t.GetSnapshots(), Shares: shares})
 }
 
 // mayHold asks if a host would be granted a lease under a state.

@@ -43,6 +43,7 @@ const (
 	deedReceive
 	deedStray
 	deedLose
+	deedVote
 )
 
 // deedTexts have the host's name for %s.
@@ -61,6 +62,7 @@ var deedTexts = map[deedKind]string{
 	deedAsk: "host %s asks for a lease", deedReceive: "host %s receives the answer",
 	deedGrant:  "the leader looks up what host %s may have, and notes the grant",
 	deedAnswer: "the leader answers host %s", deedStray: "host %s receives the answer to an earlier request",
+	deedVote: "a witness comes or goes",
 	deedLose: "the lease request of host %s is lost",
 }
 

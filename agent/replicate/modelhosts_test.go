@@ -66,7 +66,7 @@ func (m *machine) users(w world, emit func(world, deed)) {
 func (m *machine) host(w world, i int, emit func(world, deed)) {
 	a := m.agents.get(w.agents[i])
 	if !a.up {
-		a.up = true
+		a.up, a.off = true, false
 		emit(m.with(w, i, a), deed{what: deedStart, host: uint8(i)})
 		m.failures(w, i, emit)
 		return
@@ -88,14 +88,23 @@ func (m *machine) failures(w world, i int, emit func(world, deed)) {
 		emit(next, deed{what: deedCrash, host: uint8(i)})
 	}
 	if w.spent.boots < m.opt.boots {
-		next := m.with(w, i, agent{disk: a.disk.boot()})
+		booted := agent{disk: a.disk.boot()}
+		if m.rules.outlivesBoot {
+			booted = a.died(booted.disk)
+		}
+		booted.off = m.opt.standing
+		next := m.with(w, i, booted)
 		next.spent.boots++
 		emit(next, deed{what: deedBoot, host: uint8(i)})
 	}
 }
 
-// died leaves what outlives an agent: the dead-man with its deadline, and the disk.
+// died leaves what outlives an agent: the dead-man with its deadline, the disk, and a standing
+// right with its assignment.
 func (a agent) died(d disk) agent {
+	if r := a.right; r.has.standing {
+		return agent{asg: a.asg, right: right{wants: r.wants, granted: r.granted, has: r.has}, disk: d}
+	}
 	return agent{right: right{armed: a.right.armed}, disk: d}
 }
 
@@ -124,7 +133,7 @@ func (m *machine) assigned(w world, i int, state uint16, newer bool) (world, boo
 		a.right.wants = uint8(said.GetEpoch())
 	}
 	if a.right.granted.epoch != a.right.wants {
-		a.right.granted = timer{} // as Holder.Want has it
+		a.right.granted, a.right.has = timer{}, terms{} // as Holder.Want has it
 	}
 	return m.with(w, i, a), true
 }

@@ -16,7 +16,11 @@ func (m *machine) lawful(w world) error {
 		return m.ctl.broken
 	}
 	hosts := [2]agent{m.agents.get(w.agents[0]), m.agents.get(w.agents[1])}
-	if hosts[0].disk.serving() && hosts[1].disk.serving() {
+	if m.opt.wrongWord {
+		if err := m.stopsOnHearing(w); err != nil {
+			return err
+		}
+	} else if hosts[0].disk.serving() && hosts[1].disk.serving() {
 		return fmt.Errorf("I1 SingleWriter: both hosts serve the share for writing")
 	}
 	is := m.state(w)

@@ -73,6 +73,7 @@ func (m *machine) answered(w world, i int, emit func(world, deed)) {
 		emit(m.with(w, i, out), deed{what: deedVerify, host: uint8(i), arg: 1})
 	}
 	r.at, r.answer = requestAnswered, m.ctl.mayHold(w.cur, i, r.request.epoch)
+	r.said = m.terms(w, i, r.request.epoch)
 	if r.answer {
 		next.granted[i] = 0
 	}
@@ -116,7 +117,7 @@ func (m *machine) lose(w world, i int, emit func(world, deed)) {
 
 // receive lets the product judge an answer, arm its dead-man and take the lease.
 func (m *machine) receive(a agent, host uint8) agent {
-	said := &tarnv1.LeaseShare{ShareId: modelShare, ReplicaId: hostNames[host], Epoch: uint64(a.right.request.epoch)}
+	said := a.right.said.of(host, a.right.request.epoch)
 	answer := &tarnv1.RenewLeaseResponse{Nonce: 1, Duration: durationpb.New(leaseTicks * modelTick)}
 	if a.right.answer {
 		answer.Granted = append(answer.Granted, said)
@@ -140,26 +141,29 @@ func (m *machine) take(a agent, host uint8, answer *tarnv1.RenewLeaseResponse) a
 		Nonce: 1, Sent: now - time.Duration(r.request.age)*modelTick,
 		Shares: map[string]lease.Share{hostNames[host]: wantedShare(host, r.request.epoch)},
 	}, now)
-	slow := r.request.slow
-	r.request, r.at, r.answer = timer{}, requestNone, false
+	slow, said := r.request.slow, r.said
+	r.request, r.at, r.answer, r.said = timer{}, requestNone, false, terms{}
 	granted, until, err := m.rules.judge(asked, answer)
 	if err != nil {
 		return a
 	}
 	rights.Revoke(answer.GetRevoked(), asked)
 	if !rights.Held(modelShare, hostNames[host], uint64(r.granted.epoch), now) {
-		r.granted = timer{}
+		r.granted, r.has = timer{}, terms{}
 	}
 	if len(granted) == 0 {
 		return a
 	}
 	ends := timer{epoch: uint8(granted[0].Epoch), age: uint8((now + leaseTicks*modelTick - until) / modelTick), slow: slow}
-	if m.rules.guard && (r.armed.epoch == 0 || ends.age < r.armed.age) {
+	if m.rules.guard && !said.standing && (r.armed.epoch == 0 || ends.age < r.armed.age) {
 		r.armed = ends // a later end replaces an earlier one, never the other way round
 	}
 	rights.Take(granted, asked, until)
 	if rights.Held(modelShare, hostNames[host], granted[0].Epoch, now) && ends.age < leaseTicks {
-		r.granted = ends
+		r.granted, r.has = ends, said
+	}
+	if len(rights.Stand(answer, asked)) > 0 {
+		r.armed, r.granted = timer{}, timer{epoch: ends.epoch, age: leaseTicks} // as a lease it is over
 	}
 	return a
 }

@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"slices"
 	"time"
 
 	"tarn/agent/lease"
@@ -27,7 +28,7 @@ func plannedOnce(o *options) { o.ops, o.planned = 1, 1 }
 
 // mutants are the table of docs/design/0003-model.md.
 func mutants() []mutant {
-	return append(append(leaseMutants(), promotionMutants()...), dataMutants()...)
+	return slices.Concat(leaseMutants(), promotionMutants(), dataMutants(), standingMutants())
 }
 
 func leaseMutants() []mutant {

@@ -52,6 +52,8 @@ type rules struct {
 	older bool
 	// blind: operators attest without looking.
 	blind bool
+	// outlivesBoot: a standing right is resumed on any boot.
+	outlivesBoot bool
 	// receiveForced is zfs receive -F.
 	receiveForced bool
 }

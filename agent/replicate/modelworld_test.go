@@ -29,13 +29,14 @@ type world struct {
 	// for each host; both end at lease.wait, which also stands for none.
 	since   uint8
 	granted [2]uint8
+	ended   uint8 // what the owner has reported of its standing right
 	spent   scope
 }
 
 // scope bounds what may go wrong, and how often. Its counts are what is allowed, and
 // in a world what has happened.
 type scope struct {
-	planned, forced, cancels, leaders, lags, crashes, boots, writes, users, losses, attests uint8
+	planned, forced, cancels, leaders, lags, crashes, boots, writes, users, losses, attests, votes uint8
 }
 
 // switches of a scope that are no counts.
@@ -51,7 +52,9 @@ type options struct {
 	ahead  bool   // planned promotions are prepared first
 	agreed bool   // and forced ones begin as planned ones that carry a consent
 	stray  bool   // answers may arrive for other requests
-	class  tarnv1.FenceClass
+	// standing: there is no third vote at the start. wrongWord: operators attest what is not so.
+	standing, wrongWord bool
+	class               tarnv1.FenceClass
 	// unguarded: no dead-man watches, and the hosts say so by their class.
 	unguarded bool
 	ops       uint8 // promotions in all
@@ -169,6 +172,9 @@ func (m *machine) plain(w world) world {
 	if !forcing && w.spent.forced >= m.opt.forced {
 		w.since, w.granted[owner] = m.wait, m.wait
 	}
+	if w.spent.forced > 0 {
+		w.ended, w.spent.votes = 0, 0
+	}
 	if !is.fenced() && m.opt.users == 0 {
 		w.heard = [2]uint16{}
 	}
@@ -249,12 +255,14 @@ func (m *machine) ticks(w world, emit func(world, deed)) {
 // longer is part of lease.wait.
 func (a agent) aged(lags bool) agent {
 	r := &a.right
-	r.granted, r.armed, r.request = r.granted.aged(lags), r.armed.aged(lags), r.request.aged(lags)
-	if r.granted.age >= leaseTicks {
-		r.granted = timer{}
+	r.armed, r.request = r.armed.aged(lags), r.request.aged(lags)
+	if !r.has.standing {
+		if r.granted = r.granted.aged(lags); r.granted.age >= leaseTicks {
+			r.granted, r.has = timer{}, terms{}
+		}
 	}
 	if r.request.age >= leaseTicks {
-		r.request, r.at, r.answer = timer{}, requestNone, false
+		r.request, r.at, r.answer, r.said = timer{}, requestNone, false, terms{}
 	}
 	if r.armed.age >= leaseTicks {
 		r.armed = timer{}
@@ -298,6 +306,7 @@ func (m *machine) operators(w world, emit func(world, deed)) {
 	m.prepared(w, emit)
 	m.users(w, emit)
 	m.attest(w, emit)
+	m.votes(w, emit)
 }
 
 // attest is an operator who looks before he speaks.
@@ -305,6 +314,9 @@ func (m *machine) attest(w world, emit func(world, deed)) {
 	is := m.state(w)
 	a := m.agents.get(w.agents[is.owner()])
 	off := !a.up && !a.disk.main.mounted && a.disk.exported == exportedNone
+	if m.opt.standing {
+		off = a.off || m.opt.wrongWord
+	}
 	if w.spent.attests >= m.opt.attests || !is.fenced() || !off && !m.rules.blind ||
 		is.fencing.GetMode() != tarnv1.PromotionMode_PROMOTION_MODE_FORCED {
 		return
@@ -339,7 +351,9 @@ func (m *machine) leader(w world, emit func(world, deed)) {
 
 func (m *machine) plans(w world, emit func(world, deed)) {
 	key := planKey{state: w.cur, heard: w.heard, since: w.since, granted: w.granted}
-	if !m.state(w).fenced() && m.opt.users == 0 {
+	if m.opt.standing && w.spent.forced+w.spent.planned == 0 {
+		key.isolation, key.noThirdVote, key.ended = true, w.spent.votes%2 == 0, w.ended
+	} else if !m.state(w).fenced() && m.opt.users == 0 {
 		return
 	}
 	for _, cmd := range m.ctl.step(key) {

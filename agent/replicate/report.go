@@ -65,6 +65,9 @@ func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 			r.AppliedRootRevision = w.s.a.GetRoot().GetRevision()
 		}
 		r.AppliedSizeGib = f.ds.RefQuota / gib
+		if w.s.a.GetNoQuota() {
+			r.AppliedSizeGib = w.s.a.GetSizeGib()
+		}
 		if w.s.a.GetSizeGib() == 0 {
 			r.AppliedSizeGib = foundSize(f.ds)
 		}

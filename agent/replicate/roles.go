@@ -72,6 +72,9 @@ func serving(s *state) []rule {
 
 // resize reports that the quota is not what is wanted, and was not refused.
 func (s *state) resize() bool {
+	if s.a.GetNoQuota() {
+		return s.f.ds.RefQuota != 0 || s.f.ds.Quota != 0
+	}
 	want := s.a.GetSizeGib() * gib
 	return want > 0 && (s.f.ds.RefQuota != want || s.f.ds.Quota != 0) && s.sizeRefused != want
 }

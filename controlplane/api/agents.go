@@ -28,7 +28,7 @@ func (s *agentService) Register(ctx context.Context, req *tarnv1.RegisterRequest
 	if err := gate.From(ctx).SpeaksFor(req.GetHost().GetId()); err != nil {
 		return nil, err
 	}
-	if _, err := s.Log.ReadIndex(ctx); err != nil {
+	if err := s.decides(ctx); err != nil {
 		return nil, err
 	}
 	hold(s.State.View(), req.GetHost())
@@ -176,7 +176,7 @@ func (s *agentService) RenewLease(ctx context.Context, req *tarnv1.RenewLeaseReq
 	if err := gate.From(ctx).SpeaksFor(req.GetHostId()); err != nil {
 		return nil, err
 	}
-	if _, err := s.Log.ReadIndex(ctx); err != nil {
+	if err := s.decides(ctx); err != nil {
 		return nil, err
 	}
 	v := s.State.View()

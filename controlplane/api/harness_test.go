@@ -215,7 +215,7 @@ func newServerAt(t testing.TB, version uint32) *server {
 	node := members{uuid.NewString(), &s.deposed}
 	nobody := func() []string { return nil }
 	handler, err := api.New(api.Config{
-		NodeID: node.id, ClusterID: "test", State: fsm, Log: s.log, Cluster: node, Membership: node,
+		NodeID: node.id, ClusterID: "test", State: fsm, Log: s.log, Cluster: node, Membership: node, Quorum: threeVotes{},
 		Soft: soft, Leases: s.leases, LeaseDuration: 3 * time.Second, KeepDeleted: time.Hour, Policy: reconcile.DefaultPolicy(), Logger: slog.New(slog.DiscardHandler),
 		Authority:  api.Authority{CA: ca, CAHash: ca.Hash(), Addresses: nobody},
 		Gossip:     ringOfTests{},
@@ -438,3 +438,14 @@ func wantCode(t testing.TB, err error, want connect.Code) {
 		t.Errorf("got %v, want %v", err, want)
 	}
 }
+
+// threeVotes is the quorum of a node that is not one of two.
+type threeVotes struct{}
+
+func (threeVotes) Node() (*tarnv1.ControlNode, error)       { return &tarnv1.ControlNode{}, nil }
+func (threeVotes) ThirdVote(*raftfsm.View) bool             { return true }
+func (threeVotes) TakeOver(context.Context, []string) error { return nil }
+func (threeVotes) Unsure() bool                             { return false }
+func (threeVotes) Advice() string                           { return "" }
+func (threeVotes) Excludes(string) bool                     { return false }
+func (threeVotes) Forget(string) error                      { return nil }

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"tarn/controlplane/assignment"
 	"tarn/controlplane/gate"
 	"tarn/controlplane/schedule"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -27,7 +28,26 @@ func (s *shares) ManageSharePreview(ctx context.Context, req *tarnv1.ManageShare
 	out, err := s.foresee(ctx, v, cmd.GetCreateShare().GetReplica(), wanted, &tarnv1.ManageQuestion{
 		Dataset: m.GetDataset(), SizeGib: m.GetSizeGib(), Encrypted: schedule.Encrypted(wanted.ExtraSpecs),
 	}, req.GetMaxWait())
+	if guids := out.GetFinding().GetGuids(); len(guids) > 0 && req.GetCopyHost() != "" {
+		out.Copy, err = s.findCopy(ctx, v, req, &tarnv1.ManageQuestion{CopyOf: guids, Secondary: true, Encrypted: schedule.Encrypted(wanted.ExtraSpecs)})
+	}
 	return out, err
+}
+
+// findCopy asks a host for a dataset with one of some snapshots; nil if it has none.
+func (c *core) findCopy(ctx context.Context, v *raftfsm.View, req *tarnv1.ManageSharePreviewRequest, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
+	h, err := hostByRef(v, req.GetCopyHost())
+	if err != nil {
+		return nil, err
+	}
+	answer, err := c.inquire(ctx, v, h.GetId(), &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Manage{Manage: q}}, req.GetMaxWait())
+	if err != nil {
+		return nil, gate.Refused("copy_host", "cannot tell: %s", err)
+	}
+	if answer.GetManage().GetDataset() == "" {
+		return nil, nil
+	}
+	return proto.CloneOf(answer.GetManage()), nil
 }
 
 // ManageReplicaPreview implements tarnv1connect.ReplicaServiceHandler.
@@ -74,6 +94,7 @@ func (c *core) foresee(ctx context.Context, v *raftfsm.View, r *tarnv1.Replica, 
 			return nil, gate.Refused("dataset", "is being taken over as replica %s", other.GetId())
 		}
 	}
+	q.TakesOrphan = assignment.Unassigned(v, q.GetDataset())
 	answer, err := c.inquire(ctx, v, chosen.HostID, &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Manage{Manage: q}}, wait)
 	if err != nil {
 		return nil, gate.Refused("host", "cannot tell: %s", err)

@@ -66,7 +66,12 @@ func (s *operators) AddRaftServer(ctx context.Context, req *tarnv1.AddRaftServer
 
 // RemoveRaftServer implements tarnv1connect.OperatorServiceHandler.
 func (s *operators) RemoveRaftServer(ctx context.Context, req *tarnv1.RemoveRaftServerRequest) (*tarnv1.ListRaftServersResponse, error) {
-	if err := s.Membership.RemoveServer(ctx, req.GetId()); err != nil {
+	if !s.Quorum.Excludes(req.GetId()) { // else a takeover has removed it
+		if err := s.Membership.RemoveServer(ctx, req.GetId()); err != nil {
+			return nil, err
+		}
+	}
+	if err := s.Quorum.Forget(req.GetId()); err != nil {
 		return nil, err
 	}
 	return s.raftServers()

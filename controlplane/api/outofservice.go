@@ -8,6 +8,7 @@ import (
 	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
 )
 
 // outage is what shares that are not served for one cause have in common: their host.
@@ -82,6 +83,9 @@ func (t *tally) outages() {
 func (t *tally) wayOut(o *outage) string {
 	if o.host == "" {
 		return "ask the operator"
+	}
+	if raftfsm.MayStand(o.first) {
+		return "start it, or make sure that it is off and run `tarn takeover --" + o.host + "-is-off`"
 	}
 	return "start its agent, or `tarn host failover " + o.host + "` takes over what has other replicas"
 }

@@ -74,6 +74,7 @@ type Config struct {
 	Log        Log
 	Cluster    Cluster
 	Membership Membership
+	Quorum     Quorum
 	// Soft and Leases are the leader's memory, empty on followers.
 	Soft      *observe.State
 	Leases    *observe.Leases
@@ -121,8 +122,8 @@ func (c *Config) check() error {
 	if c.NodeID == "" || c.ClusterID == "" {
 		return errors.New("api needs the node's and the cluster's id")
 	}
-	if c.State == nil || c.Log == nil || c.Cluster == nil || c.Membership == nil || c.Soft == nil || c.Leases == nil || c.Gossip == nil || c.Logger == nil {
-		return errors.New("api needs state, log, cluster, membership, soft state, leases, gossip and logger")
+	if c.State == nil || c.Log == nil || c.Cluster == nil || c.Membership == nil || c.Quorum == nil || c.Soft == nil || c.Leases == nil || c.Gossip == nil || c.Logger == nil {
+		return errors.New("api needs state, log, cluster, membership, quorum, soft state, leases, gossip and logger")
 	}
 	if c.LeaseDuration <= 0 || c.KeepDeleted <= 0 {
 		return errors.New("lease duration and the time for which deleted shares are kept must be positive")

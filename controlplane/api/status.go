@@ -62,9 +62,7 @@ func (t *tally) machines() {
 		t.out.RaftServers = list.GetServers()
 		t.silentNodes()
 	}
-	if t.out.LeaderId == "" {
-		t.problems.add(leaderless, "no node leads: changes wait until a majority of the control plane is up")
-	}
+	t.quorum()
 	t.out.CommandVersion = t.view.CommandVersion()
 	if wait := t.view.LeaseWait(); wait != 0 {
 		t.out.LeaseWait = durationpb.New(wait)
@@ -77,22 +75,45 @@ func (t *tally) machines() {
 		switch {
 		case h.GetState() == tarnv1.HostState_HOST_STATE_DOWN:
 			t.out.HostsDown++
-			t.problems.add(hostDown, "host %s is down: start its agent; if it is lost for good, `tarn host drain %[1]s` makes its replicas elsewhere", h.GetName())
+			t.problems.add(hostDown, "host %s is down: start its agent; if it is lost for good, `tarn host replace %[1]s --by HOST` or `tarn host drain %[1]s` makes its replicas elsewhere", h.GetName())
 		case t.unreachableAt(h) != nil:
 			t.out.HostsUp++
 			t.problems.add(hostDown, "host %s does not answer at %s: look at its agent and its network", h.GetName(), h.GetGossipAddress())
 		default:
 			t.out.HostsUp++
 		}
-		if h.GetCapabilities()["nfs_server"] == "false" {
-			t.problem("host %s has no NFS server running: install nfs-kernel-server there, then `systemctl enable --now nfs-server`", h.GetName())
-		}
+		t.findings(h)
 		for _, held := range h.GetHeldSettings() {
 			t.problem("host %s goes on with %s %q: its configuration says %q; first %s", h.GetName(), held.GetKey(), held.GetInForce(), held.GetConfigured(), held.GetFirst())
 		}
 		if h.GetAdminState() != tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED {
 			t.out.HostsDisabled++
 		}
+	}
+}
+
+// findings are what `tarn doctor` would find on a host that runs.
+func (t *tally) findings(h *tarnv1.Host) {
+	if h.GetCapabilities()["nfs_server"] == "false" {
+		t.problem("host %s has no NFS server running: install nfs-kernel-server there, then `systemctl enable --now nfs-server`", h.GetName())
+	}
+	seen, ok := t.Soft.Host(h.GetId())
+	if !ok || h.GetState() != tarnv1.HostState_HOST_STATE_UP {
+		return
+	}
+	for _, p := range h.GetPools() {
+		if health := seen.Pools[p.GetName()].GetHealth(); health != "" && health != "ONLINE" {
+			t.problem("pool %s of host %s is %s: `tarn doctor` there says what to do", p.GetName(), h.GetName(), health)
+		}
+	}
+	if seen.FenceTrouble != "" {
+		t.problem("the fence of host %s is weaker than configured: %s; see `tarn runbook fence-class`", h.GetName(), seen.FenceTrouble)
+	}
+	if off := seen.At.Sub(seen.SentAt.AsTime()).Abs(); seen.SentAt != nil && off > time.Minute {
+		t.problem("the clocks of host %s and the leader differ by %s: `timedatectl set-ntp true` on both", h.GetName(), off.Round(time.Second))
+	}
+	if end := seen.CertificateEnds; end != nil && time.Until(end.AsTime()) < 24*time.Hour {
+		t.problem("the certificate of host %s ends at %s: `tarn doctor` there says what to do", h.GetName(), end.AsTime().Format(time.RFC3339))
 	}
 }
 
@@ -124,6 +145,9 @@ func (t *tally) shares(all iter.Seq[*tarnv1.Share]) {
 
 func (t *tally) share(s *tarnv1.Share) {
 	t.out.Shares++
+	if raftfsm.MayStand(s) {
+		t.out.SharesServedInIsolation++
+	}
 	t.serve(s)
 	t.awaited(s)
 	t.lost(s)

@@ -59,6 +59,9 @@ func (c *core) writeRight(v *raftfsm.View, who gate.Caller, share *tarnv1.Share)
 	out.Proof = f.GetProof()
 	if leads {
 		out.State = c.writeState(v, owner, now)
+		if out.State == tarnv1.WriteState_WRITE_STATE_EXPIRED && raftfsm.MayStand(share) {
+			out.State = tarnv1.WriteState_WRITE_STATE_LEASED
+		}
 		out.WaitingFor = c.waitingFor(v, who, share, now)
 	}
 	return out

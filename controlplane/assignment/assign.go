@@ -91,6 +91,7 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		Encrypted:        schedule.Encrypted(f.share.GetExtraSpecs()),
 		Keep:             schedule.Keep(f.share.GetExtraSpecs()),
 		ManagedFrom:      r.GetManagedFrom(),
+		NoQuota:          schedule.NoQuota(f.share.GetExtraSpecs()),
 	}
 	// A former owner that never followed the next one has writes that nobody else has.
 	a.KeepUnsent = a.Role == tarnv1.Role_ROLE_DELETING && fencing.GetOwnerReplicaId() != r.GetId()

@@ -2,6 +2,7 @@ package assignment
 
 import (
 	"cmp"
+	"path"
 	"slices"
 
 	tarnv1 "tarn/proto/tarn/v1"
@@ -65,10 +66,18 @@ func forShare(view *raftfsm.View, hostID, shareID string) (out []*tarnv1.Assignm
 	f := gather(view, share)
 	for _, r := range f.replicas {
 		if r.GetHostId() == hostID {
-			out = append(out, f.assignment(r))
+			a := f.assignment(r)
+			a.TakesOrphan = raftfsm.Managing(r.GetStatus()) && Unassigned(view, r.GetManagedFrom())
+			out = append(out, a)
 		}
 	}
 	return out
+}
+
+// Unassigned reports that a dataset is not named after a replica of the cluster.
+func Unassigned(view *raftfsm.View, dataset string) bool {
+	_, known := view.Replica(path.Base(dataset))
+	return !known
 }
 
 func gather(view *raftfsm.View, share *tarnv1.Share) *facts {

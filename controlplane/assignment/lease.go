@@ -10,19 +10,33 @@ import (
 // Entitled splits the shares for which a host asks a lease into those that it may write and those
 // that it may not. A host may write a share if the share's owner is on it and the request names
 // the share's epoch. Nobody may write while the share is fencing, or while it is not settled
-// after a restore. Entries are returned as they were asked for.
+// after a restore.
 //
 // Entitled judges one view. The caller has to make sure that it is the newest one, and that the
 // grant was recorded before it was read (see observe.Leases.Grant).
 func Entitled(view *raftfsm.View, hostID string, shares []*tarnv1.LeaseShare) (granted, revoked []*tarnv1.LeaseShare) {
 	for _, wanted := range shares {
 		if mayServe(view, hostID, wanted) {
-			granted = append(granted, wanted)
+			granted = append(granted, grant(view, wanted))
 		} else {
 			revoked = append(revoked, wanted)
 		}
 	}
 	return granted, revoked
+}
+
+// grant says of what was asked for whether it is a standing right.
+func grant(view *raftfsm.View, wanted *tarnv1.LeaseShare) *tarnv1.LeaseShare {
+	share, _ := view.Share(wanted.GetShareId())
+	f := share.GetFencing()
+	out := &tarnv1.LeaseShare{
+		ShareId: wanted.GetShareId(), ReplicaId: wanted.GetReplicaId(), Epoch: wanted.GetEpoch(),
+		Standing: f.GetOnIsolation() == tarnv1.OnIsolation_ON_ISOLATION_SERVE,
+	}
+	if f.GetOnIsolation() == tarnv1.OnIsolation_ON_ISOLATION_ENDING {
+		out.EndsStanding = f.GetIsolationChanges()
+	}
+	return out
 }
 
 // EntitledToAny reports that Entitled would grant something.

@@ -86,6 +86,11 @@ type Config struct {
 	// SnapshotThreshold is how many new entries make a snapshot worth while. Default 16,384.
 	SnapshotThreshold uint64
 	Logger            *slog.Logger
+	// Awaited reports a server that is no member and will be let in again, so that it is not told
+	// that it was removed. Nil: there is none.
+	Awaited func(id string) bool
+	// HandOver lets a leader that is stopped pass its office on first.
+	HandOver bool
 }
 
 const maxExpect = 9

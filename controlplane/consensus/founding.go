@@ -136,6 +136,7 @@ func (n *Node) enter(ctx context.Context, r *raft.Raft) error {
 		if me, ok := find(servers, n.cfg.ID); ok && me.Addr == n.self().Addr {
 			return nil
 		}
+		n.found.learn(append(servers, n.self())...) // after a change of address they are the ones to ask
 		if err := n.joinRound(ctx, r); err != nil {
 			return err
 		}
@@ -148,6 +149,12 @@ func (n *Node) enter(ctx context.Context, r *raft.Raft) error {
 // joinRound asks everyone it can think of to be let in, and failing that tries
 // to found a cluster.
 func (n *Node) joinRound(ctx context.Context, r *raft.Raft) error {
+	if r.State() == raft.Leader { // under its former address
+		if err := n.admit(ctx, n.cfg.ID, n.self().Addr, true); err != nil {
+			n.cfg.Logger.Warn("the new address of this node is not in force yet", "err", err)
+		}
+		return nil
+	}
 	cluster := false
 	for _, addr := range n.targets() {
 		answer, err := n.ask(ctx, addr, JoinRequest{Server: n.self(), Known: n.found.list()})

@@ -28,10 +28,12 @@ type trackedFSM struct {
 type membership struct {
 	index   uint64 // of its log entry
 	servers []Server
+	// restored: it is that of a snapshot, which may be of a time when this server was away.
+	restored bool
 }
 
-func (f *trackedFSM) committed(index uint64, c raft.Configuration) {
-	next := &membership{index, fromConfiguration(c)}
+func (f *trackedFSM) committed(index uint64, c raft.Configuration, restored bool) {
+	next := &membership{index, fromConfiguration(c), restored}
 	if _, ok := find(next.servers, f.self); ok {
 		f.wasMember.Store(true)
 	}
@@ -50,7 +52,7 @@ func (f *trackedFSM) ApplyBatch(logs []*raft.Log) []any {
 	defer f.advance(logs[len(logs)-1].Index)
 	for _, l := range logs {
 		if l.Type == raft.LogConfiguration {
-			f.committed(l.Index, raft.DecodeConfiguration(l.Data))
+			f.committed(l.Index, raft.DecodeConfiguration(l.Data), false)
 		}
 	}
 	if batching, ok := f.inner.(raft.BatchingFSM); ok {
@@ -79,7 +81,7 @@ func (f *trackedFSM) Restore(rc io.ReadCloser) error {
 		source = wrapper.WrappedReadCloser()
 	}
 	if indexed, ok := source.(indexedReader); ok {
-		f.committed(indexed.meta.ConfigurationIndex, indexed.meta.Configuration)
+		f.committed(indexed.meta.ConfigurationIndex, indexed.meta.Configuration, true)
 		f.advance(indexed.meta.Index)
 	}
 	return nil

@@ -75,8 +75,22 @@ func (n *Node) Run(ctx context.Context) error {
 		return err
 	case errors.Is(err, ErrStoreFailed):
 		return errors.Join(err, n.abandon(r, store))
+	case n.cfg.HandOver:
+		n.handOver(r)
 	}
 	return errors.Join(err, n.stop(r, store))
+}
+
+// handOver spares the others the wait for an election, which can outlast a lease.
+func (n *Node) handOver(r *raft.Raft) {
+	if servers, _ := members(r); r.State() != raft.Leader || voters(servers) < 3 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	if err := n.await(ctx, r.LeadershipTransfer()); err != nil {
+		n.cfg.Logger.Info("the leadership was not handed over", "err", err)
+	}
 }
 
 // abandonWait bounds the end of a node whose disk fails.

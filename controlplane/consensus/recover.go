@@ -3,8 +3,12 @@ package consensus
 import (
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 
 	"github.com/hashicorp/raft"
+
+	"tarn/internal/durable"
 )
 
 // Recover makes the stopped server whose data cfg names the origin of a cluster
@@ -37,6 +41,27 @@ func Recover(cfg Config, servers []Server) error {
 		err = fmt.Errorf("recover: %w", err)
 	}
 	return errors.Join(err, trans.Close(), store.db.Close())
+}
+
+// Reset moves the data of a stopped server to aside. The server keeps its id, and can join a
+// cluster but not found one. It must have no vote in that cluster: it forgets those that it gave.
+func Reset(dir, aside string) error {
+	id, err := ServerID(dir)
+	if err != nil {
+		return err
+	}
+	next := dir + ".next"
+	err = errors.Join(os.MkdirAll(next, 0o700), durable.Replace(filepath.Join(next, idFile), []byte(id+"\n")), durable.Replace(filepath.Join(next, grantFile), nil))
+	if err == nil {
+		err = os.Rename(dir, aside)
+	}
+	if err == nil {
+		err = os.Rename(next, dir)
+	}
+	if err != nil {
+		return fmt.Errorf("move the log aside: %w", err)
+	}
+	return durable.SyncDir(filepath.Dir(dir))
 }
 
 // Peeked is what a stopped server has on disk.

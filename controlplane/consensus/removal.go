@@ -53,7 +53,7 @@ func (n *Node) runMembership(ctx context.Context, r *raft.Raft) error {
 func (n *Node) seesRemoval() (bool, error) {
 	was, err := n.noteMembership()
 	now := n.fsm.members.Load()
-	if err != nil || now == nil || !was {
+	if err != nil || now == nil || now.restored || !was {
 		return false, err
 	}
 	_, ok := find(now.servers, n.cfg.ID)
@@ -118,6 +118,9 @@ func (n *Node) handleStillMember(ctx context.Context, id string) (JoinAnswer, er
 	}
 	if _, ok := find(now.servers, id); ok {
 		return JoinAnswer{Status: JoinDone}, nil
+	}
+	if n.cfg.Awaited != nil && n.cfg.Awaited(id) {
+		return JoinAnswer{Status: JoinElsewhere}, nil
 	}
 	return JoinAnswer{Status: JoinRemoved}, nil
 }

@@ -99,6 +99,8 @@ func catalogue() []row {
 		{clusterwide("gossip:rotate"), tarnv1connect.OperatorServiceRotateGossipKeyProcedure, 0},
 		{act("cluster:status", byAll), tarnv1connect.OperatorServiceGetStatusProcedure, agent | ControlNode},
 		{clusterwide("raft:list"), tarnv1connect.OperatorServiceListRaftServersProcedure, 0},
+		{clusterwide("raft:list"), tarnv1connect.OperatorServiceGetNodeProcedure, agent | ControlNode},
+		{clusterwide("raft:remove"), tarnv1connect.OperatorServiceTakeOverProcedure, 0},
 		{clusterwide("raft:add"), tarnv1connect.OperatorServiceAddRaftServerProcedure, ControlNode},
 		{clusterwide("raft:remove"), tarnv1connect.OperatorServiceRemoveRaftServerProcedure, 0},
 		{clusterwide("cluster:backup"), tarnv1connect.OperatorServiceReadBackupProcedure, 0},

@@ -126,6 +126,8 @@ func addOperatorRules(r rules) {
 		c.address("address", m.GetAddress())
 	})
 	on(r, func(c *checker, m *tarnv1.RemoveRaftServerRequest) { c.id("id", m.GetId()) })
+	on(r, (*checker).getNode)
+	on(r, (*checker).takeOver)
 	on(r, (*checker).joinToken)
 	on(r, (*checker).newUser)
 	on(r, func(c *checker, m *tarnv1.RenewUserRequest) {
@@ -224,5 +226,25 @@ func (c *checker) newUser(m *tarnv1.CreateUserRequest) {
 		}
 	default:
 		c.fail("role", "is %q, reader, member and operator are allowed", m.GetRole())
+	}
+}
+
+func (c *checker) getNode(m *tarnv1.GetNodeRequest) {
+	if len(m.GetReachIds()) > 2 {
+		c.fail("reach_ids", "has %d ids, at most 2 are allowed", len(m.GetReachIds()))
+		return
+	}
+	for _, id := range m.GetReachIds() {
+		c.id("reach_ids", id)
+	}
+}
+
+func (c *checker) takeOver(m *tarnv1.TakeOverRequest) {
+	if n := len(m.GetOff()); n == 0 || n > maxPairs {
+		c.fail("off", "must name 1 to %d servers", maxPairs)
+		return
+	}
+	for _, name := range m.GetOff() {
+		c.name("off", name)
 	}
 }

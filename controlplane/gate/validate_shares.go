@@ -77,6 +77,9 @@ func addShareRules(r rules) {
 	on(r, func(c *checker, m *tarnv1.ManageShareRequest) { c.managed("", m) })
 	on(r, func(c *checker, m *tarnv1.ManageSharePreviewRequest) {
 		c.managed("share.", m.GetShare())
+		if m.GetCopyHost() != "" {
+			c.name("copy_host", m.GetCopyHost())
+		}
 		c.patience(m.GetMaxWait())
 	})
 	on(r, func(c *checker, m *tarnv1.UnmanageShareRequest) { c.id("id", m.GetId()) })

@@ -2,6 +2,7 @@ package identity
 
 import (
 	"context"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -25,7 +26,7 @@ type RenewerConfig struct {
 	Dir      string
 	Material *Material
 	// Sign gives a certificate, in PEM, for a signing request, in DER. It says what
-	// the present certificate says.
+	// the present certificate says. That of the authority may follow it, and is taken if it was Extended.
 	Sign   func(ctx context.Context, csr []byte) (certPEM []byte, err error)
 	Logger *slog.Logger
 }
@@ -90,7 +91,8 @@ func (r *Renewer) renew(ctx context.Context) error {
 	if err := r.check(ca, cert); err != nil {
 		return err
 	}
-	return SaveNode(r.cfg.Dir, ca, cert, key)
+	own, offered := pem.Decode(cert)
+	return SaveNode(r.cfg.Dir, longer(ca, offered), pem.EncodeToMemory(own), key)
 }
 
 func (r *Renewer) check(caPEM, certPEM []byte) error {

@@ -20,6 +20,9 @@ type Snapshot struct {
 	Replicas       map[string]*ReplicaSeen
 	// Stonith maps a promotion's op_id to how switching off its owner's host went.
 	Stonith map[string]StonithResult
+	// NoThirdVote says that the loss of a storage host can end the control plane. The caller of
+	// State.Snapshot sets it.
+	NoThirdVote bool
 
 	began     map[moment]time.Time
 	lastGrant func(hostID string) time.Time

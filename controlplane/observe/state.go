@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -78,6 +80,9 @@ type HostSeen struct {
 	Gossip *tarnv1.GossipState
 	// Unreachable is when the host failed to answer the leader after this report; zero if it did not.
 	Unreachable time.Time
+	// SentAt is the time of the report by the host's clock. It and CertificateEnds are nil if the
+	// host does not say.
+	SentAt, CertificateEnds *timestamppb.Timestamp
 
 	sequence uint64
 }
@@ -174,6 +179,7 @@ func heard(old *HostSeen, req *tarnv1.ReportRequest, now time.Time) *HostSeen {
 		HostID: req.GetHostId(), SessionID: req.GetSessionId(), At: now, Full: req.GetFull(),
 		FenceClass: req.GetFenceClass(), FenceTrouble: req.GetFenceTrouble(), AssignmentsRevision: req.GetAssignmentsRevision(), sequence: req.GetSequence(),
 		Pools: make(map[string]*tarnv1.PoolReport), Purges: req.GetPurges(), Gossip: req.GetGossip(),
+		SentAt: req.GetSentAt(), CertificateEnds: req.GetCertificateEndsAt(),
 	}
 	if req.GetOrphansKnown() {
 		h.Orphaned, h.Unknown, h.OrphansTold = req.GetOrphanedCopies(), req.GetUnknownReplicas(), true

@@ -46,7 +46,10 @@ func (r *round) automatic(s *shareFacts) failoverChoice {
 	if !ok || !r.silent(owner.GetHostId()) || r.pausing(s.fencing) && s.cancelledItself() {
 		return failoverChoice{}
 	}
-	if !r.provable(owner.GetHostId()) {
+	if raftfsm.MayStand(s.Share) {
+		return failoverChoice{reason: "that host may still serve the share, as it does in a cluster without a third vote. An operator can take over when it is off"}
+	}
+	if !r.provable(s, owner.GetHostId()) {
 		return failoverChoice{reason: "nothing on that host ends its writes, and no STONITH command is configured for it. An operator can promote and attest that it is off"}
 	}
 	return r.best(s, maxAge)
@@ -63,9 +66,9 @@ func (s *shareFacts) cancelledItself() bool {
 }
 
 // provable reports that it can be proved that a silent host does not write.
-func (r *round) provable(hostID string) bool {
+func (r *round) provable(s *shareFacts, hostID string) bool {
 	rule := r.stonith(hostID)
-	return rule != nil || enforced(r.fenceClass(hostID))
+	return rule != nil || r.leaseEnds(s)
 }
 
 // best finds the replica that was least behind at the last contact with the owner.

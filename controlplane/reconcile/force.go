@@ -62,7 +62,7 @@ func (r *round) takeOver(s *shareFacts, target *tarnv1.Replica) {
 // none has.
 func (r *round) needsAttestation(s *shareFacts, attestation string) bool {
 	owner, ok := r.view.Replica(s.owner())
-	return ok && attestation == "" && !r.provable(owner.GetHostId())
+	return ok && attestation == "" && !r.provable(s, owner.GetHostId())
 }
 
 // forcedWaitsFor says what a promotion waits for that carries a consent and is prepared; ""

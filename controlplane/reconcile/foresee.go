@@ -68,18 +68,18 @@ func (r *round) foresee(s *shareFacts, target *tarnv1.Replica) Forecast {
 	if !out.Silent {
 		return out
 	}
-	out.TakeoverIn, out.Missing = r.takeover(host)
+	out.TakeoverIn, out.Missing = r.takeover(host, r.leaseEnds(s))
 	return out
 }
 
 // takeover is how long a forced promotion takes whose owner is on a silent host, and what
 // it needs beside that silence.
-func (r *round) takeover(hostID string) (in time.Duration, missing tarnv1.MissingProof) {
+func (r *round) takeover(hostID string, leaseEnds bool) (in time.Duration, missing tarnv1.MissingProof) {
 	in = r.obs.LeaseLeft(hostID, r.policy.Wait(r.view)) + handover
 	switch rule := r.stonith(hostID); {
-	case rule != nil && (rule.Always || !enforced(r.fenceClass(hostID))):
+	case rule != nil && (rule.Always || !leaseEnds):
 		missing = tarnv1.MissingProof_MISSING_PROOF_STONITH
-	case !enforced(r.fenceClass(hostID)):
+	case !leaseEnds:
 		missing = tarnv1.MissingProof_MISSING_PROOF_ATTESTATION
 	}
 	return in, missing

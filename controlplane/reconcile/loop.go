@@ -33,6 +33,8 @@ type Config struct {
 	Soft   *observe.State
 	Leases *observe.Leases
 	Policy Policy
+	// ThirdVote reports that the control plane outlives the loss of any storage host; nil: it does.
+	ThirdVote func(*raftfsm.View) bool
 	// NewID makes ids of replicas, promotions and messages.
 	NewID  func() string
 	Logger *slog.Logger
@@ -122,6 +124,7 @@ func sleep(ctx context.Context, d time.Duration) {
 func (l *Loop) round(ctx context.Context, view *raftfsm.View) (thought time.Duration, err error) {
 	now := time.Now()
 	observed := l.cfg.Soft.Snapshot(now, l.cfg.Leases)
+	observed.NoThirdVote = l.cfg.ThirdVote != nil && !l.cfg.ThirdVote(view)
 	commands := Step(l.cfg.Policy, view, observed, now, l.cfg.NewID)
 	thought = time.Since(now)
 	proposed := 0

@@ -40,14 +40,16 @@ func ForeseeHost(policy Policy, view *raftfsm.View, observed *observe.Snapshot, 
 	r := &round{policy: policy, view: view, obs: observed, now: observed.Now, batch: &raftv1.Transitions{}}
 	var out LostHost
 	out.SilentFor, out.Silent = r.quiet(hostID)
-	out.TakeoverIn, out.Missing = r.takeover(hostID)
+	leasesEnd := enforced(r.fenceClass(hostID))
 	for rep := range view.ReplicasOnHost(hostID) {
 		share, ok := view.Share(rep.GetShareId())
 		if !ok || share.GetFencing().GetOwnerReplicaId() != rep.GetId() || deleting(rep) || share.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE {
 			continue
 		}
 		out.Shares = append(out.Shares, r.successor(r.facts(share)))
+		leasesEnd = leasesEnd && !raftfsm.MayStand(share)
 	}
+	out.TakeoverIn, out.Missing = r.takeover(hostID, leasesEnd)
 	slices.SortFunc(out.Shares, func(a, b ShareForecast) int {
 		return cmp.Or(cmp.Compare(a.Share.GetName(), b.Share.GetName()), cmp.Compare(a.Share.GetId(), b.Share.GetId()))
 	})

@@ -128,7 +128,8 @@ func (r *round) targetStuck(s *shareFacts) bool {
 // share can fail over by itself. Without automatic failover the promotion waits for the owner.
 func (r *round) ownerGone(s *shareFacts) bool {
 	owner, known := r.view.Replica(s.owner())
-	return known && schedule.AutoFailover(s.GetExtraSpecs()) > 0 && r.revocable(s) && r.silent(owner.GetHostId()) && r.provable(owner.GetHostId())
+	return known && schedule.AutoFailover(s.GetExtraSpecs()) > 0 && !raftfsm.MayStand(s.Share) &&
+		r.revocable(s) && r.silent(owner.GetHostId()) && r.provable(s, owner.GetHostId())
 }
 
 // What can be done when a planned promotion was taken back.

@@ -81,7 +81,7 @@ func (r *round) proof(s *shareFacts) (tarnv1.FencingProof, string) {
 	}
 	host := owner.GetHostId()
 	class, rule := r.fenceClass(host), r.stonith(host)
-	if enforced(class) && (rule == nil || !rule.Always) && r.obs.LeaseExpired(host, r.policy.Wait(r.view)) {
+	if r.leaseEnds(s) && (rule == nil || !rule.Always) && r.obs.LeaseExpired(host, r.policy.Wait(r.view)) {
 		return tarnv1.FencingProof_FENCING_PROOF_LEASE_EXPIRED,
 			fmt.Sprintf("%s since the last possible grant to host %s, which enforces expiry by %s", r.policy.Wait(r.view), host, className(class))
 	}
@@ -271,9 +271,9 @@ func (r *round) waitingForProof(s *shareFacts, detail bool) string {
 		return "its host to be switched off, which failed: " + r.obs.Stonith[s.fencing.GetOpId()].Trouble
 	case r.obs.Heard(host):
 		return "the active replica, whose host is heard of, to stop writes and say so"
-	case rule != nil && (rule.Always || !enforced(r.fenceClass(host))):
+	case rule != nil && (rule.Always || !r.leaseEnds(s)):
 		return "the active replica's host to be switched off by the configured command"
-	case enforced(r.fenceClass(host)):
+	case r.leaseEnds(s):
 		return "the last lease of the active replica's host to run out"
 	}
 	return "a proof that the active replica's host does not write: nothing there ends a lease, so an operator has to make sure that it is off and promote again with the same op_id and an attestation"

@@ -40,8 +40,8 @@ func speaks(rep *tarnv1.Replica, report *tarnv1.ReplicaReport) (spoken, bool) {
 }
 
 // restored notes what the hosts of a restored share say, and which of them has seen an
-// epoch that the state does not know. That is possible only after a restore: epochs are
-// committed before a host hears of them. While a promotion runs, its sides have their
+// epoch that the state does not know. That is possible only after a restore or two takeovers:
+// epochs are committed before a host hears of them. While a promotion runs, its sides have their
 // floor one above.
 func (r *round) restored(s *shareFacts) {
 	if s.fencing == nil || r.view.CommandVersion() < raftfsm.Version6 {
@@ -67,6 +67,9 @@ func (r *round) restored(s *shareFacts) {
 	}
 	found := &raftv1.FoundEpochs{ExpectedEpoch: s.fencing.GetEpoch(), HeardReplicaIds: heard}
 	if newest != nil && newest.epoch > known {
+		if r.foreignEpoch(s, newest.epoch) {
+			return
+		}
 		found.NewerEpoch, found.NewerReplicaId, found.HeadGuid = newest.epoch, newest.replica.GetId(), newest.report.GetHeadGuid()
 	}
 	found.Unknown = r.unknown(s, known)

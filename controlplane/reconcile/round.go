@@ -187,6 +187,7 @@ func (r *round) share(share *tarnv1.Share) {
 	r.root(s)
 	r.reverted(s)
 	r.restored(s)
+	r.isolation(s)
 	r.failover(s)
 	r.promotion(s)
 	r.expire(s)

@@ -57,6 +57,9 @@ func Served(share *tarnv1.Share, o Owner) *tarnv1.Serving {
 	}
 	heard := o.contact()
 	if heard.GetState() == notServed {
+		if raftfsm.MayStand(share) {
+			heard.Reason += " (if it is only cut off, it serves the clients that reach it)"
+		}
 		return heard
 	}
 	if o.Replica.GetLaunchedAt() == nil {

@@ -40,6 +40,9 @@ func (f Forecast) losing() string {
 		return "what the replica does not have, which is not known"
 	}
 	text := "at most the last " + roundUp(f.BeforeSilence(), 100*time.Millisecond).String() + " before that and what was written since"
+	if f.Loss.GetLastContact() == nil && f.Loss.GetKeptCreatedAt() != nil { // this leader does not know when it fell silent
+		text = "what was written after " + f.Loss.GetKeptCreatedAt().AsTime().Format(time.RFC3339)
+	}
 	switch n := len(f.Loss.GetLostSnapshots()); n {
 	case 0:
 		return text

@@ -3,6 +3,7 @@ package schedule
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"sort"
 	"strconv"
 	"strings"
@@ -27,6 +28,8 @@ const (
 	specSquash         = SquashKey
 	specAutoFailover   = "tarn:auto_failover"
 	specFsidOnLoss     = "tarn:fsid_on_loss"
+	specOnIsolation    = "tarn:on_isolation"
+	specQuota          = "tarn:quota"
 	specEncryption     = EncryptionKey
 	tarnScope          = "tarn:"
 )
@@ -156,6 +159,9 @@ func parse(specs map[string]string) (Specs, []*tarnv1.FieldViolation) {
 	if out.AutoFailover > 0 && !mirrored(out.ReplicationType) {
 		violate(specAutoFailover, "needs "+specReplicationType+" readable or dr: there is nothing else to fail over to")
 	}
+	if out.AutoFailover > 0 && ServesInIsolation(specs, false) {
+		violate(specAutoFailover, "excludes "+specOnIsolation+"=serve: an owner that is not heard of may still serve")
+	}
 	if out.MaxShareSizeGiB > 0 && out.MinShareSizeGiB > out.MaxShareSizeGiB {
 		violate(specMinSize, "is larger than "+specMaxSize)
 	}
@@ -164,7 +170,7 @@ func parse(specs map[string]string) (Specs, []*tarnv1.FieldViolation) {
 
 // tarnKeys are the keys of tarn's own scope.
 func tarnKeys() []string {
-	return []string{specAutoFailover, specEncryption, specFsidOnLoss, GroupKey, specKeep, ModeKey, OwnerKey, specRateLimit, specRPO, specSquash}
+	return []string{specAutoFailover, specEncryption, specFsidOnLoss, GroupKey, specKeep, ModeKey, specOnIsolation, OwnerKey, specQuota, specRateLimit, specRPO, specSquash}
 }
 
 func mirrored(t tarnv1.ReplicationType) bool {
@@ -202,6 +208,8 @@ func (s *Specs) readers() map[string]func(string) error {
 		GroupKey:            func(v string) (err error) { s.Group, err = parseID(v); return err },
 		ModeKey:             func(v string) (err error) { s.Mode, err = parseMode(v); return err },
 		specAutoFailover:    func(v string) (err error) { s.AutoFailover, err = parseAutoFailover(v); return err },
+		specOnIsolation:     oneOf("serve", "stop"),
+		specQuota:           oneOf("size", "none"),
 		specFsidOnLoss:      func(v string) (err error) { s.KeepFsidOnLoss, err = parseFsidOnLoss(v); return err },
 	}
 }
@@ -213,6 +221,15 @@ func sortedKeys(m map[string]string) []string {
 	}
 	sort.Strings(keys)
 	return keys
+}
+
+func oneOf(values ...string) func(string) error {
+	return func(v string) error {
+		if !slices.Contains(values, v) {
+			return fmt.Errorf("must be %s", strings.Join(values, " or "))
+		}
+		return nil
+	}
 }
 
 func boolInto(into *bool) func(string) error {
@@ -281,3 +298,12 @@ func AutoFailover(specs map[string]string) time.Duration {
 
 // Encrypted tells whether a type's shares are encrypted.
 func Encrypted(specs map[string]string) bool { return truth(specs[specEncryption]) }
+
+// ServesInIsolation reports that tarn:on_isolation is serve. Without that spec it returns byDefault.
+func ServesInIsolation(specs map[string]string, byDefault bool) bool {
+	v := specs[specOnIsolation]
+	return v == "serve" || v == "" && byDefault
+}
+
+// NoQuota reports that tarn:quota is none: the share's size is not enforced.
+func NoQuota(specs map[string]string) bool { return specs[specQuota] == "none" }

@@ -454,6 +454,10 @@ type Assignment struct {
 	// Of the active replica: the promotion that is being prepared. The host says in
 	// ReplicaReport.in_use who would keep it from being unmounted.
 	PreparingOpId string `protobuf:"bytes,220,opt,name=preparing_op_id,json=preparingOpId,proto3" json:"preparing_op_id,omitempty"`
+	// size_gib is not enforced: the dataset has no quota.
+	NoQuota bool `protobuf:"varint,240,opt,name=no_quota,json=noQuota,proto3" json:"no_quota,omitempty"`
+	// managed_from is the dataset of no replica of the cluster: it may be an orphan below the base.
+	TakesOrphan   bool `protobuf:"varint,241,opt,name=takes_orphan,json=takesOrphan,proto3" json:"takes_orphan,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -696,6 +700,20 @@ func (x *Assignment) GetPreparingOpId() string {
 		return x.PreparingOpId
 	}
 	return ""
+}
+
+func (x *Assignment) GetNoQuota() bool {
+	if x != nil {
+		return x.NoQuota
+	}
+	return false
+}
+
+func (x *Assignment) GetTakesOrphan() bool {
+	if x != nil {
+		return x.TakesOrphan
+	}
+	return false
 }
 
 // RootDirectory is what is wanted of the root directory of a share, once.
@@ -1246,9 +1264,12 @@ type ReportRequest struct {
 	RevocationsDigest []byte `protobuf:"bytes,61,opt,name=revocations_digest,json=revocationsDigest,proto3" json:"revocations_digest,omitempty"`
 	// The sender is a life of the host that had to stop (RenewLeaseResponse.another_life).
 	// Its session is registered nowhere, and nothing else in the report counts.
-	AnotherLife   bool `protobuf:"varint,62,opt,name=another_life,json=anotherLife,proto3" json:"another_life,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AnotherLife bool `protobuf:"varint,62,opt,name=another_life,json=anotherLife,proto3" json:"another_life,omitempty"`
+	// By the host's clock; only shown.
+	SentAt            *timestamppb.Timestamp `protobuf:"bytes,240,opt,name=sent_at,json=sentAt,proto3" json:"sent_at,omitempty"`
+	CertificateEndsAt *timestamppb.Timestamp `protobuf:"bytes,241,opt,name=certificate_ends_at,json=certificateEndsAt,proto3" json:"certificate_ends_at,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *ReportRequest) Reset() {
@@ -1405,6 +1426,20 @@ func (x *ReportRequest) GetAnotherLife() bool {
 		return x.AnotherLife
 	}
 	return false
+}
+
+func (x *ReportRequest) GetSentAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.SentAt
+	}
+	return nil
+}
+
+func (x *ReportRequest) GetCertificateEndsAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.CertificateEndsAt
+	}
+	return nil
 }
 
 type ReportResponse struct {
@@ -1843,7 +1878,11 @@ type ManageQuestion struct {
 	// As a secondary.
 	Secondary bool `protobuf:"varint,3,opt,name=secondary,proto3" json:"secondary,omitempty"`
 	// Of a share type with tarn:encryption.
-	Encrypted     bool `protobuf:"varint,4,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
+	Encrypted bool `protobuf:"varint,4,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
+	// In place of dataset: find the one that has the first possible of these snapshots.
+	CopyOf []uint64 `protobuf:"fixed64,240,rep,packed,name=copy_of,json=copyOf,proto3" json:"copy_of,omitempty"`
+	// As in Assignment.
+	TakesOrphan   bool `protobuf:"varint,241,opt,name=takes_orphan,json=takesOrphan,proto3" json:"takes_orphan,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1902,6 +1941,20 @@ func (x *ManageQuestion) GetSecondary() bool {
 func (x *ManageQuestion) GetEncrypted() bool {
 	if x != nil {
 		return x.Encrypted
+	}
+	return false
+}
+
+func (x *ManageQuestion) GetCopyOf() []uint64 {
+	if x != nil {
+		return x.CopyOf
+	}
+	return nil
+}
+
+func (x *ManageQuestion) GetTakesOrphan() bool {
+	if x != nil {
+		return x.TakesOrphan
 	}
 	return false
 }
@@ -2137,7 +2190,9 @@ type ReplicaReport struct {
 	// Active: Assignment.root of this revision is in force.
 	AppliedRootRevision uint64 `protobuf:"varint,130,opt,name=applied_root_revision,json=appliedRootRevision,proto3" json:"applied_root_revision,omitempty"`
 	// Set while a planned promotion is prepared, and while the demotion cannot end.
-	InUse         *InUse `protobuf:"bytes,220,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"`
+	InUse *InUse `protobuf:"bytes,220,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"`
+	// Active: the host has taken a grant with this LeaseShare.ends_standing, and has no standing right.
+	EndedStanding uint64 `protobuf:"varint,240,opt,name=ended_standing,json=endedStanding,proto3" json:"ended_standing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2394,6 +2449,13 @@ func (x *ReplicaReport) GetInUse() *InUse {
 		return x.InUse
 	}
 	return nil
+}
+
+func (x *ReplicaReport) GetEndedStanding() uint64 {
+	if x != nil {
+		return x.EndedStanding
+	}
+	return 0
 }
 
 // InUse says who keeps a replica from being unmounted.
@@ -2774,10 +2836,14 @@ func (x *RenewLeaseRequest) GetEcho() []byte {
 }
 
 type LeaseShare struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ShareId       string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
-	ReplicaId     string                 `protobuf:"bytes,2,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
-	Epoch         uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	ShareId   string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
+	ReplicaId string                 `protobuf:"bytes,2,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
+	Epoch     uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// In a grant: the right lasts until the host is booted, or hears that it has ended.
+	Standing bool `protobuf:"varint,240,opt,name=standing,proto3" json:"standing,omitempty"`
+	// In a grant: Fencing.isolation_changes, while on_isolation is ENDING.
+	EndsStanding  uint64 `protobuf:"varint,241,opt,name=ends_standing,json=endsStanding,proto3" json:"ends_standing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2829,6 +2895,20 @@ func (x *LeaseShare) GetReplicaId() string {
 func (x *LeaseShare) GetEpoch() uint64 {
 	if x != nil {
 		return x.Epoch
+	}
+	return 0
+}
+
+func (x *LeaseShare) GetStanding() bool {
+	if x != nil {
+		return x.Standing
+	}
+	return false
+}
+
+func (x *LeaseShare) GetEndsStanding() uint64 {
+	if x != nil {
+		return x.EndsStanding
 	}
 	return 0
 }
@@ -2956,7 +3036,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vassignments\x18\x03 \x03(\v2\x13.tarn.v1.AssignmentR\vassignments\x12+\n" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
-	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\"\xae\t\n" +
+	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\"\xee\t\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -2993,7 +3073,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vkeep_unsent\x18\x96\x01 \x01(\bR\n" +
 	"keepUnsent\x12+\n" +
 	"\x04root\x18\x82\x01 \x01(\v2\x16.tarn.v1.RootDirectoryR\x04root\x12'\n" +
-	"\x0fpreparing_op_id\x18\xdc\x01 \x01(\tR\rpreparingOpId\"c\n" +
+	"\x0fpreparing_op_id\x18\xdc\x01 \x01(\tR\rpreparingOpId\x12\x1a\n" +
+	"\bno_quota\x18\xf0\x01 \x01(\bR\anoQuota\x12\"\n" +
+	"\ftakes_orphan\x18\xf1\x01 \x01(\bR\vtakesOrphan\"c\n" +
 	"\rRootDirectory\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -3032,7 +3114,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\faccess_level\x18\x03 \x01(\x0e2\x14.tarn.v1.AccessLevelR\vaccessLevel\"3\n" +
 	"\x12ReplicationOptions\x12\x1d\n" +
 	"\n" +
-	"rate_limit\x18\x01 \x01(\x03R\trateLimit\"\x99\x06\n" +
+	"rate_limit\x18\x01 \x01(\x03R\trateLimit\"\x9c\a\n" +
 	"\rReportRequest\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x1d\n" +
 	"\n" +
@@ -3053,7 +3135,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\rfence_trouble\x18\x18 \x01(\tR\ffenceTrouble\x12,\n" +
 	"\x06gossip\x18< \x01(\v2\x14.tarn.v1.GossipStateR\x06gossip\x12-\n" +
 	"\x12revocations_digest\x18= \x01(\fR\x11revocationsDigest\x12!\n" +
-	"\fanother_life\x18> \x01(\bR\vanotherLife\"\xc4\x01\n" +
+	"\fanother_life\x18> \x01(\bR\vanotherLife\x124\n" +
+	"\asent_at\x18\xf0\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x06sentAt\x12K\n" +
+	"\x13certificate_ends_at\x18\xf1\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x11certificateEndsAt\"\xc4\x01\n" +
 	"\x0eReportResponse\x12\x1b\n" +
 	"\twant_full\x18\x01 \x01(\bR\bwantFull\x12.\n" +
 	"\tinquiries\x18\x14 \x03(\v2\x10.tarn.v1.InquiryR\tinquiries\x12-\n" +
@@ -3082,12 +3166,14 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12'\n" +
 	"\x04keep\x18\x02 \x01(\v2\x13.tarn.v1.KeepPolicyR\x04keep\"'\n" +
 	"\x11DivergentQuestion\x12\x12\n" +
-	"\x04guid\x18\x01 \x01(\x06R\x04guid\"\x81\x01\n" +
+	"\x04guid\x18\x01 \x01(\x06R\x04guid\"\xbf\x01\n" +
 	"\x0eManageQuestion\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x19\n" +
 	"\bsize_gib\x18\x02 \x01(\x03R\asizeGib\x12\x1c\n" +
 	"\tsecondary\x18\x03 \x01(\bR\tsecondary\x12\x1c\n" +
-	"\tencrypted\x18\x04 \x01(\bR\tencrypted\"A\n" +
+	"\tencrypted\x18\x04 \x01(\bR\tencrypted\x12\x18\n" +
+	"\acopy_of\x18\xf0\x01 \x03(\x06R\x06copyOf\x12\"\n" +
+	"\ftakes_orphan\x18\xf1\x01 \x01(\bR\vtakesOrphan\"A\n" +
 	"\fBaseQuestion\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x12\n" +
@@ -3101,7 +3187,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x12total_capacity_gib\x18\x02 \x01(\x01R\x10totalCapacityGib\x12*\n" +
 	"\x11free_capacity_gib\x18\x03 \x01(\x01R\x0ffreeCapacityGib\x12\x16\n" +
-	"\x06health\x18\x04 \x01(\tR\x06health\"\xb6\n" +
+	"\x06health\x18\x04 \x01(\tR\x06health\"\xde\n" +
 	"\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
@@ -3143,7 +3229,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\tkey_state\x182 \x01(\x0e2\x11.tarn.v1.KeyStateR\bkeyState\x12\x19\n" +
 	"\bkey_file\x183 \x01(\tR\akeyFile\x123\n" +
 	"\x15applied_root_revision\x18\x82\x01 \x01(\x04R\x13appliedRootRevision\x12&\n" +
-	"\x06in_use\x18\xdc\x01 \x01(\v2\x0e.tarn.v1.InUseR\x05inUse\"H\n" +
+	"\x06in_use\x18\xdc\x01 \x01(\v2\x0e.tarn.v1.InUseR\x05inUse\x12&\n" +
+	"\x0eended_standing\x18\xf0\x01 \x01(\x04R\rendedStanding\"H\n" +
 	"\x05InUse\x12\x13\n" +
 	"\x05op_id\x18\x01 \x01(\tR\x04opId\x12\x1a\n" +
 	"\bstopping\x18\x02 \x01(\bR\bstopping\x12\x0e\n" +
@@ -3174,13 +3261,15 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"session_id\x18\x02 \x01(\tR\tsessionId\x12\x14\n" +
 	"\x05nonce\x18\x03 \x01(\x04R\x05nonce\x12+\n" +
 	"\x06shares\x18\x04 \x03(\v2\x13.tarn.v1.LeaseShareR\x06shares\x12\x12\n" +
-	"\x04echo\x18\x05 \x01(\fR\x04echo\"\\\n" +
+	"\x04echo\x18\x05 \x01(\fR\x04echo\"\x9f\x01\n" +
 	"\n" +
 	"LeaseShare\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x02 \x01(\tR\treplicaId\x12\x14\n" +
-	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\"\xaa\x02\n" +
+	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x1b\n" +
+	"\bstanding\x18\xf0\x01 \x01(\bR\bstanding\x12$\n" +
+	"\rends_standing\x18\xf1\x01 \x01(\x04R\fendsStanding\"\xaa\x02\n" +
 	"\x12RenewLeaseResponse\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x04R\x05nonce\x12-\n" +
 	"\agranted\x18\x02 \x03(\v2\x13.tarn.v1.LeaseShareR\agranted\x12-\n" +
@@ -3262,12 +3351,12 @@ var file_tarn_v1_agent_proto_goTypes = []any{
 	(*DivergentCopy)(nil),         // 42: tarn.v1.DivergentCopy
 	(*UnknownReplica)(nil),        // 43: tarn.v1.UnknownReplica
 	(*GossipState)(nil),           // 44: tarn.v1.GossipState
-	(*GossipOrders)(nil),          // 45: tarn.v1.GossipOrders
-	(*RetentionPreview)(nil),      // 46: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 47: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 48: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 49: tarn.v1.BaseFinding
-	(*timestamppb.Timestamp)(nil), // 50: google.protobuf.Timestamp
+	(*timestamppb.Timestamp)(nil), // 45: google.protobuf.Timestamp
+	(*GossipOrders)(nil),          // 46: tarn.v1.GossipOrders
+	(*RetentionPreview)(nil),      // 47: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 48: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 49: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 50: tarn.v1.BaseFinding
 	(*TransferProgress)(nil),      // 51: tarn.v1.TransferProgress
 	(*RuleError)(nil),             // 52: tarn.v1.RuleError
 	(*ReplicaError)(nil),          // 53: tarn.v1.ReplicaError
@@ -3306,51 +3395,53 @@ var file_tarn_v1_agent_proto_depIdxs = []int32{
 	43, // 29: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
 	23, // 30: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
 	44, // 31: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
-	17, // 32: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	45, // 33: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
-	3,  // 34: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	19, // 35: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	20, // 36: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	21, // 37: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	22, // 38: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	46, // 39: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	47, // 40: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	48, // 41: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	49, // 42: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	39, // 43: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	36, // 44: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	50, // 45: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	34, // 46: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	51, // 47: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	27, // 48: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	52, // 49: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	28, // 50: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	53, // 51: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	29, // 52: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	29, // 53: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	42, // 54: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	54, // 55: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	26, // 56: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	50, // 57: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	50, // 58: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	31, // 59: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	31, // 60: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	31, // 61: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	34, // 62: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	34, // 63: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	1,  // 64: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	4,  // 65: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	15, // 66: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	30, // 67: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	2,  // 68: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	5,  // 69: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	16, // 70: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	32, // 71: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	68, // [68:72] is the sub-list for method output_type
-	64, // [64:68] is the sub-list for method input_type
-	64, // [64:64] is the sub-list for extension type_name
-	64, // [64:64] is the sub-list for extension extendee
-	0,  // [0:64] is the sub-list for field type_name
+	45, // 32: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
+	45, // 33: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	17, // 34: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
+	46, // 35: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	3,  // 36: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
+	19, // 37: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	20, // 38: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	21, // 39: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	22, // 40: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	47, // 41: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	48, // 42: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	49, // 43: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	50, // 44: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	39, // 45: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	36, // 46: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	45, // 47: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	34, // 48: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	51, // 49: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	27, // 50: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	52, // 51: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	28, // 52: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	53, // 53: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	29, // 54: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	29, // 55: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	42, // 56: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	54, // 57: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	26, // 58: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	45, // 59: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	45, // 60: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	31, // 61: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	31, // 62: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	31, // 63: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	34, // 64: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	34, // 65: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	1,  // 66: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	4,  // 67: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	15, // 68: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	30, // 69: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	2,  // 70: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	5,  // 71: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	16, // 72: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	32, // 73: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	70, // [70:74] is the sub-list for method output_type
+	66, // [66:70] is the sub-list for method input_type
+	66, // [66:66] is the sub-list for extension type_name
+	66, // [66:66] is the sub-list for extension extendee
+	0,  // [0:66] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }

@@ -821,9 +821,15 @@ type ClusterStatus struct {
 	// before command version 6.
 	LeaseWait *durationpb.Duration `protobuf:"bytes,26,opt,name=lease_wait,json=leaseWait,proto3" json:"lease_wait,omitempty"`
 	// SHA-256 over the rules that the answering node follows for people; for operators.
-	RulesHash     string `protobuf:"bytes,170,opt,name=rules_hash,json=rulesHash,proto3" json:"rules_hash,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RulesHash string `protobuf:"bytes,170,opt,name=rules_hash,json=rulesHash,proto3" json:"rules_hash,omitempty"`
+	// The node that answered; for operators.
+	Node *ControlNode `protobuf:"bytes,240,opt,name=node,proto3" json:"node,omitempty"`
+	// The control plane outlives the loss of any storage host; for operators.
+	ThirdVote bool `protobuf:"varint,241,opt,name=third_vote,json=thirdVote,proto3" json:"third_vote,omitempty"`
+	// Shares whose owners serve on without the control plane.
+	SharesServedInIsolation int32 `protobuf:"varint,242,opt,name=shares_served_in_isolation,json=sharesServedInIsolation,proto3" json:"shares_served_in_isolation,omitempty"`
+	unknownFields           protoimpl.UnknownFields
+	sizeCache               protoimpl.SizeCache
 }
 
 func (x *ClusterStatus) Reset() {
@@ -1085,6 +1091,27 @@ func (x *ClusterStatus) GetRulesHash() string {
 		return x.RulesHash
 	}
 	return ""
+}
+
+func (x *ClusterStatus) GetNode() *ControlNode {
+	if x != nil {
+		return x.Node
+	}
+	return nil
+}
+
+func (x *ClusterStatus) GetThirdVote() bool {
+	if x != nil {
+		return x.ThirdVote
+	}
+	return false
+}
+
+func (x *ClusterStatus) GetSharesServedInIsolation() int32 {
+	if x != nil {
+		return x.SharesServedInIsolation
+	}
+	return 0
 }
 
 type RaftServer struct {
@@ -3186,6 +3213,282 @@ func (x *JoinResponse) GetGossipKeyFile() []byte {
 	return nil
 }
 
+type GetNodeRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Ids of hosts and control-plane nodes to whose ports the node tries to connect; at most 2.
+	ReachIds      []string `protobuf:"bytes,1,rep,name=reach_ids,json=reachIds,proto3" json:"reach_ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetNodeRequest) Reset() {
+	*x = GetNodeRequest{}
+	mi := &file_tarn_v1_operator_proto_msgTypes[46]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetNodeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetNodeRequest) ProtoMessage() {}
+
+func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_operator_proto_msgTypes[46]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetNodeRequest.ProtoReflect.Descriptor instead.
+func (*GetNodeRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{46}
+}
+
+func (x *GetNodeRequest) GetReachIds() []string {
+	if x != nil {
+		return x.ReachIds
+	}
+	return nil
+}
+
+// ControlNode is what a control-plane node knows of itself.
+type ControlNode struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name  string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// By its clock.
+	Now *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=now,proto3" json:"now,omitempty"`
+	// Empty while it has no cluster.
+	Members []*RaftServer `protobuf:"bytes,4,rep,name=members,proto3" json:"members,omitempty"`
+	// Whom it waits for, and what to do; empty if it does not wait.
+	WaitsFor string `protobuf:"bytes,5,opt,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
+	// Set on one of two nodes, also after a takeover.
+	Other *OtherNode `protobuf:"bytes,6,opt,name=other,proto3" json:"other,omitempty"`
+	// Addresses of reach_ids that took no connection.
+	Unreached     []string `protobuf:"bytes,7,rep,name=unreached,proto3" json:"unreached,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ControlNode) Reset() {
+	*x = ControlNode{}
+	mi := &file_tarn_v1_operator_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ControlNode) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ControlNode) ProtoMessage() {}
+
+func (x *ControlNode) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_operator_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ControlNode.ProtoReflect.Descriptor instead.
+func (*ControlNode) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{47}
+}
+
+func (x *ControlNode) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ControlNode) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ControlNode) GetNow() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Now
+	}
+	return nil
+}
+
+func (x *ControlNode) GetMembers() []*RaftServer {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
+func (x *ControlNode) GetWaitsFor() string {
+	if x != nil {
+		return x.WaitsFor
+	}
+	return ""
+}
+
+func (x *ControlNode) GetOther() *OtherNode {
+	if x != nil {
+		return x.Other
+	}
+	return nil
+}
+
+func (x *ControlNode) GetUnreached() []string {
+	if x != nil {
+		return x.Unreached
+	}
+	return nil
+}
+
+// OtherNode is the other one of two control-plane nodes.
+type OtherNode struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Id      string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name    string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Address string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
+	// It did not answer the last question.
+	Silent bool `protobuf:"varint,4,opt,name=silent,proto3" json:"silent,omitempty"`
+	// When somebody said that it is off; unset while it votes.
+	SaidOffAt *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=said_off_at,json=saidOffAt,proto3" json:"said_off_at,omitempty"`
+	// That was before this machine was booted. Nothing is served until it answers, or that is said again.
+	SaidBeforeBoot bool `protobuf:"varint,6,opt,name=said_before_boot,json=saidBeforeBoot,proto3" json:"said_before_boot,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *OtherNode) Reset() {
+	*x = OtherNode{}
+	mi := &file_tarn_v1_operator_proto_msgTypes[48]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OtherNode) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OtherNode) ProtoMessage() {}
+
+func (x *OtherNode) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_operator_proto_msgTypes[48]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OtherNode.ProtoReflect.Descriptor instead.
+func (*OtherNode) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{48}
+}
+
+func (x *OtherNode) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *OtherNode) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *OtherNode) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *OtherNode) GetSilent() bool {
+	if x != nil {
+		return x.Silent
+	}
+	return false
+}
+
+func (x *OtherNode) GetSaidOffAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.SaidOffAt
+	}
+	return nil
+}
+
+func (x *OtherNode) GetSaidBeforeBoot() bool {
+	if x != nil {
+		return x.SaidBeforeBoot
+	}
+	return false
+}
+
+type TakeOverRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Names of servers that are off. One of them has to be OtherNode.name.
+	Off           []string `protobuf:"bytes,1,rep,name=off,proto3" json:"off,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TakeOverRequest) Reset() {
+	*x = TakeOverRequest{}
+	mi := &file_tarn_v1_operator_proto_msgTypes[49]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TakeOverRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TakeOverRequest) ProtoMessage() {}
+
+func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_operator_proto_msgTypes[49]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TakeOverRequest.ProtoReflect.Descriptor instead.
+func (*TakeOverRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{49}
+}
+
+func (x *TakeOverRequest) GetOff() []string {
+	if x != nil {
+		return x.Off
+	}
+	return nil
+}
+
 var File_tarn_v1_operator_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_operator_proto_rawDesc = "" +
@@ -3249,7 +3552,8 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x1dListAvailabilityZonesResponse\x12H\n" +
 	"\x12availability_zones\x18\x01 \x03(\v2\x19.tarn.v1.AvailabilityZoneR\x11availabilityZones\"J\n" +
 	"\x10GetStatusRequest\x126\n" +
-	"\vconsistency\x18\x01 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\"\xe1\t\n" +
+	"\vconsistency\x18\x01 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\"\xea\n" +
+	"\n" +
 	"\rClusterStatus\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1b\n" +
@@ -3290,7 +3594,11 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\n" +
 	"lease_wait\x18\x1a \x01(\v2\x19.google.protobuf.DurationR\tleaseWait\x12\x1e\n" +
 	"\n" +
-	"rules_hash\x18\xaa\x01 \x01(\tR\trulesHash\"\xa2\x01\n" +
+	"rules_hash\x18\xaa\x01 \x01(\tR\trulesHash\x12)\n" +
+	"\x04node\x18\xf0\x01 \x01(\v2\x14.tarn.v1.ControlNodeR\x04node\x12\x1e\n" +
+	"\n" +
+	"third_vote\x18\xf1\x01 \x01(\bR\tthirdVote\x12<\n" +
+	"\x1ashares_served_in_isolation\x18\xf2\x01 \x01(\x05R\x17sharesServedInIsolation\"\xa2\x01\n" +
 	"\n" +
 	"RaftServer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
@@ -3447,7 +3755,26 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x05 \x01(\tR\tclusterId\x12\x1b\n" +
 	"\x06ca_key\x18\x06 \x01(\fB\x04\xe0\xe0\x18\x01R\x05caKey\x12,\n" +
-	"\x0fgossip_key_file\x18\a \x01(\fB\x04\xe0\xe0\x18\x01R\rgossipKeyFile2\xdb\x04\n" +
+	"\x0fgossip_key_file\x18\a \x01(\fB\x04\xe0\xe0\x18\x01R\rgossipKeyFile\"-\n" +
+	"\x0eGetNodeRequest\x12\x1b\n" +
+	"\treach_ids\x18\x01 \x03(\tR\breachIds\"\xf3\x01\n" +
+	"\vControlNode\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12,\n" +
+	"\x03now\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x03now\x12-\n" +
+	"\amembers\x18\x04 \x03(\v2\x13.tarn.v1.RaftServerR\amembers\x12\x1b\n" +
+	"\twaits_for\x18\x05 \x01(\tR\bwaitsFor\x12(\n" +
+	"\x05other\x18\x06 \x01(\v2\x12.tarn.v1.OtherNodeR\x05other\x12\x1c\n" +
+	"\tunreached\x18\a \x03(\tR\tunreached\"\xc7\x01\n" +
+	"\tOtherNode\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\x12\x16\n" +
+	"\x06silent\x18\x04 \x01(\bR\x06silent\x12:\n" +
+	"\vsaid_off_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tsaidOffAt\x12(\n" +
+	"\x10said_before_boot\x18\x06 \x01(\bR\x0esaidBeforeBoot\"#\n" +
+	"\x0fTakeOverRequest\x12\x10\n" +
+	"\x03off\x18\x01 \x03(\tR\x03off2\xdb\x04\n" +
 	"\vHostService\x12-\n" +
 	"\aGetHost\x12\x13.tarn.v1.GetRequest\x1a\r.tarn.v1.Host\x12B\n" +
 	"\tListHosts\x12\x19.tarn.v1.ListHostsRequest\x1a\x1a.tarn.v1.ListHostsResponse\x120\n" +
@@ -3459,8 +3786,7 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\n" +
 	"RemoveHost\x12\x13.tarn.v1.GetRequest\x1a\x0e.tarn.v1.Empty\x12B\n" +
 	"\tListPools\x12\x19.tarn.v1.ListPoolsRequest\x1a\x1a.tarn.v1.ListPoolsResponse\x12f\n" +
-	"\x15ListAvailabilityZones\x12%.tarn.v1.ListAvailabilityZonesRequest\x1a&.tarn.v1.ListAvailabilityZonesResponse2\xfc\n" +
-	"\n" +
+	"\x15ListAvailabilityZones\x12%.tarn.v1.ListAvailabilityZonesRequest\x1a&.tarn.v1.ListAvailabilityZonesResponse2\xf2\v\n" +
 	"\x0fOperatorService\x12>\n" +
 	"\tGetStatus\x12\x19.tarn.v1.GetStatusRequest\x1a\x16.tarn.v1.ClusterStatus\x12T\n" +
 	"\x0fListRaftServers\x12\x1f.tarn.v1.ListRaftServersRequest\x1a .tarn.v1.ListRaftServersResponse\x12P\n" +
@@ -3484,7 +3810,9 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x05Hello\x12\x15.tarn.v1.HelloRequest\x1a\x16.tarn.v1.HelloResponse\x12C\n" +
 	"\rGetGossipKeys\x12\x1d.tarn.v1.GetGossipKeysRequest\x1a\x13.tarn.v1.GossipKeys\x12G\n" +
 	"\x0fRotateGossipKey\x12\x1f.tarn.v1.RotateGossipKeyRequest\x1a\x13.tarn.v1.GossipKeys\x12Q\n" +
-	"\x0eExchangeGossip\x12\x1e.tarn.v1.ExchangeGossipRequest\x1a\x1f.tarn.v1.ExchangeGossipResponse2z\n" +
+	"\x0eExchangeGossip\x12\x1e.tarn.v1.ExchangeGossipRequest\x1a\x1f.tarn.v1.ExchangeGossipResponse\x128\n" +
+	"\aGetNode\x12\x17.tarn.v1.GetNodeRequest\x1a\x14.tarn.v1.ControlNode\x12:\n" +
+	"\bTakeOver\x12\x18.tarn.v1.TakeOverRequest\x1a\x14.tarn.v1.ControlNode2z\n" +
 	"\vJoinService\x123\n" +
 	"\x04Join\x12\x14.tarn.v1.JoinRequest\x1a\x15.tarn.v1.JoinResponse\x126\n" +
 	"\x05Renew\x12\x15.tarn.v1.RenewRequest\x1a\x16.tarn.v1.RenewResponseB\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
@@ -3501,7 +3829,7 @@ func file_tarn_v1_operator_proto_rawDescGZIP() []byte {
 	return file_tarn_v1_operator_proto_rawDescData
 }
 
-var file_tarn_v1_operator_proto_msgTypes = make([]protoimpl.MessageInfo, 46)
+var file_tarn_v1_operator_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
 var file_tarn_v1_operator_proto_goTypes = []any{
 	(*ListHostsRequest)(nil),              // 0: tarn.v1.ListHostsRequest
 	(*ListHostsResponse)(nil),             // 1: tarn.v1.ListHostsResponse
@@ -3549,136 +3877,149 @@ var file_tarn_v1_operator_proto_goTypes = []any{
 	(*RenewRequest)(nil),                  // 43: tarn.v1.RenewRequest
 	(*RenewResponse)(nil),                 // 44: tarn.v1.RenewResponse
 	(*JoinResponse)(nil),                  // 45: tarn.v1.JoinResponse
-	(Consistency)(0),                      // 46: tarn.v1.Consistency
-	(HostState)(0),                        // 47: tarn.v1.HostState
-	(*Host)(nil),                          // 48: tarn.v1.Host
-	(*durationpb.Duration)(nil),           // 49: google.protobuf.Duration
-	(MissingProof)(0),                     // 50: tarn.v1.MissingProof
-	(*LossReport)(nil),                    // 51: tarn.v1.LossReport
-	(*Pool)(nil),                          // 52: tarn.v1.Pool
-	(HostAdminState)(0),                   // 53: tarn.v1.HostAdminState
-	(*AvailabilityZone)(nil),              // 54: tarn.v1.AvailabilityZone
-	(*timestamppb.Timestamp)(nil),         // 55: google.protobuf.Timestamp
-	(*AuditRecord)(nil),                   // 56: tarn.v1.AuditRecord
-	(*AuditLink)(nil),                     // 57: tarn.v1.AuditLink
-	(*User)(nil),                          // 58: tarn.v1.User
-	(*GossipKeyring)(nil),                 // 59: tarn.v1.GossipKeyring
-	(*GossipRoster)(nil),                  // 60: tarn.v1.GossipRoster
-	(*GossipState)(nil),                   // 61: tarn.v1.GossipState
-	(*GetRequest)(nil),                    // 62: tarn.v1.GetRequest
-	(*Empty)(nil),                         // 63: tarn.v1.Empty
-	(*GossipKeys)(nil),                    // 64: tarn.v1.GossipKeys
+	(*GetNodeRequest)(nil),                // 46: tarn.v1.GetNodeRequest
+	(*ControlNode)(nil),                   // 47: tarn.v1.ControlNode
+	(*OtherNode)(nil),                     // 48: tarn.v1.OtherNode
+	(*TakeOverRequest)(nil),               // 49: tarn.v1.TakeOverRequest
+	(Consistency)(0),                      // 50: tarn.v1.Consistency
+	(HostState)(0),                        // 51: tarn.v1.HostState
+	(*Host)(nil),                          // 52: tarn.v1.Host
+	(*durationpb.Duration)(nil),           // 53: google.protobuf.Duration
+	(MissingProof)(0),                     // 54: tarn.v1.MissingProof
+	(*LossReport)(nil),                    // 55: tarn.v1.LossReport
+	(*Pool)(nil),                          // 56: tarn.v1.Pool
+	(HostAdminState)(0),                   // 57: tarn.v1.HostAdminState
+	(*AvailabilityZone)(nil),              // 58: tarn.v1.AvailabilityZone
+	(*timestamppb.Timestamp)(nil),         // 59: google.protobuf.Timestamp
+	(*AuditRecord)(nil),                   // 60: tarn.v1.AuditRecord
+	(*AuditLink)(nil),                     // 61: tarn.v1.AuditLink
+	(*User)(nil),                          // 62: tarn.v1.User
+	(*GossipKeyring)(nil),                 // 63: tarn.v1.GossipKeyring
+	(*GossipRoster)(nil),                  // 64: tarn.v1.GossipRoster
+	(*GossipState)(nil),                   // 65: tarn.v1.GossipState
+	(*GetRequest)(nil),                    // 66: tarn.v1.GetRequest
+	(*Empty)(nil),                         // 67: tarn.v1.Empty
+	(*GossipKeys)(nil),                    // 68: tarn.v1.GossipKeys
 }
 var file_tarn_v1_operator_proto_depIdxs = []int32{
-	46, // 0: tarn.v1.ListHostsRequest.consistency:type_name -> tarn.v1.Consistency
-	47, // 1: tarn.v1.ListHostsRequest.state:type_name -> tarn.v1.HostState
-	48, // 2: tarn.v1.ListHostsResponse.hosts:type_name -> tarn.v1.Host
-	48, // 3: tarn.v1.ListHostsResponse.refused_hosts:type_name -> tarn.v1.Host
-	49, // 4: tarn.v1.PreviewFailoverResponse.silent_for:type_name -> google.protobuf.Duration
-	49, // 5: tarn.v1.PreviewFailoverResponse.takeover_in:type_name -> google.protobuf.Duration
-	50, // 6: tarn.v1.PreviewFailoverResponse.missing_proof:type_name -> tarn.v1.MissingProof
+	50, // 0: tarn.v1.ListHostsRequest.consistency:type_name -> tarn.v1.Consistency
+	51, // 1: tarn.v1.ListHostsRequest.state:type_name -> tarn.v1.HostState
+	52, // 2: tarn.v1.ListHostsResponse.hosts:type_name -> tarn.v1.Host
+	52, // 3: tarn.v1.ListHostsResponse.refused_hosts:type_name -> tarn.v1.Host
+	53, // 4: tarn.v1.PreviewFailoverResponse.silent_for:type_name -> google.protobuf.Duration
+	53, // 5: tarn.v1.PreviewFailoverResponse.takeover_in:type_name -> google.protobuf.Duration
+	54, // 6: tarn.v1.PreviewFailoverResponse.missing_proof:type_name -> tarn.v1.MissingProof
 	5,  // 7: tarn.v1.PreviewFailoverResponse.shares:type_name -> tarn.v1.ShareFailover
-	49, // 8: tarn.v1.ShareFailover.behind:type_name -> google.protobuf.Duration
-	51, // 9: tarn.v1.ShareFailover.loss:type_name -> tarn.v1.LossReport
-	46, // 10: tarn.v1.ListPoolsRequest.consistency:type_name -> tarn.v1.Consistency
+	53, // 8: tarn.v1.ShareFailover.behind:type_name -> google.protobuf.Duration
+	55, // 9: tarn.v1.ShareFailover.loss:type_name -> tarn.v1.LossReport
+	50, // 10: tarn.v1.ListPoolsRequest.consistency:type_name -> tarn.v1.Consistency
 	8,  // 11: tarn.v1.ListPoolsResponse.pools:type_name -> tarn.v1.PoolView
-	52, // 12: tarn.v1.PoolView.pool:type_name -> tarn.v1.Pool
-	47, // 13: tarn.v1.PoolView.state:type_name -> tarn.v1.HostState
-	53, // 14: tarn.v1.PoolView.admin_state:type_name -> tarn.v1.HostAdminState
-	46, // 15: tarn.v1.ListAvailabilityZonesRequest.consistency:type_name -> tarn.v1.Consistency
-	54, // 16: tarn.v1.ListAvailabilityZonesResponse.availability_zones:type_name -> tarn.v1.AvailabilityZone
-	46, // 17: tarn.v1.GetStatusRequest.consistency:type_name -> tarn.v1.Consistency
+	56, // 12: tarn.v1.PoolView.pool:type_name -> tarn.v1.Pool
+	51, // 13: tarn.v1.PoolView.state:type_name -> tarn.v1.HostState
+	57, // 14: tarn.v1.PoolView.admin_state:type_name -> tarn.v1.HostAdminState
+	50, // 15: tarn.v1.ListAvailabilityZonesRequest.consistency:type_name -> tarn.v1.Consistency
+	58, // 16: tarn.v1.ListAvailabilityZonesResponse.availability_zones:type_name -> tarn.v1.AvailabilityZone
+	50, // 17: tarn.v1.GetStatusRequest.consistency:type_name -> tarn.v1.Consistency
 	13, // 18: tarn.v1.ClusterStatus.raft_servers:type_name -> tarn.v1.RaftServer
-	49, // 19: tarn.v1.ClusterStatus.worst_lag:type_name -> google.protobuf.Duration
-	49, // 20: tarn.v1.ClusterStatus.lease_wait:type_name -> google.protobuf.Duration
-	49, // 21: tarn.v1.RaftServer.last_contact:type_name -> google.protobuf.Duration
-	13, // 22: tarn.v1.ListRaftServersResponse.servers:type_name -> tarn.v1.RaftServer
-	49, // 23: tarn.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
-	55, // 24: tarn.v1.CreateJoinTokenResponse.expires_at:type_name -> google.protobuf.Timestamp
-	46, // 25: tarn.v1.ListAuditRecordsRequest.consistency:type_name -> tarn.v1.Consistency
-	56, // 26: tarn.v1.ListAuditRecordsResponse.records:type_name -> tarn.v1.AuditRecord
-	57, // 27: tarn.v1.ListAuditRecordsResponse.links:type_name -> tarn.v1.AuditLink
-	49, // 28: tarn.v1.CreateUserRequest.ttl:type_name -> google.protobuf.Duration
-	49, // 29: tarn.v1.RenewUserRequest.ttl:type_name -> google.protobuf.Duration
-	46, // 30: tarn.v1.ListJoinTokensRequest.consistency:type_name -> tarn.v1.Consistency
-	28, // 31: tarn.v1.ListJoinTokensResponse.join_tokens:type_name -> tarn.v1.JoinTokenInfo
-	55, // 32: tarn.v1.JoinTokenInfo.expires_at:type_name -> google.protobuf.Timestamp
-	55, // 33: tarn.v1.JoinTokenInfo.created_at:type_name -> google.protobuf.Timestamp
-	58, // 34: tarn.v1.CreateUserResponse.user:type_name -> tarn.v1.User
-	46, // 35: tarn.v1.ListUsersRequest.consistency:type_name -> tarn.v1.Consistency
-	58, // 36: tarn.v1.ListUsersResponse.users:type_name -> tarn.v1.User
-	13, // 37: tarn.v1.HelloRequest.known:type_name -> tarn.v1.RaftServer
-	13, // 38: tarn.v1.HelloRequest.founders:type_name -> tarn.v1.RaftServer
-	13, // 39: tarn.v1.HelloResponse.known:type_name -> tarn.v1.RaftServer
-	59, // 40: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
-	60, // 41: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
-	61, // 42: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
-	59, // 43: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
-	62, // 44: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
-	0,  // 45: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
-	62, // 46: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
-	2,  // 47: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
-	2,  // 48: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
-	3,  // 49: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
-	62, // 50: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
-	6,  // 51: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
-	9,  // 52: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
-	11, // 53: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
-	14, // 54: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
-	16, // 55: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
-	17, // 56: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
-	18, // 57: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
-	26, // 58: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
-	62, // 59: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
-	20, // 60: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
-	22, // 61: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
-	24, // 62: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
-	33, // 63: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
-	25, // 64: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
-	29, // 65: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
-	32, // 66: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
-	35, // 67: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
-	36, // 68: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
-	38, // 69: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
-	39, // 70: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
-	40, // 71: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
-	42, // 72: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
-	43, // 73: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
-	48, // 74: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
-	1,  // 75: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
-	48, // 76: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
-	48, // 77: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
-	48, // 78: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
-	4,  // 79: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
-	63, // 80: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
-	7,  // 81: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
-	10, // 82: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
-	12, // 83: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
-	15, // 84: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
-	15, // 85: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	15, // 86: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	19, // 87: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
-	27, // 88: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
-	63, // 89: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
-	21, // 90: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
-	23, // 91: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
-	31, // 92: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
-	34, // 93: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
-	31, // 94: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
-	30, // 95: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
-	58, // 96: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
-	58, // 97: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
-	37, // 98: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
-	64, // 99: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
-	64, // 100: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
-	41, // 101: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
-	45, // 102: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
-	44, // 103: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
-	74, // [74:104] is the sub-list for method output_type
-	44, // [44:74] is the sub-list for method input_type
-	44, // [44:44] is the sub-list for extension type_name
-	44, // [44:44] is the sub-list for extension extendee
-	0,  // [0:44] is the sub-list for field type_name
+	53, // 19: tarn.v1.ClusterStatus.worst_lag:type_name -> google.protobuf.Duration
+	53, // 20: tarn.v1.ClusterStatus.lease_wait:type_name -> google.protobuf.Duration
+	47, // 21: tarn.v1.ClusterStatus.node:type_name -> tarn.v1.ControlNode
+	53, // 22: tarn.v1.RaftServer.last_contact:type_name -> google.protobuf.Duration
+	13, // 23: tarn.v1.ListRaftServersResponse.servers:type_name -> tarn.v1.RaftServer
+	53, // 24: tarn.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
+	59, // 25: tarn.v1.CreateJoinTokenResponse.expires_at:type_name -> google.protobuf.Timestamp
+	50, // 26: tarn.v1.ListAuditRecordsRequest.consistency:type_name -> tarn.v1.Consistency
+	60, // 27: tarn.v1.ListAuditRecordsResponse.records:type_name -> tarn.v1.AuditRecord
+	61, // 28: tarn.v1.ListAuditRecordsResponse.links:type_name -> tarn.v1.AuditLink
+	53, // 29: tarn.v1.CreateUserRequest.ttl:type_name -> google.protobuf.Duration
+	53, // 30: tarn.v1.RenewUserRequest.ttl:type_name -> google.protobuf.Duration
+	50, // 31: tarn.v1.ListJoinTokensRequest.consistency:type_name -> tarn.v1.Consistency
+	28, // 32: tarn.v1.ListJoinTokensResponse.join_tokens:type_name -> tarn.v1.JoinTokenInfo
+	59, // 33: tarn.v1.JoinTokenInfo.expires_at:type_name -> google.protobuf.Timestamp
+	59, // 34: tarn.v1.JoinTokenInfo.created_at:type_name -> google.protobuf.Timestamp
+	62, // 35: tarn.v1.CreateUserResponse.user:type_name -> tarn.v1.User
+	50, // 36: tarn.v1.ListUsersRequest.consistency:type_name -> tarn.v1.Consistency
+	62, // 37: tarn.v1.ListUsersResponse.users:type_name -> tarn.v1.User
+	13, // 38: tarn.v1.HelloRequest.known:type_name -> tarn.v1.RaftServer
+	13, // 39: tarn.v1.HelloRequest.founders:type_name -> tarn.v1.RaftServer
+	13, // 40: tarn.v1.HelloResponse.known:type_name -> tarn.v1.RaftServer
+	63, // 41: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
+	64, // 42: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
+	65, // 43: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
+	63, // 44: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
+	59, // 45: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
+	13, // 46: tarn.v1.ControlNode.members:type_name -> tarn.v1.RaftServer
+	48, // 47: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
+	59, // 48: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
+	66, // 49: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
+	0,  // 50: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
+	66, // 51: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
+	2,  // 52: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
+	2,  // 53: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
+	3,  // 54: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
+	66, // 55: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
+	6,  // 56: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
+	9,  // 57: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
+	11, // 58: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
+	14, // 59: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
+	16, // 60: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
+	17, // 61: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
+	18, // 62: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
+	26, // 63: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
+	66, // 64: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
+	20, // 65: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
+	22, // 66: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
+	24, // 67: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
+	33, // 68: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
+	25, // 69: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
+	29, // 70: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
+	32, // 71: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
+	35, // 72: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
+	36, // 73: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
+	38, // 74: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
+	39, // 75: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
+	40, // 76: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
+	46, // 77: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
+	49, // 78: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
+	42, // 79: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
+	43, // 80: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
+	52, // 81: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
+	1,  // 82: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
+	52, // 83: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
+	52, // 84: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
+	52, // 85: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
+	4,  // 86: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
+	67, // 87: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
+	7,  // 88: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
+	10, // 89: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
+	12, // 90: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
+	15, // 91: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
+	15, // 92: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	15, // 93: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	19, // 94: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
+	27, // 95: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
+	67, // 96: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
+	21, // 97: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
+	23, // 98: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
+	31, // 99: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
+	34, // 100: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
+	31, // 101: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
+	30, // 102: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
+	62, // 103: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
+	62, // 104: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
+	37, // 105: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
+	68, // 106: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
+	68, // 107: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
+	41, // 108: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
+	47, // 109: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
+	47, // 110: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
+	45, // 111: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
+	44, // 112: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
+	81, // [81:113] is the sub-list for method output_type
+	49, // [49:81] is the sub-list for method input_type
+	49, // [49:49] is the sub-list for extension type_name
+	49, // [49:49] is the sub-list for extension extendee
+	0,  // [0:49] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_operator_proto_init() }
@@ -3696,7 +4037,7 @@ func file_tarn_v1_operator_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_operator_proto_rawDesc), len(file_tarn_v1_operator_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   46,
+			NumMessages:   50,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -862,7 +862,9 @@ type ManageSharePreviewRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Share *ManageShareRequest    `protobuf:"bytes,1,opt,name=share,proto3" json:"share,omitempty"`
 	// How long to wait for the hosts' answers; 1 s to 20 s, default 8 s.
-	MaxWait       *durationpb.Duration `protobuf:"bytes,2,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
+	MaxWait *durationpb.Duration `protobuf:"bytes,2,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
+	// A host on which to look for a copy of the dataset.
+	CopyHost      string `protobuf:"bytes,240,opt,name=copy_host,json=copyHost,proto3" json:"copy_host,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -909,6 +911,13 @@ func (x *ManageSharePreviewRequest) GetMaxWait() *durationpb.Duration {
 		return x.MaxWait
 	}
 	return nil
+}
+
+func (x *ManageSharePreviewRequest) GetCopyHost() string {
+	if x != nil {
+		return x.CopyHost
+	}
+	return ""
 }
 
 type ManageReplicaPreviewRequest struct {
@@ -987,7 +996,9 @@ type ManagePreview struct {
 	Dataset string         `protobuf:"bytes,2,opt,name=dataset,proto3" json:"dataset,omitempty"`
 	Finding *ManageFinding `protobuf:"bytes,3,opt,name=finding,proto3" json:"finding,omitempty"`
 	// Of a secondary: how it would go on from the active replica.
-	Base          *BaseFinding `protobuf:"bytes,4,opt,name=base,proto3" json:"base,omitempty"`
+	Base *BaseFinding `protobuf:"bytes,4,opt,name=base,proto3" json:"base,omitempty"`
+	// The copy that copy_host has; unset if it has none.
+	Copy          *ManageFinding `protobuf:"bytes,240,opt,name=copy,proto3" json:"copy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1046,6 +1057,13 @@ func (x *ManagePreview) GetFinding() *ManageFinding {
 func (x *ManagePreview) GetBase() *BaseFinding {
 	if x != nil {
 		return x.Base
+	}
+	return nil
+}
+
+func (x *ManagePreview) GetCopy() *ManageFinding {
+	if x != nil {
+		return x.Copy
 	}
 	return nil
 }
@@ -5544,20 +5562,22 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	" \x01(\bR\bisPublic\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x84\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa2\x01\n" +
 	"\x19ManageSharePreviewRequest\x121\n" +
 	"\x05share\x18\x01 \x01(\v2\x1b.tarn.v1.ManageShareRequestR\x05share\x124\n" +
-	"\bmax_wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\"\xae\x01\n" +
+	"\bmax_wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\x12\x1c\n" +
+	"\tcopy_host\x18\xf0\x01 \x01(\tR\bcopyHost\"\xae\x01\n" +
 	"\x1bManageReplicaPreviewRequest\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x1b\n" +
 	"\tonly_host\x18\x02 \x01(\tR\bonlyHost\x12!\n" +
 	"\ffrom_dataset\x18\x03 \x01(\tR\vfromDataset\x124\n" +
-	"\bmax_wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\"\x99\x01\n" +
+	"\bmax_wait\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\"\xc6\x01\n" +
 	"\rManagePreview\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x18\n" +
 	"\adataset\x18\x02 \x01(\tR\adataset\x120\n" +
 	"\afinding\x18\x03 \x01(\v2\x16.tarn.v1.ManageFindingR\afinding\x12(\n" +
-	"\x04base\x18\x04 \x01(\v2\x14.tarn.v1.BaseFindingR\x04base\"B\n" +
+	"\x04base\x18\x04 \x01(\v2\x14.tarn.v1.BaseFindingR\x04base\x12+\n" +
+	"\x04copy\x18\xf0\x01 \x01(\v2\x16.tarn.v1.ManageFindingR\x04copy\"B\n" +
 	"\x14UnmanageShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\"\xeb\x04\n" +
@@ -6184,231 +6204,232 @@ var file_tarn_v1_shares_proto_depIdxs = []int32{
 	93,  // 10: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
 	94,  // 11: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
 	95,  // 12: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
-	0,   // 13: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
-	96,  // 14: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
-	84,  // 15: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
-	97,  // 16: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
-	85,  // 17: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	97,  // 18: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
-	21,  // 19: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
-	22,  // 20: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
-	98,  // 21: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
-	23,  // 22: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
-	0,   // 23: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
-	21,  // 24: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
-	86,  // 25: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
-	96,  // 26: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
-	99,  // 27: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	100, // 28: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
-	87,  // 29: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
-	0,   // 30: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	99,  // 31: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	96,  // 32: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
-	101, // 33: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
-	102, // 34: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
-	93,  // 35: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
-	101, // 36: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
-	88,  // 37: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
-	89,  // 38: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
-	0,   // 39: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
-	96,  // 40: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
-	103, // 41: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
-	104, // 42: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
-	0,   // 43: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
-	105, // 44: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
-	106, // 45: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
-	90,  // 46: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
-	107, // 47: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
-	107, // 48: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 49: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
-	108, // 50: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
-	107, // 51: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 52: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
-	109, // 53: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
-	106, // 54: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
-	104, // 55: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
-	91,  // 56: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
-	0,   // 57: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
-	110, // 58: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
-	93,  // 59: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
-	67,  // 60: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
-	111, // 61: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
-	97,  // 62: tarn.v1.Event.share:type_name -> tarn.v1.Share
-	101, // 63: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
-	103, // 64: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
-	110, // 65: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
-	112, // 66: tarn.v1.Event.host:type_name -> tarn.v1.Host
-	93,  // 67: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
-	70,  // 68: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
-	99,  // 69: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
-	113, // 70: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
-	0,   // 71: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
-	114, // 72: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	0,   // 73: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	115, // 74: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	93,  // 75: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
-	116, // 76: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
-	3,   // 77: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
-	2,   // 78: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
-	4,   // 79: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
-	6,   // 80: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
-	2,   // 81: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
-	7,   // 82: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
-	8,   // 83: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
-	9,   // 84: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	9,   // 85: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	24,  // 86: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	10,  // 87: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
-	2,   // 88: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
-	16,  // 89: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
-	18,  // 90: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
-	19,  // 91: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
-	26,  // 92: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
-	27,  // 93: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
-	2,   // 94: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
-	28,  // 95: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
-	29,  // 96: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
-	29,  // 97: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
-	31,  // 98: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
-	32,  // 99: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	11,  // 100: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
-	12,  // 101: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
-	15,  // 102: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
-	33,  // 103: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
-	30,  // 104: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
-	2,   // 105: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
-	68,  // 106: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
-	36,  // 107: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
-	2,   // 108: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
-	37,  // 109: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
-	39,  // 110: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
-	41,  // 111: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
-	2,   // 112: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
-	33,  // 113: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
-	34,  // 114: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
-	42,  // 115: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
-	13,  // 116: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
-	43,  // 117: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
-	31,  // 118: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
-	32,  // 119: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	2,   // 120: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
-	71,  // 121: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
-	77,  // 122: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
-	78,  // 123: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
-	73,  // 124: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
-	75,  // 125: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	75,  // 126: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	76,  // 127: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
-	44,  // 128: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
-	2,   // 129: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
-	47,  // 130: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
-	49,  // 131: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
-	50,  // 132: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
-	45,  // 133: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
-	46,  // 134: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
-	33,  // 135: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
-	2,   // 136: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
-	51,  // 137: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
-	53,  // 138: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
-	2,   // 139: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
-	58,  // 140: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
-	60,  // 141: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
-	2,   // 142: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
-	54,  // 143: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
-	2,   // 144: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
-	55,  // 145: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
-	57,  // 146: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
-	2,   // 147: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
-	61,  // 148: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
-	117, // 149: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
-	61,  // 150: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
-	2,   // 151: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
-	63,  // 152: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
-	2,   // 153: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
-	65,  // 154: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
-	92,  // 155: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
-	92,  // 156: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
-	5,   // 157: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
-	92,  // 158: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
-	1,   // 159: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
-	92,  // 160: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
-	92,  // 161: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
-	92,  // 162: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
-	92,  // 163: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
-	25,  // 164: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	97,  // 165: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
-	97,  // 166: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
-	17,  // 167: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
-	97,  // 168: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
-	20,  // 169: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
-	1,   // 170: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
-	97,  // 171: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
-	97,  // 172: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
-	97,  // 173: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
-	97,  // 174: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
-	97,  // 175: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
-	97,  // 176: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
-	97,  // 177: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
-	97,  // 178: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
-	14,  // 179: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
-	97,  // 180: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
-	97,  // 181: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
-	97,  // 182: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
-	35,  // 183: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	69,  // 184: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
-	101, // 185: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
-	101, // 186: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
-	38,  // 187: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
-	40,  // 188: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
-	101, // 189: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
-	101, // 190: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
-	101, // 191: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
-	101, // 192: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
-	1,   // 193: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
-	14,  // 194: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
-	101, // 195: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
-	101, // 196: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
-	101, // 197: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
-	35,  // 198: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	72,  // 199: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
-	118, // 200: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
-	114, // 201: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
-	74,  // 202: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
-	101, // 203: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
-	97,  // 204: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
-	115, // 205: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
-	103, // 206: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
-	103, // 207: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
-	48,  // 208: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
-	103, // 209: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
-	1,   // 210: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
-	103, // 211: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
-	103, // 212: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
-	103, // 213: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
-	105, // 214: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
-	52,  // 215: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
-	109, // 216: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
-	109, // 217: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
-	59,  // 218: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
-	109, // 219: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
-	1,   // 220: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
-	108, // 221: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
-	108, // 222: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
-	56,  // 223: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
-	108, // 224: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
-	1,   // 225: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
-	62,  // 226: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
-	62,  // 227: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
-	1,   // 228: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
-	110, // 229: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
-	64,  // 230: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
-	1,   // 231: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
-	66,  // 232: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
-	155, // [155:233] is the sub-list for method output_type
-	77,  // [77:155] is the sub-list for method input_type
-	77,  // [77:77] is the sub-list for extension type_name
-	77,  // [77:77] is the sub-list for extension extendee
-	0,   // [0:77] is the sub-list for field type_name
+	94,  // 13: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
+	0,   // 14: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
+	96,  // 15: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
+	84,  // 16: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
+	97,  // 17: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
+	85,  // 18: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	97,  // 19: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
+	21,  // 20: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
+	22,  // 21: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
+	98,  // 22: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
+	23,  // 23: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
+	0,   // 24: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
+	21,  // 25: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
+	86,  // 26: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
+	96,  // 27: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
+	99,  // 28: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	100, // 29: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
+	87,  // 30: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
+	0,   // 31: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	99,  // 32: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	96,  // 33: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
+	101, // 34: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
+	102, // 35: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
+	93,  // 36: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
+	101, // 37: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
+	88,  // 38: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
+	89,  // 39: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
+	0,   // 40: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
+	96,  // 41: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
+	103, // 42: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
+	104, // 43: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
+	0,   // 44: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
+	105, // 45: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
+	106, // 46: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
+	90,  // 47: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
+	107, // 48: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
+	107, // 49: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 50: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
+	108, // 51: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
+	107, // 52: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 53: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
+	109, // 54: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
+	106, // 55: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
+	104, // 56: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
+	91,  // 57: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
+	0,   // 58: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
+	110, // 59: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
+	93,  // 60: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
+	67,  // 61: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
+	111, // 62: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
+	97,  // 63: tarn.v1.Event.share:type_name -> tarn.v1.Share
+	101, // 64: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
+	103, // 65: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
+	110, // 66: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
+	112, // 67: tarn.v1.Event.host:type_name -> tarn.v1.Host
+	93,  // 68: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
+	70,  // 69: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
+	99,  // 70: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
+	113, // 71: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
+	0,   // 72: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
+	114, // 73: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	0,   // 74: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	115, // 75: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	93,  // 76: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
+	116, // 77: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
+	3,   // 78: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
+	2,   // 79: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
+	4,   // 80: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
+	6,   // 81: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
+	2,   // 82: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
+	7,   // 83: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
+	8,   // 84: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
+	9,   // 85: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	9,   // 86: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	24,  // 87: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	10,  // 88: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
+	2,   // 89: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
+	16,  // 90: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
+	18,  // 91: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
+	19,  // 92: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
+	26,  // 93: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
+	27,  // 94: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
+	2,   // 95: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
+	28,  // 96: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
+	29,  // 97: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
+	29,  // 98: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
+	31,  // 99: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
+	32,  // 100: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	11,  // 101: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
+	12,  // 102: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
+	15,  // 103: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
+	33,  // 104: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
+	30,  // 105: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
+	2,   // 106: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
+	68,  // 107: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
+	36,  // 108: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
+	2,   // 109: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
+	37,  // 110: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
+	39,  // 111: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
+	41,  // 112: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
+	2,   // 113: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
+	33,  // 114: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
+	34,  // 115: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
+	42,  // 116: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
+	13,  // 117: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
+	43,  // 118: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
+	31,  // 119: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
+	32,  // 120: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	2,   // 121: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
+	71,  // 122: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
+	77,  // 123: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
+	78,  // 124: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
+	73,  // 125: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
+	75,  // 126: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	75,  // 127: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	76,  // 128: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
+	44,  // 129: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
+	2,   // 130: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
+	47,  // 131: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
+	49,  // 132: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
+	50,  // 133: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
+	45,  // 134: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
+	46,  // 135: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
+	33,  // 136: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
+	2,   // 137: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
+	51,  // 138: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
+	53,  // 139: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
+	2,   // 140: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
+	58,  // 141: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
+	60,  // 142: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
+	2,   // 143: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
+	54,  // 144: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
+	2,   // 145: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
+	55,  // 146: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
+	57,  // 147: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
+	2,   // 148: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
+	61,  // 149: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
+	117, // 150: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
+	61,  // 151: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
+	2,   // 152: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
+	63,  // 153: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
+	2,   // 154: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
+	65,  // 155: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
+	92,  // 156: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
+	92,  // 157: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
+	5,   // 158: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
+	92,  // 159: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
+	1,   // 160: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
+	92,  // 161: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
+	92,  // 162: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
+	92,  // 163: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
+	92,  // 164: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
+	25,  // 165: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	97,  // 166: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
+	97,  // 167: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
+	17,  // 168: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
+	97,  // 169: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
+	20,  // 170: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
+	1,   // 171: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
+	97,  // 172: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
+	97,  // 173: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
+	97,  // 174: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
+	97,  // 175: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
+	97,  // 176: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
+	97,  // 177: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
+	97,  // 178: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
+	97,  // 179: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
+	14,  // 180: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
+	97,  // 181: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
+	97,  // 182: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
+	97,  // 183: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
+	35,  // 184: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	69,  // 185: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
+	101, // 186: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
+	101, // 187: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
+	38,  // 188: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
+	40,  // 189: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
+	101, // 190: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
+	101, // 191: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
+	101, // 192: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
+	101, // 193: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
+	1,   // 194: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
+	14,  // 195: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
+	101, // 196: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
+	101, // 197: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
+	101, // 198: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
+	35,  // 199: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	72,  // 200: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
+	118, // 201: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
+	114, // 202: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
+	74,  // 203: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
+	101, // 204: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
+	97,  // 205: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
+	115, // 206: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
+	103, // 207: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
+	103, // 208: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
+	48,  // 209: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
+	103, // 210: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
+	1,   // 211: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
+	103, // 212: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
+	103, // 213: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
+	103, // 214: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
+	105, // 215: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
+	52,  // 216: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
+	109, // 217: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
+	109, // 218: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
+	59,  // 219: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
+	109, // 220: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
+	1,   // 221: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
+	108, // 222: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
+	108, // 223: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
+	56,  // 224: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
+	108, // 225: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
+	1,   // 226: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
+	62,  // 227: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
+	62,  // 228: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
+	1,   // 229: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
+	110, // 230: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
+	64,  // 231: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
+	1,   // 232: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
+	66,  // 233: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
+	156, // [156:234] is the sub-list for method output_type
+	78,  // [78:156] is the sub-list for method input_type
+	78,  // [78:78] is the sub-list for extension type_name
+	78,  // [78:78] is the sub-list for extension extendee
+	0,   // [0:78] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_shares_proto_init() }

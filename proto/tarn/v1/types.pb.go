@@ -1356,6 +1356,59 @@ func (LockAction) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
 }
 
+// OnIsolation is what an owner does while it cannot reach the control plane.
+type OnIsolation int32
+
+const (
+	// It stops at the end of its lease.
+	OnIsolation_ON_ISOLATION_UNSPECIFIED OnIsolation = 0
+	// It goes on: its right to write is a standing one. The end of a lease proves nothing.
+	OnIsolation_ON_ISOLATION_SERVE OnIsolation = 1
+	// It is to stop, and has not confirmed that yet. The end of a lease proves nothing.
+	OnIsolation_ON_ISOLATION_ENDING OnIsolation = 2
+)
+
+// Enum value maps for OnIsolation.
+var (
+	OnIsolation_name = map[int32]string{
+		0: "ON_ISOLATION_UNSPECIFIED",
+		1: "ON_ISOLATION_SERVE",
+		2: "ON_ISOLATION_ENDING",
+	}
+	OnIsolation_value = map[string]int32{
+		"ON_ISOLATION_UNSPECIFIED": 0,
+		"ON_ISOLATION_SERVE":       1,
+		"ON_ISOLATION_ENDING":      2,
+	}
+)
+
+func (x OnIsolation) Enum() *OnIsolation {
+	p := new(OnIsolation)
+	*p = x
+	return p
+}
+
+func (x OnIsolation) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (OnIsolation) Descriptor() protoreflect.EnumDescriptor {
+	return file_tarn_v1_types_proto_enumTypes[21].Descriptor()
+}
+
+func (OnIsolation) Type() protoreflect.EnumType {
+	return &file_tarn_v1_types_proto_enumTypes[21]
+}
+
+func (x OnIsolation) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use OnIsolation.Descriptor instead.
+func (OnIsolation) EnumDescriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
+}
+
 // ShareType is a named set of extra specs that the scheduler and the share follow.
 type ShareType struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1969,9 +2022,13 @@ type Fencing struct {
 	// about each.
 	UnknownReplicas []*UnknownReplica `protobuf:"bytes,33,rep,name=unknown_replicas,json=unknownReplicas,proto3" json:"unknown_replicas,omitempty"`
 	// Output only: who may write now.
-	Right         *WriteRight `protobuf:"bytes,40,opt,name=right,proto3" json:"right,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Right *WriteRight `protobuf:"bytes,40,opt,name=right,proto3" json:"right,omitempty"`
+	// What the owner does while it cannot reach the control plane.
+	OnIsolation OnIsolation `protobuf:"varint,240,opt,name=on_isolation,json=onIsolation,proto3,enum=tarn.v1.OnIsolation" json:"on_isolation,omitempty"`
+	// Counts the changes of on_isolation.
+	IsolationChanges uint64 `protobuf:"varint,241,opt,name=isolation_changes,json=isolationChanges,proto3" json:"isolation_changes,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Fencing) Reset() {
@@ -2184,6 +2241,20 @@ func (x *Fencing) GetRight() *WriteRight {
 		return x.Right
 	}
 	return nil
+}
+
+func (x *Fencing) GetOnIsolation() OnIsolation {
+	if x != nil {
+		return x.OnIsolation
+	}
+	return OnIsolation_ON_ISOLATION_UNSPECIFIED
+}
+
+func (x *Fencing) GetIsolationChanges() uint64 {
+	if x != nil {
+		return x.IsolationChanges
+	}
+	return 0
 }
 
 // UnknownReplica is a dataset with a replica's marks that no replica of its host has: left by
@@ -4446,12 +4517,15 @@ type ManageFinding struct {
 	Snapshots       int32                  `protobuf:"varint,6,opt,name=snapshots,proto3" json:"snapshots,omitempty"`
 	NewestSnapshot  string                 `protobuf:"bytes,7,opt,name=newest_snapshot,json=newestSnapshot,proto3" json:"newest_snapshot,omitempty"`
 	NewestCreatedAt *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=newest_created_at,json=newestCreatedAt,proto3" json:"newest_created_at,omitempty"`
-	// GUIDs of the snapshots, newest first, at most 4096.
+	// GUIDs of the snapshots, newest first, then of the bookmarks of a share; at most 4096.
 	Guids []uint64 `protobuf:"fixed64,9,rep,packed,name=guids,proto3" json:"guids,omitempty"`
 	// Name that it would get, up to the replica's id.
 	RenamedBelow string `protobuf:"bytes,10,opt,name=renamed_below,json=renamedBelow,proto3" json:"renamed_below,omitempty"`
 	// Exports of ZFS's own that would be switched off: sharenfs, sharesmb.
-	SwitchedOff   []string `protobuf:"bytes,11,rep,name=switched_off,json=switchedOff,proto3" json:"switched_off,omitempty"`
+	SwitchedOff []string `protobuf:"bytes,11,rep,name=switched_off,json=switchedOff,proto3" json:"switched_off,omitempty"`
+	HasQuota    bool     `protobuf:"varint,240,opt,name=has_quota,json=hasQuota,proto3" json:"has_quota,omitempty"`
+	// The dataset that was found for ManageQuestion.copy_of; empty if there is none.
+	Dataset       string `protobuf:"bytes,241,opt,name=dataset,proto3" json:"dataset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4561,6 +4635,20 @@ func (x *ManageFinding) GetSwitchedOff() []string {
 		return x.SwitchedOff
 	}
 	return nil
+}
+
+func (x *ManageFinding) GetHasQuota() bool {
+	if x != nil {
+		return x.HasQuota
+	}
+	return false
+}
+
+func (x *ManageFinding) GetDataset() string {
+	if x != nil {
+		return x.Dataset
+	}
+	return ""
 }
 
 // BaseFinding is how a copy would go on from a source.
@@ -7241,7 +7329,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05state\x18\x01 \x01(\x0e2\x15.tarn.v1.ServingStateR\x05state\x12+\n" +
 	"\x05cause\x18\x02 \x01(\x0e2\x15.tarn.v1.ServingCauseR\x05cause\x120\n" +
 	"\x05since\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xba\b\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\"\xa2\t\n" +
 	"\aFencing\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12+\n" +
 	"\x05phase\x18\x02 \x01(\x0e2\x15.tarn.v1.FencingPhaseR\x05phase\x12(\n" +
@@ -7274,7 +7362,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"newerEpoch\x12(\n" +
 	"\x10newer_replica_id\x18  \x01(\tR\x0enewerReplicaId\x12B\n" +
 	"\x10unknown_replicas\x18! \x03(\v2\x17.tarn.v1.UnknownReplicaR\x0funknownReplicas\x12)\n" +
-	"\x05right\x18( \x01(\v2\x13.tarn.v1.WriteRightR\x05right\"\xfa\x02\n" +
+	"\x05right\x18( \x01(\v2\x13.tarn.v1.WriteRightR\x05right\x128\n" +
+	"\fon_isolation\x18\xf0\x01 \x01(\x0e2\x14.tarn.v1.OnIsolationR\vonIsolation\x12,\n" +
+	"\x11isolation_changes\x18\xf1\x01 \x01(\x04R\x10isolationChanges\"\xfa\x02\n" +
 	"\x0eUnknownReplica\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -7504,7 +7594,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"created_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x14\n" +
 	"\x05holds\x18\x04 \x03(\tR\x05holds\x12\x16\n" +
-	"\x06clones\x18\x05 \x03(\tR\x06clones\"\x8c\x03\n" +
+	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xc5\x03\n" +
 	"\rManageFinding\x12\x1a\n" +
 	"\bobstacle\x18\x01 \x01(\tR\bobstacle\x12\x1d\n" +
 	"\n" +
@@ -7520,7 +7610,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05guids\x18\t \x03(\x06R\x05guids\x12#\n" +
 	"\rrenamed_below\x18\n" +
 	" \x01(\tR\frenamedBelow\x12!\n" +
-	"\fswitched_off\x18\v \x03(\tR\vswitchedOff\"\xb6\x01\n" +
+	"\fswitched_off\x18\v \x03(\tR\vswitchedOff\x12\x1c\n" +
+	"\thas_quota\x18\xf0\x01 \x01(\bR\bhasQuota\x12\x19\n" +
+	"\adataset\x18\xf1\x01 \x01(\tR\adataset\"\xb6\x01\n" +
 	"\vBaseFinding\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\tR\x04base\x12B\n" +
@@ -7989,7 +8081,11 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"LockAction\x12\x1b\n" +
 	"\x17LOCK_ACTION_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12LOCK_ACTION_DELETE\x10\x01\x12\x14\n" +
-	"\x10LOCK_ACTION_SHOW\x10\x02B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	"\x10LOCK_ACTION_SHOW\x10\x02*\\\n" +
+	"\vOnIsolation\x12\x1c\n" +
+	"\x18ON_ISOLATION_UNSPECIFIED\x10\x00\x12\x16\n" +
+	"\x12ON_ISOLATION_SERVE\x10\x01\x12\x17\n" +
+	"\x13ON_ISOLATION_ENDING\x10\x02B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_types_proto_rawDescOnce sync.Once
@@ -8003,7 +8099,7 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 	return file_tarn_v1_types_proto_rawDescData
 }
 
-var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 21)
+var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 22)
 var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 63)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
@@ -8027,222 +8123,224 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(FenceClass)(0),               // 18: tarn.v1.FenceClass
 	(MissingProof)(0),             // 19: tarn.v1.MissingProof
 	(LockAction)(0),               // 20: tarn.v1.LockAction
-	(*ShareType)(nil),             // 21: tarn.v1.ShareType
-	(*Share)(nil),                 // 22: tarn.v1.Share
-	(*Serving)(nil),               // 23: tarn.v1.Serving
-	(*Fencing)(nil),               // 24: tarn.v1.Fencing
-	(*UnknownReplica)(nil),        // 25: tarn.v1.UnknownReplica
-	(*SecondConsent)(nil),         // 26: tarn.v1.SecondConsent
-	(*Preparation)(nil),           // 27: tarn.v1.Preparation
-	(*WriteRight)(nil),            // 28: tarn.v1.WriteRight
-	(*LineageEntry)(nil),          // 29: tarn.v1.LineageEntry
-	(*Consent)(nil),               // 30: tarn.v1.Consent
-	(*LossReport)(nil),            // 31: tarn.v1.LossReport
-	(*Loss)(nil),                  // 32: tarn.v1.Loss
-	(*LostSnapshot)(nil),          // 33: tarn.v1.LostSnapshot
-	(*Replica)(nil),               // 34: tarn.v1.Replica
-	(*ReplicaObservation)(nil),    // 35: tarn.v1.ReplicaObservation
-	(*TransferProgress)(nil),      // 36: tarn.v1.TransferProgress
-	(*ReplicaError)(nil),          // 37: tarn.v1.ReplicaError
-	(*KeepPolicy)(nil),            // 38: tarn.v1.KeepPolicy
-	(*KeepRule)(nil),              // 39: tarn.v1.KeepRule
-	(*RetentionCause)(nil),        // 40: tarn.v1.RetentionCause
-	(*RetentionVerdict)(nil),      // 41: tarn.v1.RetentionVerdict
-	(*RetentionPreview)(nil),      // 42: tarn.v1.RetentionPreview
-	(*DivergentCopy)(nil),         // 43: tarn.v1.DivergentCopy
-	(*PurgeOrder)(nil),            // 44: tarn.v1.PurgeOrder
-	(*DivergentDetail)(nil),       // 45: tarn.v1.DivergentDetail
-	(*DivergentSnapshot)(nil),     // 46: tarn.v1.DivergentSnapshot
-	(*ManageFinding)(nil),         // 47: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 48: tarn.v1.BaseFinding
-	(*ExportLocation)(nil),        // 49: tarn.v1.ExportLocation
-	(*Snapshot)(nil),              // 50: tarn.v1.Snapshot
-	(*SnapshotInstance)(nil),      // 51: tarn.v1.SnapshotInstance
-	(*AccessRule)(nil),            // 52: tarn.v1.AccessRule
-	(*MetadataChange)(nil),        // 53: tarn.v1.MetadataChange
-	(*RuleError)(nil),             // 54: tarn.v1.RuleError
-	(*RefusedRegistration)(nil),   // 55: tarn.v1.RefusedRegistration
-	(*Host)(nil),                  // 56: tarn.v1.Host
-	(*HeldSetting)(nil),           // 57: tarn.v1.HeldSetting
-	(*Pool)(nil),                  // 58: tarn.v1.Pool
-	(*AvailabilityZone)(nil),      // 59: tarn.v1.AvailabilityZone
-	(*QuotaLimits)(nil),           // 60: tarn.v1.QuotaLimits
-	(*QuotaUsage)(nil),            // 61: tarn.v1.QuotaUsage
-	(*UserMessage)(nil),           // 62: tarn.v1.UserMessage
-	(*FieldViolation)(nil),        // 63: tarn.v1.FieldViolation
-	(*NotLeader)(nil),             // 64: tarn.v1.NotLeader
-	(*OwnerSilent)(nil),           // 65: tarn.v1.OwnerSilent
-	(*PlacementFailure)(nil),      // 66: tarn.v1.PlacementFailure
-	(*PoolRefusal)(nil),           // 67: tarn.v1.PoolRefusal
-	(*QuotaExceeded)(nil),         // 68: tarn.v1.QuotaExceeded
-	(*AuditRecord)(nil),           // 69: tarn.v1.AuditRecord
-	(*AuditLink)(nil),             // 70: tarn.v1.AuditLink
-	(*User)(nil),                  // 71: tarn.v1.User
-	(*Lock)(nil),                  // 72: tarn.v1.Lock
-	nil,                           // 73: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 74: tarn.v1.Share.MetadataEntry
-	nil,                           // 75: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 76: tarn.v1.Replica.MetadataEntry
-	nil,                           // 77: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 78: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 79: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 80: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 81: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 82: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 83: tarn.v1.PlacementFailure.RefusedByEntry
-	(*timestamppb.Timestamp)(nil), // 84: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 85: google.protobuf.Duration
+	(OnIsolation)(0),              // 21: tarn.v1.OnIsolation
+	(*ShareType)(nil),             // 22: tarn.v1.ShareType
+	(*Share)(nil),                 // 23: tarn.v1.Share
+	(*Serving)(nil),               // 24: tarn.v1.Serving
+	(*Fencing)(nil),               // 25: tarn.v1.Fencing
+	(*UnknownReplica)(nil),        // 26: tarn.v1.UnknownReplica
+	(*SecondConsent)(nil),         // 27: tarn.v1.SecondConsent
+	(*Preparation)(nil),           // 28: tarn.v1.Preparation
+	(*WriteRight)(nil),            // 29: tarn.v1.WriteRight
+	(*LineageEntry)(nil),          // 30: tarn.v1.LineageEntry
+	(*Consent)(nil),               // 31: tarn.v1.Consent
+	(*LossReport)(nil),            // 32: tarn.v1.LossReport
+	(*Loss)(nil),                  // 33: tarn.v1.Loss
+	(*LostSnapshot)(nil),          // 34: tarn.v1.LostSnapshot
+	(*Replica)(nil),               // 35: tarn.v1.Replica
+	(*ReplicaObservation)(nil),    // 36: tarn.v1.ReplicaObservation
+	(*TransferProgress)(nil),      // 37: tarn.v1.TransferProgress
+	(*ReplicaError)(nil),          // 38: tarn.v1.ReplicaError
+	(*KeepPolicy)(nil),            // 39: tarn.v1.KeepPolicy
+	(*KeepRule)(nil),              // 40: tarn.v1.KeepRule
+	(*RetentionCause)(nil),        // 41: tarn.v1.RetentionCause
+	(*RetentionVerdict)(nil),      // 42: tarn.v1.RetentionVerdict
+	(*RetentionPreview)(nil),      // 43: tarn.v1.RetentionPreview
+	(*DivergentCopy)(nil),         // 44: tarn.v1.DivergentCopy
+	(*PurgeOrder)(nil),            // 45: tarn.v1.PurgeOrder
+	(*DivergentDetail)(nil),       // 46: tarn.v1.DivergentDetail
+	(*DivergentSnapshot)(nil),     // 47: tarn.v1.DivergentSnapshot
+	(*ManageFinding)(nil),         // 48: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 49: tarn.v1.BaseFinding
+	(*ExportLocation)(nil),        // 50: tarn.v1.ExportLocation
+	(*Snapshot)(nil),              // 51: tarn.v1.Snapshot
+	(*SnapshotInstance)(nil),      // 52: tarn.v1.SnapshotInstance
+	(*AccessRule)(nil),            // 53: tarn.v1.AccessRule
+	(*MetadataChange)(nil),        // 54: tarn.v1.MetadataChange
+	(*RuleError)(nil),             // 55: tarn.v1.RuleError
+	(*RefusedRegistration)(nil),   // 56: tarn.v1.RefusedRegistration
+	(*Host)(nil),                  // 57: tarn.v1.Host
+	(*HeldSetting)(nil),           // 58: tarn.v1.HeldSetting
+	(*Pool)(nil),                  // 59: tarn.v1.Pool
+	(*AvailabilityZone)(nil),      // 60: tarn.v1.AvailabilityZone
+	(*QuotaLimits)(nil),           // 61: tarn.v1.QuotaLimits
+	(*QuotaUsage)(nil),            // 62: tarn.v1.QuotaUsage
+	(*UserMessage)(nil),           // 63: tarn.v1.UserMessage
+	(*FieldViolation)(nil),        // 64: tarn.v1.FieldViolation
+	(*NotLeader)(nil),             // 65: tarn.v1.NotLeader
+	(*OwnerSilent)(nil),           // 66: tarn.v1.OwnerSilent
+	(*PlacementFailure)(nil),      // 67: tarn.v1.PlacementFailure
+	(*PoolRefusal)(nil),           // 68: tarn.v1.PoolRefusal
+	(*QuotaExceeded)(nil),         // 69: tarn.v1.QuotaExceeded
+	(*AuditRecord)(nil),           // 70: tarn.v1.AuditRecord
+	(*AuditLink)(nil),             // 71: tarn.v1.AuditLink
+	(*User)(nil),                  // 72: tarn.v1.User
+	(*Lock)(nil),                  // 73: tarn.v1.Lock
+	nil,                           // 74: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 75: tarn.v1.Share.MetadataEntry
+	nil,                           // 76: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 77: tarn.v1.Replica.MetadataEntry
+	nil,                           // 78: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 79: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 80: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 81: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 82: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 83: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 84: tarn.v1.PlacementFailure.RefusedByEntry
+	(*timestamppb.Timestamp)(nil), // 85: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 86: google.protobuf.Duration
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	73,  // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	84,  // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	84,  // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	74,  // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	85,  // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	85,  // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	74,  // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	85,  // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	84,  // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	84,  // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
-	24,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
+	75,  // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	86,  // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	85,  // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	85,  // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	25,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	75,  // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
-	32,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	84,  // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	76,  // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	33,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
+	85,  // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	14,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
-	49,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
-	23,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
+	50,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
+	24,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
 	3,   // 17: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
 	4,   // 18: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	84,  // 19: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	85,  // 19: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
 	5,   // 20: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
 	6,   // 21: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
 	7,   // 22: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	30,  // 23: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	31,  // 24: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	84,  // 25: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	29,  // 26: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	27,  // 27: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	26,  // 28: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	84,  // 29: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	25,  // 30: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	28,  // 31: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
-	84,  // 32: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	44,  // 33: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	84,  // 34: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	84,  // 35: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	84,  // 36: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	30,  // 37: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	26,  // 38: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
-	7,   // 39: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	84,  // 40: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
-	8,   // 41: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
-	18,  // 42: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	84,  // 43: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	85,  // 44: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	84,  // 45: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	85,  // 46: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	33,  // 47: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	84,  // 48: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	84,  // 49: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	31,  // 50: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	43,  // 51: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
-	0,   // 52: tarn.v1.Replica.status:type_name -> tarn.v1.Status
-	1,   // 53: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	84,  // 54: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	84,  // 55: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	84,  // 56: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	76,  // 57: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	49,  // 58: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	54,  // 59: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	84,  // 60: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	37,  // 61: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	43,  // 62: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	35,  // 63: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	84,  // 64: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	85,  // 65: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	36,  // 66: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	15,  // 67: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	84,  // 68: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	37,  // 69: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	9,   // 70: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	85,  // 71: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	85,  // 72: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	10,  // 73: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	84,  // 74: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	39,  // 75: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	85,  // 76: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	85,  // 77: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	11,  // 78: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	84,  // 79: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	40,  // 80: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	84,  // 81: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	41,  // 82: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	84,  // 83: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	84,  // 84: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	44,  // 85: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	84,  // 86: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	43,  // 87: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	46,  // 88: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	84,  // 89: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	84,  // 90: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	84,  // 91: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	84,  // 92: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	84,  // 93: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 94: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	77,  // 95: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	84,  // 96: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	84,  // 97: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	84,  // 98: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 99: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 100: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	84,  // 101: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	84,  // 102: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	12,  // 103: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	78,  // 104: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	84,  // 105: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	84,  // 106: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	13,  // 107: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	79,  // 108: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	84,  // 109: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	58,  // 110: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	18,  // 111: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	16,  // 112: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	17,  // 113: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	84,  // 114: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	84,  // 115: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	80,  // 116: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	44,  // 117: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	84,  // 118: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	18,  // 119: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	84,  // 120: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	55,  // 121: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	84,  // 122: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	57,  // 123: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	2,   // 124: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	81,  // 125: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	84,  // 126: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	82,  // 127: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	84,  // 128: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	84,  // 129: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	85,  // 130: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	85,  // 131: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	19,  // 132: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	85,  // 133: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	31,  // 134: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	67,  // 135: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	83,  // 136: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	84,  // 137: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	84,  // 138: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	84,  // 139: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	84,  // 140: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	20,  // 141: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	84,  // 142: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	84,  // 143: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	144, // [144:144] is the sub-list for method output_type
-	144, // [144:144] is the sub-list for method input_type
-	144, // [144:144] is the sub-list for extension type_name
-	144, // [144:144] is the sub-list for extension extendee
-	0,   // [0:144] is the sub-list for field type_name
+	31,  // 23: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	32,  // 24: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	85,  // 25: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	30,  // 26: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	28,  // 27: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	27,  // 28: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	85,  // 29: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	26,  // 30: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	29,  // 31: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	21,  // 32: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
+	85,  // 33: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	45,  // 34: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	85,  // 35: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	85,  // 36: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	85,  // 37: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	31,  // 38: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	27,  // 39: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	7,   // 40: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
+	85,  // 41: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	8,   // 42: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
+	18,  // 43: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
+	85,  // 44: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	86,  // 45: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	85,  // 46: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	86,  // 47: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	34,  // 48: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	85,  // 49: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	85,  // 50: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	32,  // 51: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	44,  // 52: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	0,   // 53: tarn.v1.Replica.status:type_name -> tarn.v1.Status
+	1,   // 54: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
+	85,  // 55: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	85,  // 56: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	85,  // 57: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	77,  // 58: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	50,  // 59: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	55,  // 60: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	85,  // 61: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	38,  // 62: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	44,  // 63: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	36,  // 64: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	85,  // 65: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	86,  // 66: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	37,  // 67: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	15,  // 68: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	85,  // 69: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	38,  // 70: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	9,   // 71: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	86,  // 72: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	86,  // 73: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	10,  // 74: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	85,  // 75: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	40,  // 76: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	86,  // 77: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	86,  // 78: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	11,  // 79: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	85,  // 80: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	41,  // 81: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	85,  // 82: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	42,  // 83: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	85,  // 84: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	85,  // 85: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	45,  // 86: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	85,  // 87: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	44,  // 88: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	47,  // 89: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	85,  // 90: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	85,  // 91: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	85,  // 92: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	85,  // 93: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	85,  // 94: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 95: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	78,  // 96: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	85,  // 97: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	85,  // 98: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	85,  // 99: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 100: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 101: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	85,  // 102: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	85,  // 103: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	12,  // 104: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	79,  // 105: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	85,  // 106: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	85,  // 107: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	13,  // 108: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	80,  // 109: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	85,  // 110: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	59,  // 111: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	18,  // 112: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	16,  // 113: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	17,  // 114: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	85,  // 115: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	85,  // 116: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	81,  // 117: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	45,  // 118: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	85,  // 119: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	18,  // 120: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	85,  // 121: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	56,  // 122: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	85,  // 123: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	58,  // 124: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	2,   // 125: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	82,  // 126: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	85,  // 127: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	83,  // 128: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	85,  // 129: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	85,  // 130: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	86,  // 131: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	86,  // 132: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	19,  // 133: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	86,  // 134: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	32,  // 135: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	68,  // 136: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	84,  // 137: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	85,  // 138: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	85,  // 139: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	85,  // 140: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	85,  // 141: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	20,  // 142: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	85,  // 143: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	85,  // 144: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	145, // [145:145] is the sub-list for method output_type
+	145, // [145:145] is the sub-list for method input_type
+	145, // [145:145] is the sub-list for extension type_name
+	145, // [145:145] is the sub-list for extension extendee
+	0,   // [0:145] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -8256,7 +8354,7 @@ func file_tarn_v1_types_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
-			NumEnums:      21,
+			NumEnums:      22,
 			NumMessages:   63,
 			NumExtensions: 0,
 			NumServices:   0,

@@ -4765,6 +4765,11 @@ type ShareTransition struct {
 	RootRevision uint64 `protobuf:"varint,130,opt,name=root_revision,json=rootRevision,proto3" json:"root_revision,omitempty"`
 	// The share is served under this epoch, so that a revert has ended. From command version 7 on.
 	RevertedEpoch uint64 `protobuf:"varint,212,opt,name=reverted_epoch,json=revertedEpoch,proto3" json:"reverted_epoch,omitempty"`
+	// From command version 7 on.
+	Isolation *IsolationChange `protobuf:"bytes,240,opt,name=isolation,proto3" json:"isolation,omitempty"`
+	// A secondary has data of this epoch, which another control plane gave out after a takeover.
+	// The owner goes on above it. From command version 7 on.
+	ForeignEpoch  uint64 `protobuf:"varint,241,opt,name=foreign_epoch,json=foreignEpoch,proto3" json:"foreign_epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4844,6 +4849,20 @@ func (x *ShareTransition) GetRootRevision() uint64 {
 func (x *ShareTransition) GetRevertedEpoch() uint64 {
 	if x != nil {
 		return x.RevertedEpoch
+	}
+	return 0
+}
+
+func (x *ShareTransition) GetIsolation() *IsolationChange {
+	if x != nil {
+		return x.Isolation
+	}
+	return nil
+}
+
+func (x *ShareTransition) GetForeignEpoch() uint64 {
+	if x != nil {
+		return x.ForeignEpoch
 	}
 	return 0
 }
@@ -6061,6 +6080,67 @@ func (x *PurgeUnknownReplica) GetOrder() *v1.PurgeOrder {
 	return nil
 }
 
+// IsolationChange sets Fencing.on_isolation.
+type IsolationChange struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	To              v1.OnIsolation         `protobuf:"varint,1,opt,name=to,proto3,enum=tarn.v1.OnIsolation" json:"to,omitempty"`
+	ExpectedChanges uint64                 `protobuf:"varint,2,opt,name=expected_changes,json=expectedChanges,proto3" json:"expected_changes,omitempty"`
+	ExpectedEpoch   uint64                 `protobuf:"varint,3,opt,name=expected_epoch,json=expectedEpoch,proto3" json:"expected_epoch,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *IsolationChange) Reset() {
+	*x = IsolationChange{}
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IsolationChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IsolationChange) ProtoMessage() {}
+
+func (x *IsolationChange) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IsolationChange.ProtoReflect.Descriptor instead.
+func (*IsolationChange) Descriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{73}
+}
+
+func (x *IsolationChange) GetTo() v1.OnIsolation {
+	if x != nil {
+		return x.To
+	}
+	return v1.OnIsolation(0)
+}
+
+func (x *IsolationChange) GetExpectedChanges() uint64 {
+	if x != nil {
+		return x.ExpectedChanges
+	}
+	return 0
+}
+
+func (x *IsolationChange) GetExpectedEpoch() uint64 {
+	if x != nil {
+		return x.ExpectedEpoch
+	}
+	return 0
+}
+
 var File_tarn_raft_v1_command_proto protoreflect.FileDescriptor
 
 const file_tarn_raft_v1_command_proto_rawDesc = "" +
@@ -6450,7 +6530,7 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x04guid\x18\x02 \x01(\x06R\x04guid\"2\n" +
 	"\x11RemovalTransition\x12\x1d\n" +
 	"\n" +
-	"replica_id\x18\x01 \x01(\tR\treplicaId\"\xb2\x02\n" +
+	"replica_id\x18\x01 \x01(\tR\treplicaId\"\x96\x03\n" +
 	"\x0fShareTransition\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x129\n" +
 	"\x19expected_pending_size_gib\x18\x02 \x01(\x03R\x16expectedPendingSizeGib\x124\n" +
@@ -6459,7 +6539,9 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"commitSize\x12/\n" +
 	"\x05found\x18\x05 \x01(\v2\x19.tarn.raft.v1.FoundEpochsR\x05found\x12$\n" +
 	"\rroot_revision\x18\x82\x01 \x01(\x04R\frootRevision\x12&\n" +
-	"\x0ereverted_epoch\x18\xd4\x01 \x01(\x04R\rrevertedEpoch\"\xfb\x01\n" +
+	"\x0ereverted_epoch\x18\xd4\x01 \x01(\x04R\rrevertedEpoch\x12<\n" +
+	"\tisolation\x18\xf0\x01 \x01(\v2\x1d.tarn.raft.v1.IsolationChangeR\tisolation\x12$\n" +
+	"\rforeign_epoch\x18\xf1\x01 \x01(\x04R\fforeignEpoch\"\xfb\x01\n" +
 	"\vFoundEpochs\x12%\n" +
 	"\x0eexpected_epoch\x18\x01 \x01(\x04R\rexpectedEpoch\x12*\n" +
 	"\x11heard_replica_ids\x18\x02 \x03(\tR\x0fheardReplicaIds\x12\x1f\n" +
@@ -6550,7 +6632,11 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x06record\x18\x01 \x01(\v2\x14.tarn.v1.AuditRecordR\x06record\x12&\n" +
 	"\x04link\x18\x02 \x01(\v2\x12.tarn.v1.AuditLinkR\x04link\"@\n" +
 	"\x13PurgeUnknownReplica\x12)\n" +
-	"\x05order\x18\x01 \x01(\v2\x13.tarn.v1.PurgeOrderR\x05orderB Z\x1etarn/proto/tarn/raft/v1;raftv1b\x06proto3"
+	"\x05order\x18\x01 \x01(\v2\x13.tarn.v1.PurgeOrderR\x05order\"\x89\x01\n" +
+	"\x0fIsolationChange\x12$\n" +
+	"\x02to\x18\x01 \x01(\x0e2\x14.tarn.v1.OnIsolationR\x02to\x12)\n" +
+	"\x10expected_changes\x18\x02 \x01(\x04R\x0fexpectedChanges\x12%\n" +
+	"\x0eexpected_epoch\x18\x03 \x01(\x04R\rexpectedEpochB Z\x1etarn/proto/tarn/raft/v1;raftv1b\x06proto3"
 
 var (
 	file_tarn_raft_v1_command_proto_rawDescOnce sync.Once
@@ -6564,7 +6650,7 @@ func file_tarn_raft_v1_command_proto_rawDescGZIP() []byte {
 	return file_tarn_raft_v1_command_proto_rawDescData
 }
 
-var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 77)
+var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 78)
 var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*Command)(nil),               // 0: tarn.raft.v1.Command
 	(*RequestKey)(nil),            // 1: tarn.raft.v1.RequestKey
@@ -6639,46 +6725,48 @@ var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*SnapshotRecord)(nil),        // 70: tarn.raft.v1.SnapshotRecord
 	(*KeptAudit)(nil),             // 71: tarn.raft.v1.KeptAudit
 	(*PurgeUnknownReplica)(nil),   // 72: tarn.raft.v1.PurgeUnknownReplica
-	nil,                           // 73: tarn.raft.v1.UpdateShare.SetMetadataEntry
-	nil,                           // 74: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	nil,                           // 75: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	nil,                           // 76: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	(*timestamppb.Timestamp)(nil), // 77: google.protobuf.Timestamp
-	(*v1.ShareType)(nil),          // 78: tarn.v1.ShareType
-	(*v1.Share)(nil),              // 79: tarn.v1.Share
-	(*v1.Replica)(nil),            // 80: tarn.v1.Replica
-	(*v1.Snapshot)(nil),           // 81: tarn.v1.Snapshot
-	(*v1.AccessRule)(nil),         // 82: tarn.v1.AccessRule
-	(*v1.QuotaLimits)(nil),        // 83: tarn.v1.QuotaLimits
-	(*v1.Host)(nil),               // 84: tarn.v1.Host
-	(*v1.PurgeOrder)(nil),         // 85: tarn.v1.PurgeOrder
-	(*v1.User)(nil),               // 86: tarn.v1.User
-	(*v1.Lock)(nil),               // 87: tarn.v1.Lock
-	(*v1.QuotaExceeded)(nil),      // 88: tarn.v1.QuotaExceeded
-	(*durationpb.Duration)(nil),   // 89: google.protobuf.Duration
-	(v1.Status)(0),                // 90: tarn.v1.Status
-	(v1.PromotionMode)(0),         // 91: tarn.v1.PromotionMode
-	(*v1.Consent)(nil),            // 92: tarn.v1.Consent
-	(v1.ReplicaState)(0),          // 93: tarn.v1.ReplicaState
-	(*v1.MetadataChange)(nil),     // 94: tarn.v1.MetadataChange
-	(v1.AccessLevel)(0),           // 95: tarn.v1.AccessLevel
-	(v1.LockAction)(0),            // 96: tarn.v1.LockAction
-	(v1.HostAdminState)(0),        // 97: tarn.v1.HostAdminState
-	(*v1.UserMessage)(nil),        // 98: tarn.v1.UserMessage
-	(*v1.ExportLocation)(nil),     // 99: tarn.v1.ExportLocation
-	(*v1.RuleError)(nil),          // 100: tarn.v1.RuleError
-	(*v1.ReplicaError)(nil),       // 101: tarn.v1.ReplicaError
-	(*v1.DivergentCopy)(nil),      // 102: tarn.v1.DivergentCopy
-	(v1.HostState)(0),             // 103: tarn.v1.HostState
-	(*v1.UnknownReplica)(nil),     // 104: tarn.v1.UnknownReplica
-	(v1.FencingProof)(0),          // 105: tarn.v1.FencingProof
-	(*v1.LossReport)(nil),         // 106: tarn.v1.LossReport
-	(*v1.SnapshotInstance)(nil),   // 107: tarn.v1.SnapshotInstance
-	(*v1.AuditRecord)(nil),        // 108: tarn.v1.AuditRecord
-	(*v1.AuditLink)(nil),          // 109: tarn.v1.AuditLink
+	(*IsolationChange)(nil),       // 73: tarn.raft.v1.IsolationChange
+	nil,                           // 74: tarn.raft.v1.UpdateShare.SetMetadataEntry
+	nil,                           // 75: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	nil,                           // 76: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	nil,                           // 77: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	(*timestamppb.Timestamp)(nil), // 78: google.protobuf.Timestamp
+	(*v1.ShareType)(nil),          // 79: tarn.v1.ShareType
+	(*v1.Share)(nil),              // 80: tarn.v1.Share
+	(*v1.Replica)(nil),            // 81: tarn.v1.Replica
+	(*v1.Snapshot)(nil),           // 82: tarn.v1.Snapshot
+	(*v1.AccessRule)(nil),         // 83: tarn.v1.AccessRule
+	(*v1.QuotaLimits)(nil),        // 84: tarn.v1.QuotaLimits
+	(*v1.Host)(nil),               // 85: tarn.v1.Host
+	(*v1.PurgeOrder)(nil),         // 86: tarn.v1.PurgeOrder
+	(*v1.User)(nil),               // 87: tarn.v1.User
+	(*v1.Lock)(nil),               // 88: tarn.v1.Lock
+	(*v1.QuotaExceeded)(nil),      // 89: tarn.v1.QuotaExceeded
+	(*durationpb.Duration)(nil),   // 90: google.protobuf.Duration
+	(v1.Status)(0),                // 91: tarn.v1.Status
+	(v1.PromotionMode)(0),         // 92: tarn.v1.PromotionMode
+	(*v1.Consent)(nil),            // 93: tarn.v1.Consent
+	(v1.ReplicaState)(0),          // 94: tarn.v1.ReplicaState
+	(*v1.MetadataChange)(nil),     // 95: tarn.v1.MetadataChange
+	(v1.AccessLevel)(0),           // 96: tarn.v1.AccessLevel
+	(v1.LockAction)(0),            // 97: tarn.v1.LockAction
+	(v1.HostAdminState)(0),        // 98: tarn.v1.HostAdminState
+	(*v1.UserMessage)(nil),        // 99: tarn.v1.UserMessage
+	(*v1.ExportLocation)(nil),     // 100: tarn.v1.ExportLocation
+	(*v1.RuleError)(nil),          // 101: tarn.v1.RuleError
+	(*v1.ReplicaError)(nil),       // 102: tarn.v1.ReplicaError
+	(*v1.DivergentCopy)(nil),      // 103: tarn.v1.DivergentCopy
+	(v1.HostState)(0),             // 104: tarn.v1.HostState
+	(*v1.UnknownReplica)(nil),     // 105: tarn.v1.UnknownReplica
+	(v1.FencingProof)(0),          // 106: tarn.v1.FencingProof
+	(*v1.LossReport)(nil),         // 107: tarn.v1.LossReport
+	(*v1.SnapshotInstance)(nil),   // 108: tarn.v1.SnapshotInstance
+	(*v1.AuditRecord)(nil),        // 109: tarn.v1.AuditRecord
+	(*v1.AuditLink)(nil),          // 110: tarn.v1.AuditLink
+	(v1.OnIsolation)(0),           // 111: tarn.v1.OnIsolation
 }
 var file_tarn_raft_v1_command_proto_depIdxs = []int32{
-	77,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
+	78,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
 	4,   // 1: tarn.raft.v1.Command.audit:type_name -> tarn.raft.v1.AuditNote
 	1,   // 2: tarn.raft.v1.Command.key:type_name -> tarn.raft.v1.RequestKey
 	5,   // 3: tarn.raft.v1.Command.put_share_type:type_name -> tarn.raft.v1.PutShareType
@@ -6737,106 +6825,108 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	34,  // 56: tarn.raft.v1.Command.create_lock:type_name -> tarn.raft.v1.CreateLock
 	35,  // 57: tarn.raft.v1.Command.update_lock:type_name -> tarn.raft.v1.UpdateLock
 	36,  // 58: tarn.raft.v1.Command.delete_lock:type_name -> tarn.raft.v1.DeleteLock
-	77,  // 59: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
+	78,  // 59: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
 	3,   // 60: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
-	78,  // 61: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
-	79,  // 62: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
-	80,  // 63: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
-	81,  // 64: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
-	82,  // 65: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
-	83,  // 66: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
-	84,  // 67: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
-	85,  // 68: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
-	86,  // 69: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
-	87,  // 70: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
-	88,  // 71: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
-	78,  // 72: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
-	79,  // 73: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
-	80,  // 74: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
-	73,  // 75: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
-	79,  // 76: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
-	89,  // 77: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
-	90,  // 78: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
-	80,  // 79: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
-	74,  // 80: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	75,  // 81: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	91,  // 82: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
-	92,  // 83: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
-	89,  // 84: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
-	90,  // 85: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
-	93,  // 86: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
-	81,  // 87: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
-	76,  // 88: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	94,  // 89: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
-	90,  // 90: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
-	82,  // 91: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
-	87,  // 92: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
-	95,  // 93: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
-	94,  // 94: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
-	87,  // 95: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
-	96,  // 96: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
-	83,  // 97: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
-	84,  // 98: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
-	97,  // 99: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
-	85,  // 100: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
-	77,  // 101: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	77,  // 102: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	86,  // 103: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
-	86,  // 104: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
+	79,  // 61: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
+	80,  // 62: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
+	81,  // 63: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
+	82,  // 64: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
+	83,  // 65: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
+	84,  // 66: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
+	85,  // 67: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
+	86,  // 68: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
+	87,  // 69: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
+	88,  // 70: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
+	89,  // 71: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
+	79,  // 72: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
+	80,  // 73: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
+	81,  // 74: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
+	74,  // 75: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
+	80,  // 76: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
+	90,  // 77: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
+	91,  // 78: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
+	81,  // 79: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
+	75,  // 80: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	76,  // 81: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	92,  // 82: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
+	93,  // 83: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
+	90,  // 84: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
+	91,  // 85: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
+	94,  // 86: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
+	82,  // 87: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
+	77,  // 88: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	95,  // 89: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
+	91,  // 90: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
+	83,  // 91: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
+	88,  // 92: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
+	96,  // 93: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
+	95,  // 94: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
+	88,  // 95: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
+	97,  // 96: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
+	84,  // 97: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
+	85,  // 98: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
+	98,  // 99: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
+	86,  // 100: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
+	78,  // 101: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	78,  // 102: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	87,  // 103: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
+	87,  // 104: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
 	44,  // 105: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
 	52,  // 106: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
 	53,  // 107: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
 	54,  // 108: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
 	57,  // 109: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
-	98,  // 110: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
+	99,  // 110: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
 	55,  // 111: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
 	56,  // 112: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
-	90,  // 113: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
-	93,  // 114: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
-	99,  // 115: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
-	100, // 116: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
-	77,  // 117: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
-	101, // 118: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
-	102, // 119: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	90,  // 120: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
-	77,  // 121: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
-	103, // 122: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
-	103, // 123: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
-	90,  // 124: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
+	91,  // 113: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
+	94,  // 114: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
+	100, // 115: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
+	101, // 116: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
+	78,  // 117: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
+	102, // 118: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
+	103, // 119: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	91,  // 120: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
+	78,  // 121: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
+	104, // 122: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
+	104, // 123: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
+	91,  // 124: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
 	58,  // 125: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
-	104, // 126: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	77,  // 127: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	77,  // 128: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	105, // 129: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	106, // 130: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	98,  // 131: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
-	89,  // 132: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	77,  // 133: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	89,  // 134: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	78,  // 135: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	79,  // 136: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	80,  // 137: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	81,  // 138: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	107, // 139: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	82,  // 140: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	83,  // 141: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	98,  // 142: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	84,  // 143: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
-	44,  // 144: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	108, // 145: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
-	46,  // 146: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
-	2,   // 147: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
-	71,  // 148: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	85,  // 149: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	87,  // 150: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
-	108, // 151: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	109, // 152: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	85,  // 153: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	154, // [154:154] is the sub-list for method output_type
-	154, // [154:154] is the sub-list for method input_type
-	154, // [154:154] is the sub-list for extension type_name
-	154, // [154:154] is the sub-list for extension extendee
-	0,   // [0:154] is the sub-list for field type_name
+	73,  // 126: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
+	105, // 127: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
+	78,  // 128: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	78,  // 129: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	106, // 130: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	107, // 131: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	99,  // 132: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	90,  // 133: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	78,  // 134: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	90,  // 135: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	79,  // 136: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	80,  // 137: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	81,  // 138: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	82,  // 139: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	108, // 140: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	83,  // 141: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	84,  // 142: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	99,  // 143: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	85,  // 144: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	44,  // 145: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
+	109, // 146: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	46,  // 147: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
+	2,   // 148: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
+	71,  // 149: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
+	86,  // 150: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	88,  // 151: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	109, // 152: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	110, // 153: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	86,  // 154: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	111, // 155: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
+	156, // [156:156] is the sub-list for method output_type
+	156, // [156:156] is the sub-list for method input_type
+	156, // [156:156] is the sub-list for extension type_name
+	156, // [156:156] is the sub-list for extension extendee
+	0,   // [0:156] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }
@@ -6942,7 +7032,7 @@ func file_tarn_raft_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_raft_v1_command_proto_rawDesc), len(file_tarn_raft_v1_command_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   77,
+			NumMessages:   78,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -113,6 +113,11 @@ const (
 	// OperatorServiceExchangeGossipProcedure is the fully-qualified name of the OperatorService's
 	// ExchangeGossip RPC.
 	OperatorServiceExchangeGossipProcedure = "/tarn.v1.OperatorService/ExchangeGossip"
+	// OperatorServiceGetNodeProcedure is the fully-qualified name of the OperatorService's GetNode RPC.
+	OperatorServiceGetNodeProcedure = "/tarn.v1.OperatorService/GetNode"
+	// OperatorServiceTakeOverProcedure is the fully-qualified name of the OperatorService's TakeOver
+	// RPC.
+	OperatorServiceTakeOverProcedure = "/tarn.v1.OperatorService/TakeOver"
 	// JoinServiceJoinProcedure is the fully-qualified name of the JoinService's Join RPC.
 	JoinServiceJoinProcedure = "/tarn.v1.JoinService/Join"
 	// JoinServiceRenewProcedure is the fully-qualified name of the JoinService's Renew RPC.
@@ -482,6 +487,11 @@ type OperatorServiceClient interface {
 	RotateGossipKey(context.Context, *v1.RotateGossipKeyRequest) (*v1.GossipKeys, error)
 	// Role control: keys of the ring and its members, between control-plane nodes.
 	ExchangeGossip(context.Context, *v1.ExchangeGossipRequest) (*v1.ExchangeGossipResponse, error)
+	// What the node that is asked knows of itself. It answers without a leader. Roles: operator, control, agent.
+	GetNode(context.Context, *v1.GetNodeRequest) (*v1.ControlNode, error)
+	// Lets one of two nodes go on alone, on the caller's word that the other server is off. It
+	// changes nothing while the other node answers, or where there are not two.
+	TakeOver(context.Context, *v1.TakeOverRequest) (*v1.ControlNode, error)
 }
 
 // NewOperatorServiceClient constructs a client for the tarn.v1.OperatorService service. By default,
@@ -609,6 +619,18 @@ func NewOperatorServiceClient(httpClient connect.HTTPClient, baseURL string, opt
 			connect.WithSchema(operatorServiceMethods.ByName("ExchangeGossip")),
 			connect.WithClientOptions(opts...),
 		),
+		getNode: connect.NewClient[v1.GetNodeRequest, v1.ControlNode](
+			httpClient,
+			baseURL+OperatorServiceGetNodeProcedure,
+			connect.WithSchema(operatorServiceMethods.ByName("GetNode")),
+			connect.WithClientOptions(opts...),
+		),
+		takeOver: connect.NewClient[v1.TakeOverRequest, v1.ControlNode](
+			httpClient,
+			baseURL+OperatorServiceTakeOverProcedure,
+			connect.WithSchema(operatorServiceMethods.ByName("TakeOver")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -633,6 +655,8 @@ type operatorServiceClient struct {
 	getGossipKeys    *connect.Client[v1.GetGossipKeysRequest, v1.GossipKeys]
 	rotateGossipKey  *connect.Client[v1.RotateGossipKeyRequest, v1.GossipKeys]
 	exchangeGossip   *connect.Client[v1.ExchangeGossipRequest, v1.ExchangeGossipResponse]
+	getNode          *connect.Client[v1.GetNodeRequest, v1.ControlNode]
+	takeOver         *connect.Client[v1.TakeOverRequest, v1.ControlNode]
 }
 
 // GetStatus calls tarn.v1.OperatorService.GetStatus.
@@ -806,6 +830,24 @@ func (c *operatorServiceClient) ExchangeGossip(ctx context.Context, req *v1.Exch
 	return nil, err
 }
 
+// GetNode calls tarn.v1.OperatorService.GetNode.
+func (c *operatorServiceClient) GetNode(ctx context.Context, req *v1.GetNodeRequest) (*v1.ControlNode, error) {
+	response, err := c.getNode.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// TakeOver calls tarn.v1.OperatorService.TakeOver.
+func (c *operatorServiceClient) TakeOver(ctx context.Context, req *v1.TakeOverRequest) (*v1.ControlNode, error) {
+	response, err := c.takeOver.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // OperatorServiceHandler is an implementation of the tarn.v1.OperatorService service.
 type OperatorServiceHandler interface {
 	// Any authenticated role.
@@ -843,6 +885,11 @@ type OperatorServiceHandler interface {
 	RotateGossipKey(context.Context, *v1.RotateGossipKeyRequest) (*v1.GossipKeys, error)
 	// Role control: keys of the ring and its members, between control-plane nodes.
 	ExchangeGossip(context.Context, *v1.ExchangeGossipRequest) (*v1.ExchangeGossipResponse, error)
+	// What the node that is asked knows of itself. It answers without a leader. Roles: operator, control, agent.
+	GetNode(context.Context, *v1.GetNodeRequest) (*v1.ControlNode, error)
+	// Lets one of two nodes go on alone, on the caller's word that the other server is off. It
+	// changes nothing while the other node answers, or where there are not two.
+	TakeOver(context.Context, *v1.TakeOverRequest) (*v1.ControlNode, error)
 }
 
 // NewOperatorServiceHandler builds an HTTP handler from the service implementation. It returns the
@@ -966,6 +1013,18 @@ func NewOperatorServiceHandler(svc OperatorServiceHandler, opts ...connect.Handl
 		connect.WithSchema(operatorServiceMethods.ByName("ExchangeGossip")),
 		connect.WithHandlerOptions(opts...),
 	)
+	operatorServiceGetNodeHandler := connect.NewUnaryHandlerSimple(
+		OperatorServiceGetNodeProcedure,
+		svc.GetNode,
+		connect.WithSchema(operatorServiceMethods.ByName("GetNode")),
+		connect.WithHandlerOptions(opts...),
+	)
+	operatorServiceTakeOverHandler := connect.NewUnaryHandlerSimple(
+		OperatorServiceTakeOverProcedure,
+		svc.TakeOver,
+		connect.WithSchema(operatorServiceMethods.ByName("TakeOver")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/tarn.v1.OperatorService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case OperatorServiceGetStatusProcedure:
@@ -1006,6 +1065,10 @@ func NewOperatorServiceHandler(svc OperatorServiceHandler, opts ...connect.Handl
 			operatorServiceRotateGossipKeyHandler.ServeHTTP(w, r)
 		case OperatorServiceExchangeGossipProcedure:
 			operatorServiceExchangeGossipHandler.ServeHTTP(w, r)
+		case OperatorServiceGetNodeProcedure:
+			operatorServiceGetNodeHandler.ServeHTTP(w, r)
+		case OperatorServiceTakeOverProcedure:
+			operatorServiceTakeOverHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -1089,6 +1152,14 @@ func (UnimplementedOperatorServiceHandler) RotateGossipKey(context.Context, *v1.
 
 func (UnimplementedOperatorServiceHandler) ExchangeGossip(context.Context, *v1.ExchangeGossipRequest) (*v1.ExchangeGossipResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.OperatorService.ExchangeGossip is not implemented"))
+}
+
+func (UnimplementedOperatorServiceHandler) GetNode(context.Context, *v1.GetNodeRequest) (*v1.ControlNode, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.OperatorService.GetNode is not implemented"))
+}
+
+func (UnimplementedOperatorServiceHandler) TakeOver(context.Context, *v1.TakeOverRequest) (*v1.ControlNode, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.OperatorService.TakeOver is not implemented"))
 }
 
 // JoinServiceClient is a client for the tarn.v1.JoinService service.

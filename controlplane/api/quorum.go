@@ -1,0 +1,84 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"net"
+	"time"
+
+	"connectrpc.com/connect"
+
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// Quorum is what this node needs of the others. Package pair describes the methods without a comment.
+type Quorum interface {
+	// Node describes this node.
+	Node() (*tarnv1.ControlNode, error)
+	// ThirdVote reports that the control plane outlives the loss of any storage host.
+	ThirdVote(*raftfsm.View) bool
+	TakeOver(ctx context.Context, off []string) error
+	Unsure() bool
+	Advice() string
+	Excludes(id string) bool
+	Forget(id string) error
+}
+
+// GetNode implements tarnv1connect.OperatorServiceHandler, on any node.
+func (s *operators) GetNode(ctx context.Context, req *tarnv1.GetNodeRequest) (*tarnv1.ControlNode, error) {
+	node, err := s.Quorum.Node()
+	if err != nil {
+		return nil, err
+	}
+	for _, id := range req.GetReachIds() {
+		host, _ := s.State.View().Host(id)
+		address := host.GetAddress()
+		for _, m := range node.GetMembers() {
+			if m.GetId() == id {
+				address = m.GetAddress()
+			}
+		}
+		if address != "" && !takesConnections(ctx, address) {
+			node.Unreached = append(node.Unreached, address)
+		}
+	}
+	return node, nil
+}
+
+func takesConnections(ctx context.Context, address string) bool {
+	conn, err := (&net.Dialer{Timeout: 2 * time.Second}).DialContext(ctx, "tcp", address)
+	if err == nil {
+		_ = conn.Close() // nothing was sent
+	}
+	return err == nil
+}
+
+// TakeOver implements tarnv1connect.OperatorServiceHandler, on any node.
+func (s *operators) TakeOver(ctx context.Context, req *tarnv1.TakeOverRequest) (*tarnv1.ControlNode, error) {
+	if err := s.Quorum.TakeOver(ctx, req.GetOff()); err != nil {
+		return nil, err
+	}
+	return s.Quorum.Node()
+}
+
+// decides proves that this node leads, and that no other cluster may have taken its place.
+func (c *core) decides(ctx context.Context) error {
+	if c.Quorum.Unsure() {
+		return connect.NewError(connect.CodeUnavailable, errors.New(c.Quorum.Advice()))
+	}
+	_, err := c.Log.ReadIndex(ctx)
+	return err
+}
+
+// quorum tells whom the control plane waits for.
+func (t *tally) quorum() {
+	t.out.Node, _ = t.Quorum.Node() // a node that stops says nothing of itself
+	t.out.ThirdVote = t.Quorum.ThirdVote(t.view)
+	switch node := t.out.GetNode(); {
+	case node.GetWaitsFor() != "":
+		t.problems.add(leaderless, "%s", node.GetWaitsFor())
+	case node.GetOther().GetSaidOffAt() != nil:
+		t.problems.add(hostDown, "this server goes on without %s, which joins by itself when it is back. If it is lost for good: `tarn runbook lost-host`", node.GetOther().GetName())
+	}
+}

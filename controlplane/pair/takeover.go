@@ -1,0 +1,137 @@
+package pair
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"tarn/controlplane/consensus"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+const (
+	askEvery = time.Second
+	askTime  = 2 * time.Second
+)
+
+// TakeOver lets this node go on without the other one, which off has to name. It does nothing
+// while that one answers, or where there are not two. A refusal is a consensus.ErrConflict.
+func (p *Pair) TakeOver(ctx context.Context, off []string) error {
+	p.change.Lock()
+	defer p.change.Unlock()
+	if err := p.look(ctx); err != nil {
+		return err
+	}
+	r := *p.other.Load()
+	if r.ID == "" || !p.silent.Load() || r.off() && !p.Unsure() {
+		return nil
+	}
+	if !slices.ContainsFunc(off, func(name string) bool { return strings.EqualFold(name, r.name()) }) {
+		return fmt.Errorf("%w: the server that does not answer is %s; if that is off, say --%[2]s-is-off", consensus.ErrConflict, r.name())
+	}
+	if !r.off() {
+		r.Due = goOnAlone
+	}
+	r.SaidOff, r.Boot = time.Now(), p.cfg.Boot
+	p.cfg.Logger.Warn("this node goes on alone: the other server is said to be off", "other", r.name())
+	return p.save(r)
+}
+
+// Forget stops waiting for a node that was said to be off: it is gone for good.
+func (p *Pair) Forget(id string) error {
+	p.change.Lock()
+	defer p.change.Unlock()
+	if !p.Awaits(id) {
+		return nil
+	}
+	return p.save(record{})
+}
+
+// Run watches the other node until ctx ends, and returns nil then, or ErrRestart before.
+func (p *Pair) Run(ctx context.Context) error {
+	for ticker := time.Tick(askEvery); ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-ticker:
+		}
+		p.change.Lock()
+		err := p.look(ctx)
+		p.change.Unlock()
+		if err != nil && ctx.Err() == nil {
+			p.cfg.Logger.Debug("the other server is asked again", "err", err)
+		}
+		if p.other.Load().Due != "" {
+			return ErrRestart
+		}
+	}
+}
+
+// look asks the other node and acts on its answer. The caller has the lock.
+func (p *Pair) look(ctx context.Context) error {
+	servers, err := p.cfg.Cluster.Servers()
+	if err != nil || p.other.Load().Due != "" {
+		return err
+	}
+	r := p.among(servers)
+	if err := p.save(r); err != nil || r.ID == "" {
+		return err
+	}
+	asking, cancel := context.WithTimeout(ctx, askTime)
+	defer cancel()
+	said, err := p.cfg.Ask(asking, r.Addr)
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	p.silent.Store(errors.Is(err, ErrSilent) || err == nil && said.GetId() != r.ID)
+	p.rival.Store(said.GetId() == r.ID && p.wentOn(said))
+	if said.GetId() != r.ID {
+		return nil
+	}
+	r.Name = said.GetName()
+	return p.meet(ctx, r, said)
+}
+
+// among returns the record that fits the members. A takeover is over when a second node votes.
+func (p *Pair) among(servers []consensus.Server) record {
+	r := *p.other.Load()
+	voters := slices.DeleteFunc(slices.Clone(servers), func(s consensus.Server) bool { return !s.Voter || s.ID == p.cfg.ID })
+	switch {
+	case r.off() && len(voters) == 0:
+		return r
+	case len(servers) != 2 || len(voters) != 1 || !servers[0].Voter || !servers[1].Voter:
+		return record{}
+	case voters[0].ID != r.ID:
+		r.Name = ""
+	}
+	return record{ID: voters[0].ID, Addr: voters[0].Addr, Name: r.Name}
+}
+
+// wentOn reports that the other node has a cluster in which this one has no vote.
+func (p *Pair) wentOn(said *tarnv1.ControlNode) bool {
+	return len(said.GetMembers()) > 0 && !slices.ContainsFunc(said.GetMembers(), func(m *tarnv1.RaftServer) bool { return m.GetId() == p.cfg.ID && m.GetVoter() })
+}
+
+// meet lets a node that has returned in again, or gives way to it.
+func (p *Pair) meet(ctx context.Context, r record, said *tarnv1.ControlNode) error {
+	switch theirs := said.GetOther(); {
+	case !r.off():
+	case !p.wentOn(said):
+		r.Boot = p.cfg.Boot
+		if err := p.save(r); err != nil {
+			return err
+		}
+		return p.cfg.Cluster.AddServer(ctx, r.ID, r.Addr)
+	case p.Unsure() && (!theirs.GetSaidBeforeBoot() || theirs.GetSaidOffAt().AsTime().After(r.SaidOff)):
+		p.cfg.Logger.Warn("the other server has taken over since; this node puts its state aside and joins it", "other", r.name())
+		r.Due = giveWay
+	}
+	return p.save(r)
+}
+
+func has(servers []consensus.Server, id string) bool {
+	return slices.ContainsFunc(servers, func(s consensus.Server) bool { return s.ID == id })
+}

@@ -1,0 +1,125 @@
+package controlplane
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"time"
+
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"tarn/controlplane/consensus"
+	"tarn/controlplane/pair"
+	"tarn/internal/machine"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// ErrRestart is what Run ends with when the caller has to make the node anew and run that.
+var ErrRestart = pair.ErrRestart
+
+// ErrRemoved says that the node was taken out of its cluster.
+var ErrRemoved = consensus.ErrRemoved
+
+// quorum says what a node needs of the others. It implements api.Quorum.
+type quorum struct {
+	*pair.Pair
+	cfg       Config
+	consensus *consensus.Node
+}
+
+func (n *Node) openQuorum() error {
+	p, err := pair.Open(pair.Config{
+		Dir: RaftDir(n.cfg.DataDir), ID: n.id, Boot: machine.Boot(), Cluster: n.consensus, Ask: n.peers.node, Logger: n.log,
+	}, func() error {
+		return consensus.Recover(n.offlineConsensus(), []consensus.Server{{ID: n.id, Addr: n.cfg.Advertise}})
+	})
+	n.quorum = &quorum{Pair: p, cfg: n.cfg, consensus: n.consensus}
+	return err
+}
+
+// node asks another node what it knows of itself.
+func (p *peers) node(ctx context.Context, addr string) (*tarnv1.ControlNode, error) {
+	said, err := p.at(addr).GetNode(ctx, &tarnv1.GetNodeRequest{})
+	if err != nil && !connect.IsWireError(err) {
+		return nil, errors.Join(pair.ErrSilent, err)
+	}
+	return said, err
+}
+
+// Node implements api.Quorum.
+func (q *quorum) Node() (*tarnv1.ControlNode, error) {
+	servers, err := q.consensus.Servers()
+	if err != nil {
+		return nil, err
+	}
+	return &tarnv1.ControlNode{
+		Id: q.consensus.ID(), Name: q.cfg.Name, Now: timestamppb.Now(), Members: consensus.Messages(servers), WaitsFor: q.waitsFor(), Other: q.Other(),
+	}, nil
+}
+
+// voters are the addresses of the nodes that vote.
+func (q *quorum) voters() (all []string) {
+	servers, _ := q.consensus.Servers() // there are none before it runs
+	for _, s := range servers {
+		if s.Voter {
+			all = append(all, s.Addr)
+		}
+	}
+	return all
+}
+
+// ThirdVote implements api.Quorum. A single node is a third vote unless it has the address of a
+// storage host. Loopback addresses do not count: all daemons are on one machine then.
+func (q *quorum) ThirdVote(v *raftfsm.View) bool {
+	voters := q.voters()
+	if len(voters) != 1 || q.Other() != nil {
+		return len(voters) >= 3
+	}
+	own, _, _ := net.SplitHostPort(voters[0])
+	for h := range v.Hosts() {
+		if host, _, _ := net.SplitHostPort(h.GetAddress()); host == own {
+			return own == "localhost" || net.ParseIP(own).IsLoopback()
+		}
+	}
+	return true
+}
+
+// waitsFor says whom this node waits for, and what to do; "" if it does not wait.
+func (q *quorum) waitsFor() string {
+	leader, _, _ := q.consensus.Leader()
+	voters, asked := q.voters(), strings.Join(q.cfg.Join, ", ")
+	switch advice := q.Advice(); {
+	case advice != "" || leader != "":
+		return advice
+	case len(voters) > 0:
+		return fmt.Sprintf("no node leads: changes wait until %d of the nodes %s run and reach each other. If they are lost for good: `tarn runbook lost-quorum`",
+			len(voters)/2+1, strings.Join(voters, ", "))
+	case q.cfg.BootstrapExpect > 1:
+		return fmt.Sprintf("this node founds a cluster when %d new nodes know each other (bootstrap_expect): start the others; it asks [%s] (join)", q.cfg.BootstrapExpect, asked)
+	}
+	return fmt.Sprintf("this node has no cluster, and asks [%s] to let it in (join): one of them has to run and have a leader; `tarn doctor` tries them", asked)
+}
+
+// tellWaiting logs what the node has waited for since the last look, and again each minute.
+func (n *Node) tellWaiting(ctx context.Context) error {
+	const every = 5 * time.Second
+	looks := 0
+	for ticker := time.Tick(every); ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-ticker:
+		}
+		text := n.quorum.waitsFor()
+		if looks++; text == "" {
+			looks = 0
+		}
+		if looks%int(time.Minute/every) == 2 {
+			n.log.Warn("this node waits", "why", text)
+		}
+	}
+}
