@@ -84,6 +84,11 @@ demo-kernel: ## The demo on the kernel's ZFS, in a virtual machine: 12 to 17 min
 e2e: build ## Real binaries on loopback: CLI scripts, 200 shares, chaos, lost control nodes.
 	TARN_E2E=1 go test -count=1 -timeout 30m -v ./test/e2e $(GOTESTFLAGS) -args -chaos $(CHAOS)
 
+.PHONY: test-install
+test-install: ## Every command of docs/install.md, on machines that boot systemd, as root.
+	@test/install test
+	TARN_E2E=1 go test -count=1 -timeout 30m -parallel 4 -v -run '^TestInstall$$' ./test/deploy $(GOTESTFLAGS)
+
 .PHONY: chaos
 chaos: build ## Real processes in network namespaces, and every fault at random, as root: CHAOS_TIME=10m SEED=n.
 	@test/install chaos || true

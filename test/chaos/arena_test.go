@@ -195,6 +195,11 @@ func (a *arena) enter(n dev.Node, cmd *exec.Cmd) error {
 		}
 		cmd.Path = path
 	}
+	if len(a.names(dev.Control)) == 2 {
+		if err := a.withBootID(n, cmd); err != nil {
+			return err
+		}
+	}
 	if n.Kind == dev.Storage {
 		return a.net.Enter(n.Host)
 	}

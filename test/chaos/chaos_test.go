@@ -64,7 +64,12 @@ func TestChaos(t *testing.T) {
 
 func newRun(t *testing.T) *run {
 	t.Helper()
-	r := &run{arena: newArena(t, dev.Options{Servers: servers, Agents: agents, Zones: agents}), counts: map[string]int{}, discarded: map[string]bool{}, bases: map[string]int{}}
+	return newRunOf(t, dev.Options{Servers: servers, Agents: agents, Zones: agents})
+}
+
+func newRunOf(t *testing.T, o dev.Options) *run {
+	t.Helper()
+	r := &run{arena: newArena(t, o), counts: map[string]int{}, discarded: map[string]bool{}, bases: map[string]int{}}
 	r.seen = newObserver(r.arena)
 	r.oracle = &oracle{seen: r.seen, known: map[string]place{}}
 	r.createShares()
@@ -105,7 +110,7 @@ func (r *run) createShares() {
 		var s *tarnv1.Share
 		if err == nil {
 			s, err = r.api.Shares.CreateShare(ctx, &tarnv1.CreateShareRequest{
-				Name: fmt.Sprintf("share%d", i), ShareType: "gold", SizeGib: 1, AvailabilityZone: fmt.Sprintf("az%d", i%agents+1),
+				Name: fmt.Sprintf("share%d", i), ShareType: "gold", SizeGib: 1, AvailabilityZone: fmt.Sprintf("az%d", i%len(r.names(dev.Agent))+1),
 			})
 		}
 		if err == nil {
@@ -133,7 +138,7 @@ func (r *run) copyAll(ctx context.Context) error {
 	}
 	var errs []error
 	for _, s := range r.shares {
-		for i := range agents {
+		for i := range r.names(dev.Agent) {
 			zone := fmt.Sprintf("az%d", i+1)
 			if has[s+zone] {
 				continue

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"tarn/cmd/tarn/dev"
 	"tarn/cmd/tarn/filetree"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -29,7 +30,7 @@ func (r *run) well(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if status.GetHostsUp() != agents || len(status.GetRaftServers()) != servers {
+	if int(status.GetHostsUp()) != len(r.names(dev.Agent)) || len(status.GetRaftServers()) != len(r.names(dev.Control)) || status.GetNode().GetOther().GetSaidOffAt() != nil {
 		return fmt.Errorf("%d hosts are up, %d control nodes are members", status.GetHostsUp(), len(status.GetRaftServers()))
 	}
 	for _, s := range r.shares {
@@ -46,7 +47,7 @@ func (r *run) shareIsWell(id string) error {
 		return fmt.Errorf("fencing: %v", s.GetFencing())
 	}
 	owner, copies := r.seen.owner(id)
-	if len(copies) != agents-1 || owner == nil {
+	if len(copies) != len(r.names(dev.Agent))-1 || owner == nil {
 		return fmt.Errorf("%d copies", len(copies))
 	}
 	for _, c := range append([]*tarnv1.Replica{owner}, copies...) {

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/google/uuid"
 )
 
 // machine is a fresh root: this machine's files under an overlay that takes every change,
@@ -21,6 +23,9 @@ type machine struct {
 	t      *testing.T
 	holder string // pid of its first process
 	root   string
+	dir    string // has its files
+	// powerOff ends all its processes at once.
+	powerOff func()
 }
 
 // What a machine's first process is.
@@ -98,7 +103,13 @@ func newMachine(t *testing.T, first string) *machine {
 			t.Fatal(err)
 		}
 	}
-	group := fmt.Sprintf("tarn-test-%d", os.Getpid())
+	return bootMachine(t, dir, first)
+}
+
+// bootMachine starts the machine whose files are in dir.
+func bootMachine(t *testing.T, dir, first string) *machine {
+	t.Helper()
+	group := "tarn-test-" + uuid.NewString()
 	cmd := exec.Command("sh", "-c", join, boot, dir, first, group)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	var errs bytes.Buffer
@@ -110,7 +121,9 @@ func newMachine(t *testing.T, first string) *machine {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() {
+	m := &machine{t: t, dir: dir, root: filepath.Join(dir, "root")}
+	m.powerOff = sync.OnceFunc(func() {
+		m.holder = ""
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
 		// The group can be removed when the last of its processes has ended.
@@ -124,13 +137,14 @@ func newMachine(t *testing.T, first string) *machine {
 		}
 		t.Logf("left behind: the empty group %s", group)
 	})
+	t.Cleanup(m.powerOff)
 	line, _ := bufio.NewReader(out).ReadString('\n')
 	pid, ok := strings.CutPrefix(strings.TrimSpace(line), "pid ")
 	if !ok {
 		_ = cmd.Wait()
 		t.Skipf("skipped: this machine cannot make a root of its own: %s", strings.TrimSpace(errs.String()))
 	}
-	m := &machine{t: t, holder: pid, root: filepath.Join(dir, "root")}
+	m.holder = pid
 	t.Cleanup(m.journal)
 	if first == underSystemd {
 		m.root = "/" // it has pivoted
@@ -140,8 +154,8 @@ func newMachine(t *testing.T, first string) *machine {
 
 // journal shows after a failure what systemd and the units said.
 func (m *machine) journal() {
-	if m.t.Failed() && m.root == "/" {
-		out, _ := m.try("sh", "-c", "systemctl show -p Id,Result,ExecMainCode,ExecMainStatus,StatusErrno 'tarn-*.service'; systemctl status --no-pager -n 15 'tarn-*.service'; journalctl --no-pager -n 60")
+	if m.t.Failed() && m.root == "/" && m.holder != "" {
+		out, _ := m.try("sh", "-c", "hostname; systemctl --no-legend --failed; timeout 10 tarn status; journalctl -o cat | grep -v 'INFO msg=call' | tail -n 80")
 		m.t.Logf("--- journal\n%s", out)
 	}
 }
@@ -184,7 +198,7 @@ func (m *machine) write(path, text string) {
 // eventually repeats a program inside until it succeeds.
 func (m *machine) eventually(what, name string, args ...string) string {
 	m.t.Helper()
-	tick, limit := time.NewTicker(100*time.Millisecond), time.NewTimer(3*time.Minute)
+	tick, limit := time.NewTicker(500*time.Millisecond), time.NewTimer(3*time.Minute)
 	defer tick.Stop()
 	defer limit.Stop()
 	for {

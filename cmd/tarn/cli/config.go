@@ -10,6 +10,7 @@ import (
 
 	"github.com/BurntSushi/toml"
 
+	"tarn/cmd/tarn/install"
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
 )
@@ -57,15 +58,24 @@ func LoadClientConfig(path string) (ClientConfig, error) {
 	return cfg, nil
 }
 
-// configPath is the file in use: the flag, else the user's own.
+// configPath is the file in use: the flag, else the user's own, else that of tarn setup.
 func (a *app) configPath() string {
-	if a.Config != "" {
-		return a.Config
+	own := filepath.Join(cmp.Or(a.env["XDG_CONFIG_HOME"], filepath.Join(a.env["HOME"], ".config")), "tarn", "client.toml")
+	if !install.Exists(own) && install.Exists(install.ClientFile) {
+		own = install.ClientFile
 	}
-	if dir := a.env["XDG_CONFIG_HOME"]; dir != "" {
-		return filepath.Join(dir, "tarn", "client.toml")
+	return cmp.Or(a.Config, own)
+}
+
+// firstStep says how to get a client configuration.
+func firstStep() string {
+	switch {
+	case install.IsSetUp():
+		return "run this as root on a server with a control-plane node, or set TARN_CONFIG to a client.toml"
+	case install.Exists(install.ConfigDir):
+		return "`tarn setup --pool POOL` sets this machine up; or set TARN_CONFIG to a client.toml"
 	}
-	return filepath.Join(a.env["HOME"], ".config", "tarn", "client.toml")
+	return "set TARN_CONFIG to a client.toml; `tarn dev` writes one and prints the line"
 }
 
 // nodesFile has the addresses of all control-plane nodes, as the last command learned them.
@@ -75,8 +85,10 @@ func dialConfigured(a *app) (*client.Client, error) {
 	path := a.configPath()
 	cfg, err := LoadClientConfig(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, usage("no client configuration at %s", path).
-			next("set TARN_CONFIG to a client.toml; `tarn dev` writes one and prints the line")
+		return nil, usage("no client configuration at %s", path).next("%s", firstStep())
+	}
+	if errors.Is(err, fs.ErrPermission) && path == install.ClientFile {
+		return nil, fail(exitNotAllowed, "%w", err).next("%s", firstStep())
 	}
 	if err != nil {
 		return nil, usage("%w", err).next("docs/config.md lists every key")

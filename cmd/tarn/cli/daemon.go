@@ -2,15 +2,20 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
+	"syscall"
 
 	"github.com/BurntSushi/toml"
 
 	"tarn/agent"
+	"tarn/cmd/tarn/install"
 	"tarn/controlplane"
 	"tarn/metrics"
 )
@@ -40,15 +45,48 @@ func (c *controlplaneCmd) Run(ctx context.Context, a *app) error {
 		return usage("%w", err).next("tarn config check %s", path)
 	}
 	cfg.Version, cfg.Revision = buildInfo()
-	node, err := controlplane.New(cfg)
+	node := &restarting{cfg: cfg}
+	if err = node.open(); err == nil {
+		err = a.supervised(ctx, node)
+	}
+	if err != nil {
+		a.explain(install.CheckNode(cfg.Defaults()))
+	}
+	if errors.Is(err, controlplane.ErrRemoved) {
+		return fail(exitFailure, "%w", err).next("`tarn setup --invite` on another server prints a token for `tarn setup --rejoin TOKEN` here")
+	}
+	return err
+}
+
+// restarting is a control-plane node that is made anew when it asks for that.
+type restarting struct {
+	cfg  controlplane.Config
+	node atomic.Pointer[controlplane.Node]
+}
+
+func (r *restarting) open() error {
+	node, err := controlplane.New(r.cfg)
 	if err != nil {
 		return err
 	}
-	if err := metrics.NewBridge(node.Registry()).Install(); err != nil {
-		return err
-	}
-	return a.supervised(ctx, node)
+	r.node.Store(node)
+	return metrics.NewBridge(node.Registry()).Install()
 }
+
+// Run implements daemon.
+func (r *restarting) Run(ctx context.Context) error {
+	for {
+		if err := r.node.Load().Run(ctx); !errors.Is(err, controlplane.ErrRestart) {
+			return err
+		}
+		if err := r.open(); err != nil {
+			return err
+		}
+	}
+}
+
+// Alive implements daemon.
+func (r *restarting) Alive(ctx context.Context) error { return r.node.Load().Alive(ctx) }
 
 // agentFile reads the configuration of an agent, and says how this program is started as its
 // dead-man.
@@ -77,6 +115,21 @@ func (c *agentCmd) Run(ctx context.Context, a *app) error {
 	}
 	cfg.DeadmanCommand = deadman
 	cfg.Version, cfg.Revision = buildInfo()
+	if err = a.runAgent(ctx, cfg); err != nil {
+		a.explain(install.CheckAgent(cfg.Defaults()))
+	}
+	return err
+}
+
+// runAgent ends with ctx, or with SIGHUP, which says that another agent follows.
+func (a *app) runAgent(ctx context.Context, cfg agent.Config) error {
+	ctx, end := context.WithCancelCause(ctx)
+	defer end(nil)
+	if !signal.Ignored(syscall.SIGHUP) { // as it is under nohup
+		restart, stop := signal.NotifyContext(context.WithoutCancel(ctx), syscall.SIGHUP)
+		defer stop()
+		context.AfterFunc(restart, func() { end(agent.ErrRestart) })
+	}
 	node, err := agent.New(cfg)
 	if err != nil {
 		return err

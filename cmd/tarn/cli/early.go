@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"connectrpc.com/connect"
 	"github.com/alecthomas/kong"
@@ -50,6 +51,10 @@ func (a *app) early(ctx context.Context, err error) error {
 	}
 	if stopped {
 		err = interrupted(ctx, err)
+	} else if asked && a.api != nil {
+		if waits := anyNode(ctx, a.api).GetWaitsFor(); waits != "" {
+			err = fmt.Errorf("%w\n%s", err, waits)
+		}
 	}
 	switch {
 	case a.left.what != "" && a.key != "":

@@ -19,7 +19,8 @@ type hostCmd struct {
 	Disable  hostDisable  `cmd:"" help:"No new replicas; those there stay."`
 	Drain    hostDrain    `cmd:"" help:"Move every replica elsewhere."`
 	Failover hostFailover `cmd:"" help:"Take over every share that a lost host served."`
-	Remove   hostRemove   `cmd:"" help:"Forget a host without replicas."`
+	Replace  hostReplace  `cmd:"" help:"Let another host take the place of one that is lost or retired."`
+	Remove   hostRemove   `cmd:"" help:"Forget a host that is lost, or has no replicas."`
 	Orphans  hostOrphans  `cmd:"" help:"Data of replicas that are no replicas any more; operators only."`
 }
 
@@ -266,6 +267,9 @@ func (c *hostRemove) Run(ctx context.Context, a *app, api *client.Client) error 
 		return err
 	}
 	if err := c.confirmForgotten(ctx, a, id); err != nil {
+		return err
+	}
+	if err := c.dropLost(ctx, a, id); err != nil {
 		return err
 	}
 	_, err = api.Hosts.RemoveHost(ctx, &tarnv1.GetRequest{Id: id})

@@ -101,6 +101,9 @@ func failoverLoss(s *tarnv1.ShareFailover) string {
 		return ""
 	}
 	text := "the last " + durationText(s.GetBehind())
+	if l := s.GetLoss(); l.GetLastContact() == nil { // it may have been off for most of that time
+		text = "what was written after " + stampText(l.GetKeptCreatedAt())
+	}
 	if n := len(s.GetLoss().GetLostSnapshots()); n > 0 {
 		text += ", " + counted(n, "snapshot")
 	}

@@ -1,11 +1,7 @@
 package cli
 
 import (
-	"cmp"
 	"context"
-	"fmt"
-	"io"
-	"strings"
 
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -80,71 +76,4 @@ func (c *raftRemove) Run(ctx context.Context, a *app, api *client.Client) error 
 		return err
 	}
 	return raftView.printList(a, a.stdout, answer.GetServers())
-}
-
-type statusCmd struct {
-	watchFlags
-	Stale bool `help:"Ask any node, even without a leader."`
-}
-
-func (c *statusCmd) Run(ctx context.Context, a *app, api *client.Client) error {
-	return a.repeat(ctx, c.watchFlags, func(ctx context.Context, w io.Writer) error {
-		s, err := api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{Consistency: pageFlags{Stale: c.Stale}.consistency()})
-		if err != nil {
-			return err
-		}
-		if a.Output != "table" {
-			return printMachine(a, w, s)
-		}
-		return printStatus(a, w, s)
-	})
-}
-
-func printStatus(a *app, w io.Writer, s *tarnv1.ClusterStatus) error {
-	fmt.Fprintf(w, "cluster %s  leader %s  term %d  index %d\n",
-		s.GetClusterId(), cmp.Or(s.GetLeaderAddress(), "none"), s.GetTerm(), s.GetAppliedIndex())
-	machines := len(s.GetRaftServers()) > 0 // people of a project see none
-	if machines {
-		fmt.Fprintf(w, "hosts     %d up, %d down, %d disabled\n", s.GetHostsUp(), s.GetHostsDown(), s.GetHostsDisabled())
-	}
-	fmt.Fprintf(w, "shares    %d, %d not served; by status %d available, %d in error\n", s.GetShares(), s.GetSharesNotServed(), s.GetSharesAvailable(), s.GetSharesError())
-	fmt.Fprintf(w, "replicas  %d: %d active, %d in_sync, %d out_of_sync, %d in error\n", s.GetReplicas(),
-		s.GetReplicasActive(), s.GetReplicasInSync(), s.GetReplicasOutOfSync(), s.GetReplicasError())
-	fmt.Fprintf(w, "lag       worst %s, %d beyond their RPO; %d promotions running\n",
-		worstLag(s), s.GetMissedRpo(), s.GetPromotionsRunning())
-	if s.GetLeaseWait() != nil {
-		fmt.Fprintf(w, "leases    run out at most %s after their last grant\n", s.GetLeaseWait().AsDuration())
-	}
-	if machines {
-		fmt.Fprintf(w, "quorum    %s\n", quorumText(s.GetRaftServers()))
-	}
-	for _, p := range s.GetProblems() {
-		fmt.Fprintf(w, "problem   %s\n", printable(p))
-	}
-	if !machines {
-		return nil
-	}
-	fmt.Fprintln(w)
-	return raftView.printList(a, w, s.GetRaftServers())
-}
-
-// quorumText says what the loss of control-plane nodes would mean.
-func quorumText(servers []*tarnv1.RaftServer) string {
-	var voters []string
-	for _, s := range servers {
-		if s.GetVoter() {
-			voters = append(voters, s.GetAddress())
-		}
-	}
-	if len(voters) >= 3 {
-		return fmt.Sprintf("shares are served while %d of the %d control-plane nodes run", len(voters)/2+1, len(voters))
-	}
-	return "if " + strings.Join(voters, " or ") + " stops, every active replica stops serving within seconds; three control-plane nodes prevent that"
-}
-
-func worstLag(s *tarnv1.ClusterStatus) string {
-	if s.GetWorstLag() == nil {
-		return "none"
-	}
-	return durationText(s.GetWorstLag()) + " of " + s.GetWorstLagReplicaId()
 }

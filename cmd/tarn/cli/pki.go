@@ -14,6 +14,7 @@ import (
 	"connectrpc.com/connect"
 	"github.com/google/uuid"
 
+	"tarn/cmd/tarn/install"
 	"tarn/controlplane"
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
@@ -23,6 +24,7 @@ import (
 type pkiCmd struct {
 	Init  pkiInit  `cmd:"" help:"Create a cluster's authority."`
 	Issue pkiIssue `cmd:"" help:"Issue a certificate."`
+	Renew pkiRenew `cmd:"" help:"Give the authority ten more years; run it on each control-plane node."`
 }
 
 type pkiInit struct {
@@ -51,6 +53,27 @@ func (c *pkiInit) Run(a *app) error {
 	}
 	a.printResult(ca.Hash(), "authority of cluster %s in %s\nsha256 %s", ca.Cluster(), c.Dir, ca.Hash())
 	return nil
+}
+
+type pkiRenew struct {
+	Dir string `help:"Directory with ca.pem and ca.key." default:"/var/lib/tarn/pki" type:"path"`
+}
+
+func (c *pkiRenew) Run(a *app) error {
+	ca, err := identity.LoadCA(c.Dir)
+	if err != nil {
+		return usage("%w", err).next("run it as root on a control-plane node, or give --dir")
+	}
+	if ca, err = ca.Extended(); err != nil {
+		return err
+	}
+	if err := install.SaveAuthority(ca, c.Dir); err != nil {
+		return err
+	}
+	end, err := identity.AuthorityEnd(ca.CertPEM())
+	a.printResult(ca.Hash(), "the authority of cluster %s ends on %s\nnext: systemctl restart tarn-controlplane, and both commands on the other nodes; "+
+		"then `tarn user renew NAME` for each user with a token", ca.Cluster(), end.Format(time.DateOnly))
+	return err
 }
 
 type pkiIssue struct {

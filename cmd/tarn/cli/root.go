@@ -23,6 +23,12 @@ type globals struct {
 type root struct {
 	globals
 
+	Setup     setupCmd     `cmd:"" help:"Make this machine a server of a new cluster, or of one that exists."`
+	Doctor    doctorCmd    `cmd:"" help:"Check this machine, and say what mends each finding."`
+	Replicate replicateCmd `cmd:"" help:"Serve a dataset that exists, and keep a copy of it on another server."`
+	Takeover  takeoverCmd  `cmd:"" help:"Go on without a server that is off, as in: tarn takeover --s1-is-off."`
+	Restore   restoreCmd   `cmd:"" help:"Start the control plane again from a backup, on this machine."`
+
 	ShareType shareTypeCmd `cmd:"" help:"Named sets of extra specs that placement and replication follow."`
 	Share     shareCmd     `cmd:"" help:"File shares."`
 	Replica   replicaCmd   `cmd:"" help:"Copies of a share in other places."`
@@ -81,7 +87,7 @@ func run(ctx context.Context, args []string, a *app) int {
 	if len(args) == 0 {
 		args = []string{"--help"}
 	}
-	parsed, err := parser.Parse(args)
+	parsed, err := parser.Parse(offFlags(args))
 	if exited >= 0 {
 		return exited
 	}

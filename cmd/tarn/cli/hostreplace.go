@@ -1,0 +1,193 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+
+	"tarn/controlplane/client"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+type hostReplace struct {
+	hostArg
+	yesFlag
+	By               string        `required:"" help:"The host that takes its place." placeholder:"HOST"`
+	AttestHostIsDown bool          `help:"I have made sure that the host is off. Audited."`
+	Timeout          time.Duration `help:"How long to wait for each step." default:"24h"`
+}
+
+// Run gives the new host a replica for each one of the old host, and removes that. What is left to
+// do follows from the state, so that it can be repeated.
+func (c *hostReplace) Run(ctx context.Context, a *app, api *client.Client) error {
+	old, err := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: c.Host})
+	if err != nil {
+		return err
+	}
+	by, err := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: c.By})
+	if err != nil {
+		return err
+	}
+	if by.GetId() == old.GetId() || by.GetState() != tarnv1.HostState_HOST_STATE_UP {
+		return fail(exitRefused, "--by has to name another host that is up").next("`tarn setup --invite` prints the command that adds one")
+	}
+	lost, err := c.begin(ctx, a, old)
+	if err != nil {
+		return err
+	}
+	if err := c.moveAll(ctx, a, old, by, lost); err != nil {
+		return err
+	}
+	if err := a.removeNodeOf(ctx, old, true); err != nil {
+		return err
+	}
+	return (&hostRemove{hostArg{old.GetName()}, c.yesFlag}).Run(ctx, a, api)
+}
+
+// begin keeps new replicas off the host, and takes its shares over if it is lost.
+func (c *hostReplace) begin(ctx context.Context, a *app, old *tarnv1.Host) (lost bool, err error) {
+	preview, err := a.api.Hosts.PreviewFailover(ctx, &tarnv1.PreviewFailoverRequest{Id: old.GetId()})
+	if err == nil {
+		err = a.confirm(ctx, c.Yes, "This makes the %s of %s anew on %s, deletes the old ones, and removes %[2]s with its control-plane node.",
+			counted(int(old.GetReplicaCount()), "replica"), old.GetName(), c.By)
+	}
+	reason := "is replaced by " + c.By
+	if err == nil && preview.GetSilent() && len(preview.GetShares()) > 0 {
+		err = (&hostFailover{hostArg: c.hostArg, yesFlag: c.yesFlag, Reason: reason, AttestHostIsDown: c.AttestHostIsDown, Timeout: c.Timeout}).Run(ctx, a, a.api)
+	}
+	if err == nil {
+		_, err = a.api.Hosts.DisableHost(ctx, &tarnv1.DisableHostRequest{Id: old.GetId(), Reason: reason})
+	}
+	return preview.GetSilent(), err
+}
+
+// moveAll begins all copies, and lets each old replica go when its successor is in sync.
+func (c *hostReplace) moveAll(ctx context.Context, a *app, old, by *tarnv1.Host, lost bool) error {
+	leaving, err := a.replicasOn(ctx, old)
+	if err != nil {
+		return err
+	}
+	next := make([]*tarnv1.Replica, len(leaving))
+	for i, r := range leaving {
+		if next[i], err = a.replicaOn(ctx, &tarnv1.CreateReplicaRequest{ShareId: r.GetShareId()}, by); err != nil {
+			return fmt.Errorf("share %s: %w", r.GetShareId(), err)
+		}
+	}
+	for i, r := range leaving {
+		a.goesOn("the copies are made all the same", "the same command goes on with what is left")
+		if err := c.move(ctx, a, r, next[i], lost); err != nil {
+			return err
+		}
+	}
+	return a.awaitEmpty(ctx, old, c.Timeout)
+}
+
+func (c *hostReplace) move(ctx context.Context, a *app, old, next *tarnv1.Replica, lost bool) error {
+	flags := waitFlags{Timeout: c.Timeout}
+	if _, err := a.awaitInSync(ctx, flags, next.GetId()); err != nil {
+		return err
+	}
+	if old.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE {
+		op := uuid.NewString()
+		if _, err := a.api.Replicas.PromoteReplica(ctx, &tarnv1.PromoteReplicaRequest{Id: next.GetId(), OpId: op}); err != nil {
+			return err
+		}
+		if _, err := a.awaitActive(ctx, flags, next, op); err != nil {
+			return err
+		}
+	}
+	_, err := a.api.Replicas.DeleteReplica(ctx, &tarnv1.DeleteReplicaRequest{Id: old.GetId(), Force: lost})
+	return err
+}
+
+func (a *app) awaitEmpty(ctx context.Context, h *tarnv1.Host, timeout time.Duration) error {
+	return a.await(ctx, waitFlags{Timeout: timeout}, "host "+h.GetName(), func(ctx context.Context) (progress, error) {
+		now, err := a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: h.GetId()})
+		return progress{done: now.GetReplicaCount() == 0, text: counted(int(now.GetReplicaCount()), "replica") + " left", fraction: -1}, err
+	})
+}
+
+// replicasOn are those of all projects.
+func (a *app) replicasOn(ctx context.Context, h *tarnv1.Host) (all []*tarnv1.Replica, err error) {
+	for req := (&tarnv1.ListReplicasRequest{AllProjects: true, Host: h.GetName()}); ; {
+		page, err := a.api.Replicas.ListReplicas(ctx, req)
+		all = append(all, page.GetReplicas()...)
+		if req.PageToken = page.GetNextPageToken(); req.PageToken == "" {
+			return slices.DeleteFunc(all, func(r *tarnv1.Replica) bool { return r.GetHostId() != h.GetId() }), err
+		}
+	}
+}
+
+// replicaOn returns the replica that a share has on a host, and creates it if there is none.
+func (a *app) replicaOn(ctx context.Context, req *tarnv1.CreateReplicaRequest, h *tarnv1.Host) (*tarnv1.Replica, error) {
+	have, err := a.api.Replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{AllProjects: true, ShareId: req.GetShareId()})
+	if err != nil {
+		return nil, err
+	}
+	for _, r := range have.GetReplicas() {
+		if r.GetHostId() == h.GetId() {
+			return r, nil
+		}
+	}
+	req.OnlyHost = h.GetName()
+	return a.api.Replicas.CreateReplica(ctx, req)
+}
+
+// removeNodeOf removes the control-plane node on a host's machine, if a takeover has left it out.
+// With member it is removed in any case.
+func (a *app) removeNodeOf(ctx context.Context, h *tarnv1.Host, member bool) error {
+	s, err := a.api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{})
+	id := ""
+	if other := s.GetNode().GetOther(); other.GetSaidOffAt() != nil && sameMachine(other.GetAddress(), h.GetAddress()) {
+		id = other.GetId()
+	}
+	for _, m := range s.GetRaftServers() {
+		if member && sameMachine(m.GetAddress(), h.GetAddress()) {
+			id = m.GetId()
+		}
+	}
+	if id == "" {
+		return err
+	}
+	if _, err := a.api.Operator.RemoveRaftServer(ctx, &tarnv1.RemoveRaftServerRequest{Id: id}); err != nil {
+		return err
+	}
+	fmt.Fprintf(a.stderr, "the control-plane node of %s is removed\n", h.GetName())
+	return nil
+}
+
+// dropLost deletes the copies of a host that is down, which cannot be drained of them.
+func (c *hostRemove) dropLost(ctx context.Context, a *app, id string) error {
+	h, err := a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: id})
+	if err != nil || h.GetState() != tarnv1.HostState_HOST_STATE_DOWN {
+		return err
+	}
+	copies, err := a.replicasOn(ctx, h)
+	if err == nil && len(copies) > 0 {
+		err = c.confirmLost(ctx, a, copies)
+	}
+	for _, r := range copies {
+		if err == nil {
+			_, err = a.api.Replicas.DeleteReplica(ctx, &tarnv1.DeleteReplicaRequest{Id: r.GetId(), Force: true})
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return a.removeNodeOf(ctx, h, false)
+}
+
+func (c *hostRemove) confirmLost(ctx context.Context, a *app, replicas []*tarnv1.Replica) error {
+	what := counted(len(replicas), "replica")
+	switch {
+	case slices.ContainsFunc(replicas, func(r *tarnv1.Replica) bool { return r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE }):
+		return fail(exitRefused, "host %s is down, and has active replicas", c.Host).next("`tarn host failover %s` takes their shares over", c.Host)
+	case !c.Yes && !a.asks(false):
+		return fail(exitRefused, "host %s is down, and has %s", c.Host, what).
+			next("`tarn host replace %s --by HOST` makes them anew; `tarn host remove %[1]s --yes` goes on without them", c.Host)
+	}
+	return a.confirm(ctx, c.Yes, "Host %s is down. This forgets its %s, and makes no new ones.", c.Host, what)
+}

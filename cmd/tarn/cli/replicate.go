@@ -1,0 +1,235 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"net/netip"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"tarn/agent"
+	"tarn/cmd/tarn/install"
+	"tarn/controlplane/client"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+type replicateCmd struct {
+	yesFlag
+	Dataset string        `arg:"" help:"Full name, as pool/dataset."`
+	To      string        `required:"" help:"Host that keeps the copy." placeholder:"HOST"`
+	From    string        `help:"Host that has the dataset; this machine, or the only other host, if left out." placeholder:"HOST"`
+	Allow   []string      `help:"Address or prefix of NFS clients that may write; repeatable." placeholder:"PREFIX"`
+	Copy    string        `help:"The copy that is there already, or none; found by its snapshots if left out." placeholder:"DATASET"`
+	Name    string        `help:"Name of the share; the dataset's last part if left out."`
+	Type    string        `help:"Share type; one with a readable copy at most a minute behind if left out."`
+	DryRun  bool          `help:"Only print what would be done."`
+	Timeout time.Duration `help:"How long to wait for the copy." default:"24h"`
+}
+
+// The share types that setup and replicate make.
+const (
+	replicatedType = "replicated"
+	unlimitedType  = "replicated-no-quota"
+)
+
+// ensureType makes one of those types unless it exists.
+func (a *app) ensureType(ctx context.Context, name string) (*tarnv1.ShareType, error) {
+	if t, err := a.shareType(ctx, name); exitCode(err) != exitNotFound {
+		return t, err
+	}
+	specs, err := (&shareTypeCreate{ReplicationType: "readable", Snapshots: true}).specs()
+	if err != nil {
+		return nil, err
+	}
+	if name == unlimitedType {
+		specs["tarn:quota"] = "none"
+	}
+	return a.api.ShareTypes.CreateShareType(ctx, &tarnv1.CreateShareTypeRequest{Name: name, ExtraSpecs: specs})
+}
+
+// Run can be repeated: it goes on with the share that the dataset has become.
+func (c *replicateCmd) Run(ctx context.Context, a *app, api *client.Client) error {
+	if err := c.check(); err != nil {
+		return err
+	}
+	from, to, err := c.hosts(ctx, api)
+	if err != nil {
+		return err
+	}
+	id, err := c.shareOf(ctx, a, from)
+	if err == nil && id == "" {
+		id, err = c.manage(ctx, a, from, to)
+	}
+	if err != nil || c.DryRun {
+		return err
+	}
+	if err := c.serve(ctx, a, id); err != nil {
+		return err
+	}
+	if err := c.copy(ctx, a, id, to); err != nil {
+		return err
+	}
+	s, err := api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: id})
+	return shareView.answer(a, s, err)
+}
+
+// check refuses what would fail when the dataset has been taken over.
+func (c *replicateCmd) check() error {
+	c.Dataset = strings.TrimSuffix(c.Dataset, "/")
+	if strings.HasPrefix(c.Dataset, "/") {
+		return usage("%s is a path, not the name of a dataset", c.Dataset).next("`zfs list` has the names, as in tank/home")
+	}
+	for _, to := range c.Allow {
+		prefix, err := netip.ParsePrefix(to)
+		if _, single := netip.ParseAddr(to); single != nil && (err != nil || prefix != prefix.Masked()) {
+			return usage("--allow %s is neither an address nor a prefix such as 192.0.2.0/24", to)
+		}
+	}
+	return nil
+}
+
+func (c *replicateCmd) hosts(ctx context.Context, api *client.Client) (from, to *tarnv1.Host, err error) {
+	if to, err = api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: c.To}); err != nil {
+		return nil, nil, err
+	}
+	all, err := api.Hosts.ListHosts(ctx, &tarnv1.ListHostsRequest{})
+	if err != nil {
+		return nil, nil, err
+	}
+	local, _ := agent.LoadConfig(install.AgentFile) // this machine need not be a host
+	others := slices.DeleteFunc(all.GetHosts(), func(h *tarnv1.Host) bool { return h.GetId() == to.GetId() })
+	for _, h := range others {
+		if name := cmp.Or(c.From, local.Name); name == h.GetName() || name == h.GetId() || name == "" && len(others) == 1 {
+			return h, to, nil
+		}
+	}
+	return nil, nil, usage("which host has %s? It has to be another one than %s", c.Dataset, to.GetName()).next("give --from with a name of `tarn host list`")
+}
+
+// shareOf is the share that the dataset has become; "" if there is none.
+func (c *replicateCmd) shareOf(ctx context.Context, a *app, from *tarnv1.Host) (string, error) {
+	replicas, err := a.replicasOn(ctx, from)
+	for _, r := range replicas {
+		if r.GetManagedFrom() == c.Dataset {
+			fmt.Fprintf(a.stderr, "%s on %s has become share %s already\n", c.Dataset, from.GetName(), r.GetShareId())
+			return r.GetShareId(), nil
+		}
+	}
+	return "", err
+}
+
+// manage says what will happen, and begins to take the dataset over.
+func (c *replicateCmd) manage(ctx context.Context, a *app, from, to *tarnv1.Host) (shareID string, err error) {
+	req := &tarnv1.ManageShareRequest{
+		Dataset: c.Dataset, Host: from.GetName(), ShareType: cmp.Or(c.Type, replicatedType), Name: cmp.Or(c.Name, path.Base(c.Dataset)), ShareProto: "NFS",
+	}
+	p, err := c.preview(ctx, a, req, to)
+	if err != nil {
+		return "", err
+	}
+	if c.Type == "" && !p.GetFinding().GetHasQuota() {
+		req.ShareType = unlimitedType
+	}
+	c.Copy = cmp.Or(c.Copy, p.GetCopy().GetDataset())
+	if c.tell(a.stderr, req, p); c.DryRun {
+		return "", nil
+	}
+	err = a.confirm(ctx, c.Yes, "Stop what replicates it now, such as the cron job of syncoid.")
+	if err == nil && c.Type == "" {
+		_, err = a.ensureType(ctx, req.GetShareType())
+	}
+	if err != nil {
+		return "", err
+	}
+	s, err := a.api.Shares.ManageShare(ctx, req)
+	return s.GetId(), err
+}
+
+// preview asks both hosts; an obstacle is an error.
+func (c *replicateCmd) preview(ctx context.Context, a *app, req *tarnv1.ManageShareRequest, to *tarnv1.Host) (*tarnv1.ManagePreview, error) {
+	if c.Type == "" { // the hosts are asked for a type, also in a dry run
+		if _, err := a.ensureType(ctx, replicatedType); err != nil {
+			return nil, err
+		}
+	}
+	ask := &tarnv1.ManageSharePreviewRequest{Share: req, MaxWait: durationpb.New(20 * time.Second)}
+	if c.Copy == "" {
+		ask.CopyHost = to.GetName()
+	}
+	p, err := a.api.Shares.ManageSharePreview(ctx, ask)
+	switch found := p.GetFinding(); {
+	case err != nil:
+		return nil, err
+	case found.GetObstacle() != "":
+		return nil, fail(exitRefused, "%s: %s", req.GetHost(), found.GetObstacle())
+	case p.GetCopy().GetObstacle() != "":
+		return nil, fail(exitRefused, "%s: %s", to.GetName(), p.GetCopy().GetObstacle()).next("with --copy none everything is sent anew")
+	case len(c.Allow) == 0 && slices.Contains(found.GetSwitchedOff(), "sharenfs"):
+		return nil, usage("%s has NFS clients by sharenfs, which is switched off", c.Dataset).next("name them with --allow PREFIX")
+	}
+	return p, nil
+}
+
+func (c *replicateCmd) tell(w io.Writer, req *tarnv1.ManageShareRequest, p *tarnv1.ManagePreview) {
+	found := p.GetFinding()
+	fmt.Fprintf(w, "%s on %s (%s, %s) becomes the share %s, of type %s:\n",
+		c.Dataset, req.GetHost(), bytesText(found.GetUsedBytes()), counted(int(found.GetSnapshots()), "snapshot"), req.GetName(), req.GetShareType())
+	fmt.Fprintf(w, "  it is unmounted, renamed to %s/ID, and mounted at %s; NFS clients have to mount it again\n", found.GetRenamedBelow(), cmp.Or(found.GetMountpoint(), "that name"))
+	if req.GetShareType() == unlimitedType {
+		fmt.Fprintln(w, "  it gets no quota")
+	} else {
+		fmt.Fprintf(w, "  its size is %d GiB\n", found.GetSizeGib())
+	}
+	for _, name := range found.GetSwitchedOff() {
+		fmt.Fprintf(w, "  %s is switched off\n", name)
+	}
+	fmt.Fprintf(w, "  NFS clients: %s\n", cmp.Or(strings.Join(c.Allow, ", "), "none, until `tarn access allow` names some"))
+	if c.copyDataset() == "" {
+		fmt.Fprintf(w, "  everything is sent to %s\n", c.To)
+	} else {
+		fmt.Fprintf(w, "  %s on %s becomes its copy, and is sent only what it lacks\n", c.Copy, c.To)
+	}
+}
+
+func (c *replicateCmd) copyDataset() string {
+	if c.Copy == "none" {
+		return ""
+	}
+	return c.Copy
+}
+
+// serve waits until the dataset is a share, and lets its clients in.
+func (c *replicateCmd) serve(ctx context.Context, a *app, id string) error {
+	flags := waitFlags{Timeout: c.Timeout}
+	if _, err := a.awaitManaged(ctx, flags, &tarnv1.Share{Id: id, Name: cmp.Or(c.Name, path.Base(c.Dataset))}); err != nil {
+		a.goesOn("the host takes the dataset over all the same", "the same command with --copy "+cmp.Or(c.Copy, "none")+" goes on")
+		return err
+	}
+	for _, to := range c.Allow {
+		rule, err := a.api.AccessRules.AllowAccess(ctx, &tarnv1.AllowAccessRequest{ShareId: id, AccessType: "ip", AccessTo: to, AccessLevel: tarnv1.AccessLevel_ACCESS_LEVEL_RW})
+		if err == nil {
+			_, err = a.awaitRule(ctx, flags, rule)
+		}
+		if err != nil && connect.CodeOf(err) != connect.CodeAlreadyExists {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *replicateCmd) copy(ctx context.Context, a *app, id string, to *tarnv1.Host) error {
+	r, err := a.replicaOn(ctx, &tarnv1.CreateReplicaRequest{ShareId: id, FromDataset: c.copyDataset()}, to)
+	if err != nil {
+		return fmt.Errorf("the share is served, and has no copy yet: %w", err)
+	}
+	a.goesOn("the copy is made all the same", "the same command goes on waiting")
+	_, err = a.awaitInSync(ctx, waitFlags{Timeout: c.Timeout}, r.GetId())
+	return err
+}

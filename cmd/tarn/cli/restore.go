@@ -1,0 +1,106 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"tarn/cmd/tarn/install"
+	"tarn/controlplane"
+	"tarn/controlplane/backup"
+	"tarn/controlplane/identity"
+)
+
+type restoreCmd struct {
+	yesFlag
+	File string `arg:"" help:"A backup, such as the newest in /var/lib/tarn/backups." type:"path"`
+	CA   string `name:"ca" help:"Directory with ca.pem and ca.key; this node's own if left out." type:"path" placeholder:"DIR"`
+}
+
+func (c *restoreCmd) Run(ctx context.Context, a *app) error {
+	d, err := readDaemons()
+	if err = cmp.Or(needRoot(), err); err != nil {
+		return err
+	}
+	if d.node == nil {
+		return fail(exitNotFound, "this machine has no %s", install.NodeFile).next("`tarn runbook restore` has the steps for other machines")
+	}
+	if err := c.restore(ctx, a, *d.node); err != nil {
+		return err
+	}
+	if err := a.startNode().do(ctx); err != nil {
+		return err
+	}
+	if d.agent != nil { // the backup does not know its session
+		if err := install.Start(ctx, install.AgentUnit); err != nil {
+			return err
+		}
+	}
+	i, err := a.invite(ctx, "")
+	if err != nil {
+		return err
+	}
+	a.printResult(i.Text(), "Shares are served again when every other machine of the cluster has run:\n  tarn setup --rejoin %s\n"+
+		"`tarn host orphans list` then has the shares that are newer than the backup; `tarn share manage DATASET --host HOST` takes one in.", i.Text())
+	return nil
+}
+
+// restore leaves the node stopped with the state of the backup, or running with what it had.
+func (c *restoreCmd) restore(ctx context.Context, a *app, cfg controlplane.Config) error {
+	ca, err := identity.LoadCA(cmp.Or(c.CA, cfg.PKIDir))
+	if err != nil {
+		return usage("%w", err).next("give --ca with a copy of %s of any control-plane node", install.NodePKI)
+	}
+	f, err := openState(c.File)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = f.Close() }() // only read
+	summary, err := backup.Check(f)
+	if err != nil {
+		return stateFailure(c.File, err)
+	}
+	if err := a.confirm(ctx, c.Yes, "This sets the control plane back to %s. The data of shares stay as they are.", summary.TakenAt.Format(time.RFC3339)); err != nil {
+		return err
+	}
+	if err := install.Systemctl(ctx, "stop", install.NodeUnit); err != nil {
+		return err
+	}
+	cfg.Logger = a.logger()
+	aside, err := replaceState(ctx, ca, cfg, f)
+	if err != nil {
+		return errors.Join(err, install.Systemctl(context.WithoutCancel(ctx), "start", "--no-block", install.NodeUnit))
+	}
+	fmt.Fprintf(a.stderr, "the state of %s is restored; the one before is in %s\n", summary.TakenAt.Format(time.RFC3339), aside)
+	return nil
+}
+
+// replaceState restores beside the node's state first, so that a refusal changes nothing.
+func replaceState(ctx context.Context, ca *identity.CA, cfg controlplane.Config, f io.ReadSeeker) (aside string, err error) {
+	next := cfg
+	if next.DataDir, err = os.MkdirTemp(cfg.DataDir, "restore-"); err != nil {
+		return "", err
+	}
+	defer os.RemoveAll(next.DataDir) //nolint:errcheck // nothing reads it
+	next.PKIDir = next.DataDir
+	if err = install.IssueNode(ca, next); err == nil {
+		_, err = controlplane.Restore(ctx, next, f)
+	}
+	if errors.Is(err, controlplane.ErrClusterRuns) {
+		return "", fail(exitRefused, "%w", err).next("`systemctl stop tarn-controlplane` on every other server is enough; then repeat the command")
+	}
+	if err == nil {
+		aside, err = install.MoveAside(cfg.DataDir)
+	}
+	if err == nil {
+		err = os.Rename(controlplane.RaftDir(next.DataDir), controlplane.RaftDir(cfg.DataDir))
+	}
+	if err != nil {
+		return "", err
+	}
+	return aside, install.IssueNode(ca, cfg)
+}

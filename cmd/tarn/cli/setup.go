@@ -1,0 +1,198 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"tarn/agent"
+	"tarn/cmd/tarn/install"
+	"tarn/controlplane/identity"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+type setupCmd struct {
+	Pool      []string `xor:"storage" help:"ZFS pool for shares and copies; repeatable." placeholder:"POOL"`
+	Witness   bool     `xor:"storage" help:"With --join: a control-plane node without storage."`
+	Join      string   `xor:"mode" help:"Join the cluster that printed this token; - reads it from standard input." placeholder:"TOKEN"`
+	Rejoin    string   `xor:"mode" help:"Come back after a long time off, a new installation, or a restore elsewhere." placeholder:"TOKEN"`
+	Invite    bool     `xor:"mode" help:"Print the command for the next machine."`
+	Returning string   `help:"With --invite: the host that comes back." placeholder:"HOST"`
+	Name      string   `help:"Name of this server; its host name if left out."`
+	Address   string   `help:"Address under which others reach it; found if left out. On a machine that is set up: change it."`
+	Zone      string   `help:"Its availability zone; its name if left out."`
+	NFS       string   `name:"nfs" help:"NFS server: kernel, ganesha or none; what is installed if left out." enum:"kernel,ganesha,none," default:""`
+	Cluster   string   `help:"Name of a new cluster." default:"tarn"`
+	DryRun    bool     `help:"Check the machine and print what would be done."`
+}
+
+// step is one change of this machine.
+type step struct {
+	text string
+	do   func(context.Context) error
+}
+
+func (c *setupCmd) Run(ctx context.Context, a *app) error {
+	if c.Invite || c.Returning != "" {
+		if c.DryRun || !c.Invite {
+			return usage("--invite has no dry run, and --returning needs it")
+		}
+		return a.printInvitation(ctx, c.Returning)
+	}
+	invitation, err := c.invitation(a)
+	if err = cmp.Or(err, needRoot()); err != nil {
+		return err
+	}
+	a.Config = install.ClientFile
+	switch {
+	case !install.IsSetUp():
+		return c.install(ctx, a, invitation)
+	case c.Rejoin != "":
+		return c.rejoin(ctx, a, invitation)
+	case c.Address != "" && len(c.Pool) == 0 && c.Join == "":
+		return c.move(ctx, a)
+	}
+	fmt.Fprintf(a.stderr, "this machine is set up, by the files in %s; nothing is changed. `tarn setup --invite` adds another\n", install.ConfigDir)
+	return (&doctorCmd{}).Run(ctx, a)
+}
+
+// invitation is zero for a machine that founds a cluster.
+func (c *setupCmd) invitation(a *app) (i install.Invitation, err error) {
+	text := cmp.Or(c.Join, c.Rejoin)
+	if text == "" {
+		return i, nil
+	}
+	if text == "-" {
+		if text, err = a.readSecret(text); err != nil {
+			return i, err
+		}
+	}
+	if i, err = install.ParseInvitation(text); err != nil {
+		return i, usage("%w", err).next(inviteHint)
+	}
+	return i, nil
+}
+
+const inviteHint = "`tarn setup --invite` on a server of the cluster prints a new one"
+
+// serverName matches what can stand in a flag, a zone and a file.
+var serverName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_.-]{0,62}$`)
+
+// server is what the flags and the machine say.
+func (c *setupCmd) server(ctx context.Context, i install.Invitation) (install.Server, error) {
+	host, _ := os.Hostname() // without one --name is asked for
+	host, _, _ = strings.Cut(host, ".")
+	s := install.Server{
+		Name: cmp.Or(i.Returning, c.Name, host), Pools: slices.Compact(slices.Sorted(slices.Values(c.Pool))), Join: i.Addresses, Node: i.Host == "" || i.Node != "",
+		Address: cmp.Or(c.Address, install.FindAddress(ctx, i.Addresses)), NFS: cmp.Or(c.NFS, install.FindNFS()),
+	}
+	switch s.Zone = cmp.Or(c.Zone, s.Name); {
+	case len(c.Pool) == 0 && !c.Witness:
+		return s, usage("which pool?").next("give --pool with a name of `zpool list`, or --witness on a machine without storage")
+	case c.Witness && i.Node == "":
+		return s, usage("a witness joins a cluster that has fewer than three control-plane nodes").next("`tarn setup --invite` there prints the command")
+	case !serverName.MatchString(s.Name) || !serverName.MatchString(s.Zone):
+		return s, usage("name %q and zone %q may have up to 63 letters, digits, '.', '_' and '-'", s.Name, s.Zone).next("give --name")
+	case !identity.ValidCluster(c.Cluster):
+		return s, usage("--cluster may have lower-case letters, digits, dots and hyphens")
+	}
+	return s, nil
+}
+
+// install sets up a new machine. After a failure the same command goes on.
+func (c *setupCmd) install(ctx context.Context, a *app, i install.Invitation) error {
+	s, err := c.server(ctx, i)
+	if err != nil {
+		return err
+	}
+	found := s.Check(ctx)
+	wrong := len(problemsOf(found)) > 0
+	if wrong || c.DryRun { // else the doctor says it at the end
+		writeFindings(a.stderr, found)
+	}
+	if wrong {
+		return fail(exitRefused, "nothing was changed").next("mend the problems above, and repeat the command")
+	}
+	steps, err := (&installation{app: a, server: s, invitation: i, cluster: c.Cluster}).steps(ctx)
+	if err != nil {
+		return err
+	}
+	if err := c.carryOut(ctx, a, steps); err != nil || c.DryRun || !s.Node || len(i.Addresses) > 1 {
+		return err
+	}
+	return a.printInvitation(ctx, "")
+}
+
+// carryOut takes the steps, and ends with the doctor.
+func (c *setupCmd) carryOut(ctx context.Context, a *app, steps []step) error {
+	for _, s := range steps {
+		if c.DryRun {
+			fmt.Fprintln(a.stdout, "would", strings.ReplaceAll(strings.TrimSpace(s.text), "\n", "\n    "))
+			continue
+		}
+		first, _, _ := strings.Cut(s.text, "\n")
+		fmt.Fprintln(a.stderr, "==", first)
+		if err := s.do(ctx); err != nil {
+			return fail(exitCode(err), "%w", err).next("%s", cmp.Or(a.nextStep(err), "`tarn doctor` looks for the cause; then repeat the command"))
+		}
+	}
+	if c.DryRun {
+		return nil
+	}
+	return (&doctorCmd{}).Run(ctx, a)
+}
+
+// invite makes the tokens for another machine. It gets a control-plane node unless three run.
+func (a *app) invite(ctx context.Context, returning string) (i install.Invitation, err error) {
+	api, err := a.client()
+	if err != nil {
+		return i, err
+	}
+	s, err := (&statusCmd{}).ask(ctx, api)
+	if err != nil {
+		return i, err
+	}
+	host, err := api.Operator.CreateJoinToken(ctx, &tarnv1.CreateJoinTokenRequest{Role: "agent", NodeId: returning})
+	i = install.Invitation{Host: host.GetToken(), Addresses: addressesOf(s.GetRaftServers())}
+	if err == nil && returning != "" {
+		var h *tarnv1.Host
+		h, err = api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: returning})
+		i.Returning = h.GetName()
+	}
+	if running := slices.DeleteFunc(s.GetRaftServers(), silentNode); err != nil || len(running) >= 3 {
+		return i, err
+	}
+	node, err := api.Operator.CreateJoinToken(ctx, &tarnv1.CreateJoinTokenRequest{Role: "control"})
+	i.Node = node.GetToken()
+	return i, err
+}
+
+func silentNode(s *tarnv1.RaftServer) bool {
+	return !s.GetLeader() && (s.GetLastContact() == nil || s.GetLastContact().AsDuration() > 10*time.Second)
+}
+
+func (a *app) printInvitation(ctx context.Context, returning string) error {
+	i, err := a.invite(ctx, returning)
+	if err != nil {
+		return err
+	}
+	pool := "POOL"
+	if own, err := agent.LoadConfig(install.AgentFile); err == nil {
+		pool = own.Pools[0].Name
+	}
+	const secret = "within an hour; keep the token secret"
+	switch {
+	case returning != "":
+		a.printResult(i.Text(), "\nOn %s, %s. Add --pool if it was installed anew:\n  tarn setup --rejoin %s", i.Returning, secret, i.Text())
+	case i.Node != "" && len(i.Addresses) > 1:
+		a.printResult(i.Text(), "\nFor automatic failover, on any third machine, %s. A server takes --pool in place of --witness:\n  tarn setup --join %s --witness", secret, i.Text())
+	default:
+		a.printResult(i.Text(), "\nOn the next server, %s:\n  tarn setup --join %s --pool %s", secret, i.Text(), pool)
+	}
+	return nil
+}

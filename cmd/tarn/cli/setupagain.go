@@ -1,0 +1,178 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/google/uuid"
+
+	"tarn/agent"
+	"tarn/cmd/tarn/install"
+	"tarn/controlplane"
+	"tarn/controlplane/client"
+	"tarn/controlplane/identity"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// daemons are the configurations of a machine that is set up; nil for one that it lacks.
+type daemons struct {
+	node  *controlplane.Config
+	agent *agent.Config
+}
+
+func readDaemons() (d daemons, err error) {
+	if install.Exists(install.NodeFile) {
+		cfg, err := controlplane.LoadConfig(install.NodeFile)
+		if err != nil {
+			return d, usage("%w", err)
+		}
+		d.node = new(cfg.Defaults())
+	}
+	if install.Exists(install.AgentFile) {
+		cfg, err := agent.LoadConfig(install.AgentFile)
+		if err != nil {
+			return d, usage("%w", err)
+		}
+		d.agent = new(cfg.Defaults())
+	}
+	return d, nil
+}
+
+func setStep(file, key, value string) step {
+	return step{fmt.Sprintf("set %s = %s in %s", key, value, file), func(context.Context) error { return install.SetKey(file, key, value) }}
+}
+
+// nodesSteps tell the agent and the clients of this machine where the control plane is.
+func nodesSteps(nodes []string) (all []step) {
+	for _, k := range [][2]string{{install.AgentFile, "join"}, {install.ClientFile, "addresses"}, {install.BackupFile, "addresses"}} {
+		if install.Exists(k[0]) {
+			all = append(all, setStep(k[0], k[1], install.List(slices.Compact(slices.Sorted(slices.Values(nodes))))))
+		}
+	}
+	return all
+}
+
+// rejoin brings back a machine whose certificate has ended, or whose node is no member any more.
+func (c *setupCmd) rejoin(ctx context.Context, a *app, i install.Invitation) error {
+	d, err := readDaemons()
+	if err == nil {
+		err = d.invitedBy(i)
+	}
+	if err != nil {
+		return err
+	}
+	steps := nodesSteps(i.Addresses)
+	if d.node != nil {
+		steps = append(nodesSteps(append(slices.Clone(i.Addresses), d.node.Advertise)),
+			step{"move the node's state aside, if the cluster has gone on without it", func(ctx context.Context) error { return rejoinNode(ctx, *d.node, i) }}, a.startNode())
+	}
+	if i.Returning != "" {
+		steps = append(steps, step{"get a new certificate for host " + i.Returning, func(ctx context.Context) error {
+			err := redeem(ctx, joinCmd{Token: i.Host, Address: i.Addresses, Dir: d.agent.PKIDir})
+			return errors.Join(err, install.Own(d.agent.PKIDir, d.agent.DataDir))
+		}})
+	}
+	if d.agent != nil {
+		steps = append(steps, a.startAgent())
+	}
+	return c.carryOut(ctx, a, steps)
+}
+
+// invitedBy refuses a token of another cluster, or for another host.
+func (d daemons) invitedBy(i install.Invitation) error {
+	dir, name := "", "a witness"
+	if d.agent != nil {
+		dir, name = d.agent.PKIDir, d.agent.Name
+	}
+	if d.node != nil {
+		dir = d.node.PKIDir
+	}
+	if i.Returning != "" && i.Returning != name {
+		return fail(exitRefused, "the token is for host %s, and this machine is %s", i.Returning, name).next(inviteHint)
+	}
+	token, err := identity.ParseToken(i.Host)
+	if own, unread := identity.LoadMaterial(dir); err == nil && unread == nil && token.CheckCA(own.CAPEM()) != nil {
+		return fail(exitRefused, "the token is of another authority than %s has", dir).
+			next("take one of this machine's cluster; if its authority was renewed, copy ca.pem from there into that directory")
+	}
+	return err
+}
+
+// rejoinNode leaves a member as it is. Any other node begins anew, under a new id.
+func rejoinNode(ctx context.Context, cfg controlplane.Config, i install.Invitation) error {
+	ca, err := identity.LoadCA(cfg.PKIDir)
+	if err != nil {
+		return err
+	}
+	member, err := isMember(ctx, ca, idIn(cfg.PKIDir), i.Addresses)
+	if err != nil {
+		return err
+	}
+	if err := install.Systemctl(ctx, "stop", install.NodeUnit); err != nil {
+		return err
+	}
+	if !member {
+		err = errors.Join(install.SetKey(install.NodeFile, "join", install.List(i.Addresses)), install.SetKey(install.NodeFile, "bootstrap_expect", ""))
+		if err == nil {
+			_, err = install.MoveAside(cfg.DataDir)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return install.IssueNode(ca, cfg)
+}
+
+// isMember asks the leader, under a certificate of the moment: that of the node may have ended.
+func isMember(ctx context.Context, ca *identity.CA, id string, nodes []string) (bool, error) {
+	dir, err := os.MkdirTemp("", "tarn")
+	if err != nil {
+		return false, err
+	}
+	defer os.RemoveAll(dir) //nolint:errcheck // the certificate ends within minutes
+	if err := install.Issue(ca, dir, identity.Subject{Role: identity.RoleOperator, ID: uuid.NewString(), TTL: 10 * time.Minute}, ""); err != nil {
+		return false, err
+	}
+	m, err := identity.LoadMaterial(dir)
+	if err != nil {
+		return false, err
+	}
+	api, err := client.New(client.Config{Addresses: nodes, TLS: m.ClientConfig(identity.RoleControl), Reach: reach})
+	if err != nil {
+		return false, err
+	}
+	defer api.Close()
+	s, err := api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{})
+	return slices.ContainsFunc(s.GetRaftServers(), func(s *tarnv1.RaftServer) bool { return s.GetId() == id }), err
+}
+
+// move gives both daemons another address.
+func (c *setupCmd) move(ctx context.Context, a *app) error {
+	d, err := readDaemons()
+	if err != nil {
+		return err
+	}
+	if f := install.CheckAddress(c.Address); f.Level != install.OK {
+		return fail(exitRefused, "%s", f.Text).next("give the machine that address first; `ip -brief address` lists what it has")
+	}
+	var steps []step
+	if d.node != nil {
+		d.node.Advertise = withHost(d.node.Advertise, c.Address)
+		steps = append(nodesSteps(append(d.node.Join, d.node.Advertise)), setStep(install.NodeFile, "advertise", strconv.Quote(d.node.Advertise)), a.startNode())
+	}
+	if d.agent != nil {
+		steps = append(steps, setStep(install.AgentFile, "advertise", strconv.Quote(withHost(d.agent.Advertise, c.Address))), a.startAgent())
+	}
+	return c.carryOut(ctx, a, steps)
+}
+
+func withHost(address, host string) string {
+	_, port, _ := net.SplitHostPort(address)
+	return net.JoinHostPort(host, port)
+}

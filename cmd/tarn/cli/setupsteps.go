@@ -1,0 +1,223 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"tarn/agent"
+	"tarn/cmd/tarn/install"
+	"tarn/controlplane"
+	"tarn/controlplane/identity"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// installation is the set-up of a new machine. Each step can be repeated.
+type installation struct {
+	*app
+	server     install.Server
+	invitation install.Invitation
+	cluster    string
+}
+
+func (n *installation) founds() bool { return n.invitation.Host == "" }
+
+func (n *installation) steps(ctx context.Context) ([]step, error) {
+	s := n.server
+	all := []step{{"get certificates from " + strings.Join(s.Join, ", "), n.identities}}
+	if n.founds() {
+		all[0].text = "make the authority of cluster " + n.cluster + ", and certificates"
+	}
+	if s.Node {
+		all = append(all,
+			step{"make root an operator: " + install.ClientFile, n.access},
+			writeStep(install.NodeFile, s.NodeConfig()), n.startNode(),
+			step{"start tarn-backup.timer", func(ctx context.Context) error { return install.Start(ctx, "tarn-backup.timer") }})
+	}
+	if len(s.Pools) > 0 {
+		text, err := s.AgentConfig(ctx)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, step{"prepare the NFS server: " + s.NFS, s.PrepareNFS}, writeStep(install.AgentFile, text), n.startAgent())
+	}
+	if n.founds() {
+		all = append(all, step{"make the share type " + replicatedType + ", and lift the quotas of the project default", n.defaults})
+	}
+	return append(all, step{"check the result", func(context.Context) error { return os.Remove(install.BegunFile) }}), nil
+}
+
+func writeStep(file, text string) step {
+	return step{"write " + file + "\n" + text, func(context.Context) error { return install.Write(file, text, 0o644) }}
+}
+
+func hasIdentity(dir string) bool { return install.Exists(filepath.Join(dir, identity.CertFile)) }
+
+// begin notes which cluster the set-up is for. Certificates of another attempt must not be taken
+// along: two clusters would have one authority.
+func (n *installation) begin() error {
+	token, _ := identity.ParseToken(n.invitation.Host) // none for a new cluster
+	mine := "authority " + token.CAHash + "\n"
+	if before, _ := os.ReadFile(install.BegunFile); string(before) != mine && (hasIdentity(install.NodePKI) || hasIdentity(install.AgentPKI)) {
+		return fail(exitRefused, "this machine has certificates of another set-up").
+			next("repeat the command that made them; or `apt purge tarn` deletes them with all state of tarn, and leaves the pools")
+	}
+	return install.Write(install.BegunFile, mine, 0o644)
+}
+
+// identities gets the certificates that the machine lacks.
+func (n *installation) identities(ctx context.Context) error {
+	if err := n.begin(); err != nil {
+		return err
+	}
+	var err error
+	if n.founds() {
+		err = n.found()
+	}
+	if i := n.invitation; err == nil && n.server.Node && !install.Exists(filepath.Join(install.NodePKI, identity.CAKeyFile)) {
+		err = redeem(ctx, joinCmd{Token: i.Node, Address: i.Addresses, Dir: install.NodePKI, idFlags: idFlags{DataDir: install.NodeDir}})
+	}
+	if i := n.invitation; err == nil && len(n.server.Pools) > 0 && !hasIdentity(install.AgentPKI) {
+		err = redeem(ctx, joinCmd{Token: i.Host, Address: i.Addresses, Dir: install.AgentPKI})
+	}
+	return errors.Join(err, install.Own(install.NodeDir, install.NodeDir), install.Own(install.AgentDir, install.AgentDir))
+}
+
+// redeem is `tarn join` without its output.
+func redeem(ctx context.Context, join joinCmd) error {
+	err := join.Run(ctx, newApp(nil, nil, io.Discard, io.Discard))
+	if exitCode(err) == exitNotAllowed {
+		return fail(exitNotAllowed, "the token was used, or is older than an hour").next(inviteHint)
+	}
+	return err
+}
+
+func (n *installation) found() error {
+	ca, err := identity.LoadCA(install.NodePKI)
+	if errors.Is(err, os.ErrNotExist) {
+		ca, err = identity.NewCA(n.cluster)
+	}
+	if err == nil {
+		err = install.IssueNode(ca, controlplane.Config{DataDir: install.NodeDir, Advertise: n.server.NodeAddress()}.Defaults())
+	}
+	if err != nil || hasIdentity(install.AgentPKI) {
+		return err
+	}
+	return install.Issue(ca, install.AgentPKI, identity.Subject{Role: identity.RoleAgent, ID: uuid.NewString()}, n.server.Address)
+}
+
+// access makes root an operator. As one it then checks that the cluster has room for this machine.
+func (n *installation) access(ctx context.Context) error {
+	if err := install.GiveAccess(n.server.Nodes()); err != nil || n.founds() {
+		return err
+	}
+	api, err := n.client()
+	if err != nil {
+		return err
+	}
+	if h, err := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: n.server.Name}); err == nil && h.GetId() != idIn(install.AgentPKI) {
+		return fail(exitRefused, "the cluster has a host %s already, at %s", h.GetName(), h.GetAddress()).next("repeat the command with --name NAME")
+	}
+	s, err := api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{})
+	for _, m := range s.GetRaftServers() {
+		if m.GetAddress() == n.server.NodeAddress() && m.GetId() != idIn(install.NodePKI) && silentNode(m) { // of an earlier installation
+			_, err = api.Operator.RemoveRaftServer(ctx, &tarnv1.RemoveRaftServerRequest{Id: m.GetId()})
+		}
+	}
+	return err
+}
+
+// idIn is the id of the certificate in dir; "" if there is none.
+func idIn(dir string) string {
+	m, err := identity.LoadMaterial(dir)
+	if err != nil {
+		return ""
+	}
+	return m.Identity().ID
+}
+
+// defaults lets the first share be made, whatever its size.
+func (n *installation) defaults(ctx context.Context) error {
+	api, err := n.client()
+	if err != nil {
+		return err
+	}
+	t, err := n.ensureType(ctx, replicatedType)
+	if err != nil {
+		return err
+	}
+	if _, err := api.ShareTypes.UpdateShareType(ctx, &tarnv1.UpdateShareTypeRequest{Id: t.GetId(), IsDefault: new(true)}); err != nil {
+		return err
+	}
+	_, err = api.Quotas.UpdateQuota(ctx, &tarnv1.QuotaLimits{ProjectId: "default", Limits: map[string]int64{
+		"shares": -1, "gigabytes": -1, "snapshots": -1, "snapshot_gigabytes": -1, "share_replicas": -1, "replica_gigabytes": -1,
+	}})
+	return err
+}
+
+// start starts a unit anew and waits until missing says nothing.
+func (a *app) start(unit string, missing func(context.Context) string) step {
+	return step{"start " + unit, func(ctx context.Context) error {
+		if err := install.Start(ctx, unit); err != nil {
+			return err
+		}
+		err := a.await(ctx, waitFlags{Timeout: 90 * time.Second}, unit, func(ctx context.Context) (progress, error) {
+			text := missing(ctx)
+			return progress{done: text == "", text: cmp.Or(text, "ready"), fraction: -1}, nil
+		})
+		if err != nil {
+			return fail(exitFailure, "%w", err).next("`tarn doctor` and `journalctl -e -u %s` say why; then repeat the command", unit)
+		}
+		return nil
+	}}
+}
+
+// startNode waits until the node votes: only then can it take over.
+func (a *app) startNode() step {
+	return a.start(install.NodeUnit, func(ctx context.Context) string {
+		cfg, err := controlplane.LoadConfig(install.NodeFile)
+		if err != nil {
+			return err.Error()
+		}
+		cfg = cfg.Defaults()
+		m, err := identity.LoadMaterial(cfg.PKIDir)
+		if err != nil {
+			return err.Error()
+		}
+		node, err := askNode(ctx, m, []string{cfg.Advertise}, nil)
+		votes := func(s *tarnv1.RaftServer) bool {
+			return s.GetId() == node.GetId() && s.GetAddress() == cfg.Advertise && s.GetVoter()
+		}
+		switch {
+		case err != nil:
+			return sentence(err)
+		case node.GetWaitsFor() != "":
+			return "waits for a leader, who has to reach " + cfg.Advertise
+		case !slices.ContainsFunc(node.GetMembers(), votes):
+			return "waits for its vote"
+		}
+		return ""
+	})
+}
+
+func (a *app) startAgent() step {
+	return a.start(install.AgentUnit, func(ctx context.Context) string {
+		cfg, err := agent.LoadConfig(install.AgentFile)
+		if err != nil {
+			return err.Error()
+		}
+		cfg = cfg.Defaults()
+		if found := problemsOf(append(install.CheckStorage(ctx, cfg), install.CheckReady(ctx, install.AgentUnit, cfg.Admin.Listen))); len(found) > 0 {
+			return strings.TrimPrefix(found[0].Text, install.AgentUnit+": ")
+		}
+		return ""
+	})
+}

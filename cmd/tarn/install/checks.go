@@ -1,0 +1,185 @@
+package install
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Finding is the result of one check.
+type Finding struct {
+	// Level is OK, Note or Problem.
+	Level   string `json:"level"`
+	Subject string `json:"subject"`
+	Text    string `json:"text"`
+	// Fix is the command that mends it.
+	Fix string `json:"fix,omitempty"`
+}
+
+// The levels of findings. A note stops nothing.
+const (
+	OK      = "ok"
+	Note    = "note"
+	Problem = "problem"
+)
+
+// Fine returns a finding of the level OK.
+func Fine(subject, format string, args ...any) Finding {
+	return Finding{Level: OK, Subject: subject, Text: fmt.Sprintf(format, args...)}
+}
+
+// Wrong returns a finding of the level Problem.
+func Wrong(subject, fix, format string, args ...any) Finding {
+	return Finding{Level: Problem, Subject: subject, Text: fmt.Sprintf(format, args...), Fix: fix}
+}
+
+func (f Finding) note() Finding {
+	f.Level = Note
+	return f
+}
+
+const (
+	moduleVersion = "/sys/module/zfs/version"
+	// toolTime bounds a look at a pool.
+	toolTime = 30 * time.Second
+	// SetClock is the fix for a clock.
+	SetClock = "timedatectl set-ntp true"
+)
+
+// Check looks at a machine before it is set up.
+func (s Server) Check(ctx context.Context) []Finding {
+	all := []Finding{checkPackage(), CheckAddress(s.Address), CheckClock()}
+	if len(s.Pools) > 0 {
+		all = append(append(all, CheckPools(ctx, s.Pools)...), nfsInstalled(s.NFS))
+	}
+	if len(s.Join) > 0 {
+		all = append(all, CheckNodes(ctx, s.Join)...)
+	}
+	for port, needed := range map[string]bool{"7400": s.Node, "7410": len(s.Pools) > 0, "2049": len(s.Pools) > 0 && s.NFS == "ganesha"} {
+		if needed && !Exists(BegunFile) && dial(ctx, "localhost:"+port) == nil {
+			all = append(all, Wrong("port", "stop what `ss -ltnp sport = "+port+"` names", "%s is in use", port))
+		}
+	}
+	return all
+}
+
+func checkPackage() Finding {
+	switch {
+	case !Exists(NodeDir) || !Exists(AgentDir) || !Exists(ConfigDir):
+		return Wrong("package", "apt install ./tarn_*.deb", "the package tarn is not installed")
+	case !Exists("/run/systemd/system"):
+		return Wrong("package", "follow /usr/share/doc/tarn/deploying.md", "this machine does not run systemd")
+	}
+	return Fine("package", "is installed")
+}
+
+// CheckAddress looks whether a name or an IP address is this machine's. Behind a NAT it need not be.
+func CheckAddress(host string) Finding {
+	const fix = "tarn setup --address ADDRESS"
+	if host == "" {
+		return Wrong("address", "give --address with one of `ip -brief address`", "it is not clear under which address others reach this machine")
+	}
+	ips, err := net.LookupIP(host)
+	if err != nil {
+		return Wrong("address", fix, "%v", err)
+	}
+	own, _ := net.InterfaceAddrs() // then none is its own
+	if !slices.ContainsFunc(own, func(a net.Addr) bool { n, ok := a.(*net.IPNet); return ok && slices.ContainsFunc(ips, n.IP.Equal) }) {
+		return Wrong("address", fix, "%s is no address of this machine", host).note()
+	}
+	if ips[0].IsLoopback() {
+		return Wrong("address", fix, "other machines cannot reach %s", host).note()
+	}
+	return Fine("address", "%s", host)
+}
+
+// CheckClock asks the kernel whether something keeps its clock right.
+func CheckClock() Finding {
+	if state, err := unix.Adjtimex(&unix.Timex{}); err != nil || state == unix.TIME_ERROR {
+		return Wrong("clock", SetClock, "is not synchronised; certificates allow for five minutes").note()
+	}
+	return Fine("clock", "is synchronised")
+}
+
+func dial(ctx context.Context, address string) error {
+	conn, err := (&net.Dialer{Timeout: 3 * time.Second}).DialContext(ctx, "tcp", address)
+	if err != nil {
+		return err
+	}
+	return conn.Close()
+}
+
+// CheckNodes resolves and calls control-plane nodes. One that answers is enough.
+func CheckNodes(ctx context.Context, addresses []string) (all []Finding) {
+	for _, a := range addresses {
+		f := Fine("node", "%s takes connections", a)
+		if err := dial(ctx, a); err != nil {
+			f = Wrong("node", "run `tarn doctor` there, and let this port through its firewall", "%s: %v", a, err)
+		}
+		all = append(all, f)
+	}
+	if slices.ContainsFunc(all, func(f Finding) bool { return f.Level == OK }) {
+		for i, f := range all {
+			if f.Level == Problem {
+				all[i] = f.note()
+			}
+		}
+	}
+	return all
+}
+
+// CheckPools looks at ZFS and its pools.
+func CheckPools(ctx context.Context, pools []string) []Finding {
+	if tool("zpool") == "" {
+		return []Finding{Wrong("zfs", "apt install zfsutils-linux", "is not installed")}
+	}
+	list, err := output(ctx, toolTime, "zpool", "list", "-H", "-o", "name,health")
+	if err != nil {
+		return []Finding{Wrong("zfs", "modprobe zfs", "%v", err)}
+	}
+	version, _ := os.ReadFile(moduleVersion) // there is none without the module
+	all := []Finding{checkVersion(strings.TrimSpace(string(version)))}
+	for _, pool := range pools {
+		_, health, found := strings.Cut("\n"+list, "\n"+pool+"\t")
+		health, _, _ = strings.Cut(health, "\n")
+		switch f := Wrong("pool", "zpool status "+pool, "%s is %s", pool, health); {
+		case !found:
+			all = append(all, Wrong("pool", "zpool import "+pool, "there is no pool %s; `zpool list` has those that are imported", pool))
+		case health == "ONLINE":
+			all = append(all, Fine("pool", "%s is online", pool))
+		case health == "DEGRADED":
+			all = append(all, f.note())
+		default:
+			all = append(all, f)
+		}
+	}
+	return all
+}
+
+func checkVersion(version string) Finding {
+	const fix = "apt install zfs-dkms zfsutils-linux"
+	var major, minor int
+	if _, err := fmt.Sscanf(version, "%d.%d", &major, &minor); err != nil {
+		return Wrong("zfs", fix, "runs without the kernel's module, which is for tests only").note()
+	}
+	if major < 2 || major == 2 && minor < 1 {
+		return Wrong("zfs", fix, "OpenZFS %s is older than 2.1", version)
+	}
+	return Fine("zfs", "OpenZFS %s", version)
+}
+
+func nfsInstalled(server string) Finding {
+	switch {
+	case server == "kernel" && tool("exportfs") == "":
+		return Wrong("nfs", "apt install nfs-kernel-server", "no NFS server is installed")
+	case server == "ganesha" && (tool("ganesha.nfsd") == "" || tool("dbus-daemon") == ""):
+		return Wrong("nfs", "apt install nfs-ganesha nfs-ganesha-vfs dbus", "NFS-Ganesha is not installed")
+	}
+	return Fine("nfs", "server: %s", server)
+}

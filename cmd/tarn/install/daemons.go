@@ -1,0 +1,139 @@
+package install
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"tarn/agent"
+	"tarn/controlplane"
+	"tarn/controlplane/identity"
+)
+
+// CheckNode looks at what a control-plane node needs to start. cfg has its defaults.
+func CheckNode(cfg controlplane.Config) []Finding {
+	host, _, _ := net.SplitHostPort(cfg.Advertise)
+	all := []Finding{CheckAddress(host), checkCertificate("node", cfg.PKIDir, "systemctl restart "+NodeUnit)}
+	if cfg.DataDir == NodeDir {
+		all = append(all, checkOwner(NodeDir, "tarn"))
+	}
+	return all
+}
+
+// CheckAgent looks at what an agent needs to start. cfg has its defaults.
+func CheckAgent(cfg agent.Config) []Finding {
+	host, _, _ := net.SplitHostPort(cfg.Advertise)
+	all := []Finding{CheckAddress(host), checkCertificate("agent", cfg.PKIDir, "`tarn setup --invite --returning "+cfg.Name+"` on a server with a control-plane node prints the command")}
+	if cfg.Helper.Socket != "" && cfg.DataDir == AgentDir {
+		all = append(all, checkOwner(AgentDir, cfg.Helper.User))
+		if err := agent.CheckHelperFile(AgentFile); err != nil {
+			all = append(all, Wrong("files", "chown root "+AgentFile+"; chmod 644 "+AgentFile, "others than root can change %s", AgentFile))
+		}
+	}
+	return all
+}
+
+// CheckStorage looks at an agent's pools, NFS server and fence.
+func CheckStorage(ctx context.Context, cfg agent.Config) (all []Finding) {
+	if cfg.Storage == agent.StorageZFS {
+		var pools []string
+		for _, p := range cfg.Pools {
+			pools = append(pools, p.Name)
+		}
+		all = CheckPools(ctx, pools)
+	}
+	return append(all, checkNFS(ctx, cfg.Export), checkFence(cfg.Fence))
+}
+
+func checkNFS(ctx context.Context, e agent.ExportConfig) Finding {
+	installed := nfsInstalled(e.Server)
+	threads, _ := os.ReadFile("/proc/fs/nfsd/threads") // there are none before its first start
+	switch {
+	case installed.Level != OK:
+	case e.Server == "kernel" && strings.Trim(string(threads), "0\n") == "":
+		return Wrong("nfs", "systemctl enable --now nfs-server", "the kernel's server does not run")
+	case e.Listen != "" && dial(ctx, e.Listen) != nil:
+		return Wrong("nfs", "systemctl restart "+AgentUnit+"; journalctl -e -u tarn-helper", "no server listens on %s", e.Listen)
+	}
+	return installed
+}
+
+func checkFence(f agent.FenceConfig) Finding {
+	switch {
+	case f.Class == "watchdog" && !Exists(f.Watchdog):
+		return Wrong("fence", "modprobe softdog", "there is no %s", f.Watchdog)
+	case f.Class == "kernel" && !Exists(f.Nft):
+		return Wrong("fence", "apt install nftables", "there is no %s", f.Nft)
+	}
+	return Fine("fence", "class %s", f.Class)
+}
+
+// checkCertificate looks at the identity of a daemon. renew is the fix for one that ends.
+func checkCertificate(whose, dir, renew string) Finding {
+	const subject = "certificate"
+	m, err := identity.LoadMaterial(dir)
+	if errors.Is(err, fs.ErrPermission) {
+		return Wrong(subject, "tarn doctor, as root", "%v", err)
+	}
+	if err != nil {
+		return Wrong(subject, renew, "%v", err)
+	}
+	authority, _ := identity.AuthorityEnd(m.CAPEM()) // it was read a moment ago
+	switch loose := identity.Loose(filepath.Join(dir, identity.NodeKeyFile), filepath.Join(dir, identity.CAKeyFile)); {
+	case time.Until(authority) < 365*24*time.Hour:
+		return Wrong(subject, "tarn pki renew, on each control-plane node", "the authority ends on %s", authority.Format(time.DateOnly))
+	case time.Until(m.NotAfter()) < 24*time.Hour:
+		return Wrong(subject, renew, "that of the %s was not renewed; its end is %s", whose, m.NotAfter().Format(time.RFC3339))
+	case len(loose) > 0:
+		return Wrong("files", "chmod -R go= "+dir, "%s", loose[0])
+	}
+	return Fine(subject, "that of the %s ends on %s and renews itself; the authority ends on %s", whose, m.NotAfter().Format(time.DateOnly), authority.Format(time.DateOnly))
+}
+
+func checkOwner(dir, name string) Finding {
+	uid := name
+	if u, err := user.Lookup(name); err == nil {
+		uid = u.Uid
+	}
+	found := Fine("files", "%s belongs to %s", dir, name)
+	_ = filepath.Walk(dir, func(path string, info fs.FileInfo, _ error) error { // what cannot be read has a wrong owner above it
+		if info == nil {
+			return nil
+		}
+		if owner, _ := info.Sys().(*syscall.Stat_t); fmt.Sprint(owner.Uid) != uid {
+			found = Wrong("files", "chown -R "+name+": "+dir, "%s does not belong to %s", path, name)
+			return fs.SkipAll
+		}
+		return nil
+	})
+	return found
+}
+
+// CheckReady asks a daemon at its admin listener whether it can do its work.
+func CheckReady(ctx context.Context, unit, admin string) Finding {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	var res *http.Response
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+admin+"/readyz", nil)
+	if err == nil {
+		res, err = (&http.Transport{DisableKeepAlives: true}).RoundTrip(req)
+	}
+	if err != nil {
+		return Wrong("daemon", "systemctl enable --now "+unit+"; journalctl -e -u "+unit, "%s does not run", unit)
+	}
+	defer res.Body.Close() //nolint:errcheck // read only
+	if why, _ := io.ReadAll(io.LimitReader(res.Body, 4096)); res.StatusCode != http.StatusOK {
+		return Wrong("daemon", "tarn status; journalctl -e -u "+unit, "%s: %s", unit, strings.TrimSpace(string(why)))
+	}
+	return Fine("daemon", "%s is ready", unit)
+}

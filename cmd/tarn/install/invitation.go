@@ -1,0 +1,59 @@
+package install
+
+import (
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"net"
+	"strings"
+
+	"tarn/controlplane/identity"
+)
+
+// Invitation is the token of `tarn setup --join`: all that a machine needs to enter a cluster.
+type Invitation struct {
+	// Host is the join token of its agent, Node that of its control-plane node; "" if the cluster
+	// has enough nodes.
+	Host, Node string
+	// Returning is the host whose identity Host gives back; "" for a new one.
+	Returning string
+	// Addresses are those of all control-plane nodes.
+	Addresses []string
+}
+
+// Text is the printed form: Host, a plus, and the rest in base64 with a checksum. Of Node it has
+// only the secret, since both tokens begin alike.
+func (i Invitation) Text() string {
+	rest := strings.Join(append([]string{i.Node[strings.LastIndexByte(i.Node, '.')+1:], i.Returning}, i.Addresses...), "\n")
+	text := i.Host + "+" + base64.RawURLEncoding.EncodeToString([]byte(rest))
+	return fmt.Sprintf("%s+%08x", text, crc32.ChecksumIEEE([]byte(text)))
+}
+
+var errInvitation = errors.New("this is not a whole token of `tarn setup`")
+
+// ParseInvitation reads Text, also if a terminal or a mail has broken it into lines.
+func ParseInvitation(text string) (Invitation, error) {
+	text = strings.Join(strings.Fields(strings.TrimPrefix(text, "\ufeff")), "")
+	parts := strings.Split(text, "+")
+	if len(parts) != 3 {
+		return Invitation{}, errInvitation
+	}
+	rest, err := base64.RawURLEncoding.DecodeString(parts[1])
+	fields := strings.Split(string(rest), "\n")
+	if _, wrong := identity.ParseToken(parts[0]); wrong != nil || err != nil || len(fields) < 3 {
+		return Invitation{}, errInvitation
+	}
+	i := Invitation{Host: parts[0], Returning: fields[1], Addresses: fields[2:]}
+	if fields[0] != "" {
+		i.Node = i.Host[:strings.LastIndexByte(i.Host, '.')+1] + fields[0]
+	}
+	for _, a := range i.Addresses {
+		_, _, wrong := net.SplitHostPort(a)
+		err = errors.Join(err, wrong)
+	}
+	if err != nil || i.Text() != text {
+		return Invitation{}, errInvitation
+	}
+	return i, nil
+}

@@ -1,0 +1,175 @@
+package install
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"github.com/BurntSushi/toml"
+)
+
+// Server is what a machine is set up as.
+type Server struct {
+	Name, Zone, Address string
+	// Pools are none on a witness.
+	Pools []string
+	// NFS is the value of export.server.
+	NFS string
+	// Join are the control-plane nodes of its cluster; none if it founds one.
+	Join []string
+	// Node: it has a control-plane node.
+	Node bool
+}
+
+// NodeAddress is that of its control-plane node.
+func (s Server) NodeAddress() string { return net.JoinHostPort(s.Address, "7400") }
+
+// Nodes are the control-plane nodes that it knows, its own first.
+func (s Server) Nodes() []string {
+	if s.Node && !slices.Contains(s.Join, s.NodeAddress()) {
+		return append([]string{s.NodeAddress()}, s.Join...)
+	}
+	return s.Join
+}
+
+// List writes texts as an array of TOML.
+func List(texts []string) string {
+	quoted := make([]string, len(texts))
+	for i, t := range texts {
+		quoted[i] = strconv.Quote(t)
+	}
+	return "[" + strings.Join(quoted, ", ") + "]"
+}
+
+// leaseTable makes leases outlast an election, and a restart of both daemons.
+const leaseTable = "\n[lease]\nduration = \"20s\"\n"
+
+// NodeConfig is the text of NodeFile.
+func (s Server) NodeConfig() string {
+	cluster := "bootstrap_expect = 1"
+	if len(s.Join) > 0 {
+		cluster = "join = " + List(s.Join)
+	}
+	return fmt.Sprintf("name = %q\ndata_dir = %q\nadvertise = %q\n%s\n%swait = \"25s\"\n", s.Name, NodeDir, s.NodeAddress(), cluster, leaseTable)
+}
+
+// systemPath matches where an operating system has its own files.
+var systemPath = regexp.MustCompile(`^/($|(boot|etc|opt|root|usr|var)(/|$))`)
+
+// AgentConfig is the text of AgentFile. The helper may take datasets over unless a pool holds a
+// part of the operating system.
+func (s Server) AgentConfig(ctx context.Context) (string, error) {
+	text := fmt.Sprintf("name = %q\ndata_dir = %q\nadvertise = %q\njoin = %s\navailability_zone = %q\nstorage = \"zfs\"\n",
+		s.Name, AgentDir, net.JoinHostPort(s.Address, "7410"), List(s.Nodes()), s.Zone)
+	adopt := "adopt = true\n"
+	for _, pool := range s.Pools {
+		out, err := output(ctx, toolTime, "zfs", "list", "-H", "-r", "-t", "filesystem", "-o", "mountpoint", pool)
+		if err != nil {
+			return "", err
+		}
+		paths := strings.Split(out, "\n")
+		if slices.ContainsFunc(paths, systemPath.MatchString) {
+			adopt = ""
+		}
+		text += fmt.Sprintf("\n[[pool]]\nname = %q\nreplication_domain = \"main\"\n", pool)
+		if paths[0] != "/"+pool { // the helper has to know where replicas are mounted
+			text += fmt.Sprintf("mountpoint = %q\n", path.Join("/", pool, "tarn"))
+		}
+	}
+	text += map[string]string{"kernel": "\n[export]\nserver = \"kernel\"\n", "ganesha": "\n[export]\nserver = \"ganesha\"\nlisten = \"" + s.nfsAddress() + "\"\n"}[s.NFS]
+	return text + leaseTable + "\n[helper]\nsocket = \"/run/tarn/helper.sock\"\ndeadman_socket = \"/run/tarn-deadman/deadman.sock\"\n" + adopt, nil
+}
+
+func (s Server) nfsAddress() string {
+	if strings.Contains(s.Address, ":") {
+		return "[::]:2049"
+	}
+	return "0.0.0.0:2049"
+}
+
+// PrepareNFS starts the kernel's server, or lets the helper start an NFS-Ganesha.
+func (s Server) PrepareNFS(ctx context.Context) error {
+	switch s.NFS {
+	case "kernel":
+		return Systemctl(ctx, "enable", "--now", "nfs-server.service")
+	case "ganesha":
+		const dropIn = "# NFS-Ganesha is a child of the helper.\n[Service]\nIPAddressAllow=any\nCapabilityBoundingSet=~\nRestrictSUIDSGID=no\nSystemCallFilter=open_by_handle_at\n"
+		return errors.Join(Write("/etc/systemd/system/tarn-helper.service.d/ganesha.conf", dropIn, 0o644), Systemctl(ctx, "daemon-reload"))
+	}
+	return nil
+}
+
+// FindNFS returns the server to use: the kernel's, unless only NFS-Ganesha is installed or can
+// serve this ZFS.
+func FindNFS() string {
+	if tool("ganesha.nfsd") != "" && (tool("exportfs") == "" || !Exists(moduleVersion)) {
+		return "ganesha"
+	}
+	return "kernel"
+}
+
+// FindAddress returns the address from which this machine reaches one of the nodes. Without nodes
+// it is that of the default route, or the only one. It is "" if there is none. Nothing is sent.
+func FindAddress(ctx context.Context, nodes []string) string {
+	for _, node := range nodes {
+		if conn, err := new(net.Dialer).DialContext(ctx, "udp", node); err == nil {
+			host, _, _ := net.SplitHostPort(conn.LocalAddr().String())
+			_ = conn.Close()
+			return host
+		}
+	}
+	routes, _ := os.ReadFile("/proc/net/route") // without it there is no default route
+	interfaces, _ := net.Interfaces()
+	var all []string
+	for _, i := range interfaces {
+		addresses, _ := i.Addrs()
+		for _, a := range addresses {
+			if n, ok := a.(*net.IPNet); ok && n.IP.IsGlobalUnicast() && i.Flags&net.FlagUp != 0 {
+				if strings.Contains(string(routes), "\n"+i.Name+"\t00000000\t") {
+					return n.IP.String()
+				}
+				all = append(all, n.IP.String())
+			}
+		}
+	}
+	if len(all) != 1 {
+		return ""
+	}
+	return all[0]
+}
+
+// SetKey gives a key of a file's first table a value, which is TOML. "" removes the key. All other
+// lines stay as they are.
+func SetKey(file, key, value string) error {
+	old, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	info, err := os.Stat(file)
+	if err != nil {
+		return err
+	}
+	text, line := strings.TrimPrefix(string(old), "\ufeff"), ""
+	if value != "" {
+		line = key + " = " + value + "\n"
+	}
+	head := regexp.MustCompile(`(?m)^[ \t]*\[`).Split(text, 2)[0]
+	at := regexp.MustCompile(`(?m)^[ \t]*` + key + `[ \t]*=[ \t]*(\[("[^"]*"|[^\]])*\])?.*\n?`).FindStringIndex(head)
+	if at == nil {
+		at = []int{0, 0}
+	}
+	text = text[:at[0]] + line + text[at[1]:]
+	if _, err := toml.Decode(text, &map[string]any{}); err != nil {
+		return fmt.Errorf("set %s = %s in %s by hand: %w", key, value, file, err)
+	}
+	owner, _ := info.Sys().(*syscall.Stat_t)
+	return errors.Join(Write(file, text, info.Mode().Perm()), os.Chown(file, int(owner.Uid), int(owner.Gid)))
+}

@@ -1,0 +1,109 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"tarn/internal/durable"
+)
+
+// Files, directories and units of the package.
+const (
+	ConfigDir  = "/etc/tarn"
+	NodeFile   = ConfigDir + "/controlplane.toml"
+	AgentFile  = ConfigDir + "/agent.toml"
+	ClientFile = ConfigDir + "/client.toml"
+	NodeDir    = "/var/lib/tarn"
+	AgentDir   = "/var/lib/tarn-agent"
+	NodePKI    = NodeDir + "/pki"
+	AgentPKI   = AgentDir + "/pki"
+	NodeUnit   = "tarn-controlplane.service"
+	AgentUnit  = "tarn-agent.service"
+	// BegunFile exists while a set-up is incomplete.
+	BegunFile = ConfigDir + "/setup-begun"
+)
+
+// Exists reports whether there is a file.
+func Exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+// IsSetUp reports that the machine has a configuration, and not that of a set-up that failed.
+func IsSetUp() bool { return (Exists(NodeFile) || Exists(AgentFile)) && !Exists(BegunFile) }
+
+// tool returns the path of a program, also where PATH lacks sbin; "" if it is not installed.
+func tool(name string) string {
+	for _, dir := range []string{"", "/usr/sbin", "/sbin"} {
+		if path, err := exec.LookPath(filepath.Join(dir, name)); err == nil {
+			return path
+		}
+	}
+	return ""
+}
+
+// output runs a program and returns what it printed, without the last newline.
+func output(ctx context.Context, limit time.Duration, name string, args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, cmp.Or(tool(name), name), args...)
+	cmd.Env, cmd.WaitDelay = append(os.Environ(), "LC_ALL=C"), time.Second
+	out, err := cmd.CombinedOutput()
+	text := strings.TrimSpace(string(out))
+	if err != nil {
+		return text, fmt.Errorf("%s %s: %w: %s", name, strings.Join(args, " "), err, text)
+	}
+	return text, nil
+}
+
+// Systemctl runs that program.
+func Systemctl(ctx context.Context, args ...string) error {
+	_, err := output(ctx, 6*time.Minute, "systemctl", args...)
+	return err
+}
+
+// Start enables a unit and starts it anew.
+func Start(ctx context.Context, unit string) error {
+	if err := Systemctl(ctx, "enable", unit); err != nil {
+		return err
+	}
+	return Systemctl(ctx, "restart", unit)
+}
+
+// Write replaces a file, which every user may read unless mode says otherwise.
+func Write(path, text string, mode fs.FileMode) error {
+	err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), durable.Replace(path, []byte(text)))
+	if err != nil {
+		return fmt.Errorf("write %s: %w", path, err)
+	}
+	return os.Chmod(path, mode)
+}
+
+// Own gives everything at and below dir to the owner of the file like. It follows no link out of dir.
+func Own(dir, like string) error {
+	info, err := os.Stat(like)
+	if err != nil {
+		return err
+	}
+	owner, _ := info.Sys().(*syscall.Stat_t)
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close() //nolint:errcheck // nothing is written through it
+	return fs.WalkDir(root.FS(), ".", func(path string, _ fs.DirEntry, err error) error {
+		if err = errors.Join(err, root.Lchown(path, int(owner.Uid), int(owner.Gid))); errors.Is(err, fs.ErrNotExist) {
+			return nil // a daemon has replaced it
+		}
+		return err
+	})
+}
