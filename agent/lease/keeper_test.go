@@ -22,15 +22,16 @@ const (
 
 // leader is a control plane that grants what it is told to. Its clock is the bubble's.
 type leader struct {
-	mu      sync.Mutex
-	deny    map[string]bool // replicas that it revokes
-	err     error
-	delay   time.Duration
-	wrong   bool // answers with another nonce
-	epochs  map[string]uint64
-	asked   int
-	arrived []time.Time
-	heard   func(shares int) // optional
+	mu       sync.Mutex
+	deny     map[string]bool // replicas that it revokes
+	err      error
+	delay    time.Duration
+	wrong    bool // answers with another nonce
+	standing bool
+	epochs   map[string]uint64
+	asked    int
+	arrived  []time.Time
+	heard    func(shares int) // optional
 }
 
 func (l *leader) RenewLease(ctx context.Context, req *tarnv1.RenewLeaseRequest) (*tarnv1.RenewLeaseResponse, error) {
@@ -43,7 +44,7 @@ func (l *leader) RenewLease(ctx context.Context, req *tarnv1.RenewLeaseRequest) 
 	delay, err, wrong := l.delay, l.err, l.wrong
 	resp := &tarnv1.RenewLeaseResponse{Nonce: req.GetNonce(), Duration: durationpb.New(span)}
 	for _, s := range req.GetShares() {
-		granted := &tarnv1.LeaseShare{ShareId: s.GetShareId(), ReplicaId: s.GetReplicaId(), Epoch: s.GetEpoch()}
+		granted := &tarnv1.LeaseShare{ShareId: s.GetShareId(), ReplicaId: s.GetReplicaId(), Epoch: s.GetEpoch(), Standing: l.standing}
 		if e, ok := l.epochs[s.GetReplicaId()]; ok {
 			granted.Epoch = e
 		}
@@ -52,6 +53,9 @@ func (l *leader) RenewLease(ctx context.Context, req *tarnv1.RenewLeaseRequest) 
 		} else {
 			resp.Granted = append(resp.Granted, granted)
 		}
+	}
+	if l.standing {
+		resp.Token = []byte("token")
 	}
 	l.mu.Unlock()
 	if wrong {

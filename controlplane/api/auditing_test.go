@@ -57,7 +57,7 @@ func (m *memoryAuditor) take() []audit.Entry {
 func destructiveMethods() []string {
 	return []string{
 		"DeleteShare", "DeleteReplica", "DeleteSnapshot", "DeleteShareType", "PurgeDivergentCopy", "PurgeUnknownReplica", "ResetShareStatus", "ResetReplicaStatus",
-		"ResetReplicaState", "ResetSnapshotStatus", "ResetQuota", "PromoteReplica", "RemoveHost", "RemoveRaftServer", "RemoveProjectAccess",
+		"ResetReplicaState", "ResetSnapshotStatus", "ResetQuota", "PromoteReplica", "RemoveHost", "RemoveRaftServer", "TakeOver", "RemoveProjectAccess",
 		"UnmanageShare", "UnmanageReplica", "UnmanageSnapshot", "ShrinkShare", "CreateJoinToken", "DenyAccess", "CreateUser", "RevokeUser",
 		"DismissUnknownReplica", "RenewUser", "RevokeJoinToken", "DeleteLock", "SoftDeleteShare", "RevertShare",
 	}

@@ -60,6 +60,8 @@ func allowed(m protoreflect.MethodDescriptor) []string {
 		return people
 	case name == "Hello", name == "ExchangeGossip":
 		return []string{"control"}
+	case name == "GetNode":
+		return []string{"operator", "control", "agent"}
 	case name == "AddRaftServer":
 		return []string{"operator", "control"}
 	case service == "OperatorService":

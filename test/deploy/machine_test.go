@@ -155,7 +155,7 @@ func bootMachine(t *testing.T, dir, first string) *machine {
 // journal shows after a failure what systemd and the units said.
 func (m *machine) journal() {
 	if m.t.Failed() && m.root == "/" && m.holder != "" {
-		out, _ := m.try("sh", "-c", "hostname; systemctl --no-legend --failed; timeout 10 tarn status; journalctl -o cat | grep -v 'INFO msg=call' | tail -n 80")
+		out, _ := m.try("sh", "-c", "hostname; systemctl --no-legend --failed; journalctl -o cat | grep -v 'INFO msg=call' | tail -n 80")
 		m.t.Logf("--- journal\n%s", out)
 	}
 }

@@ -143,9 +143,10 @@ func (s *site) says(out string, want ...string) {
 	}
 }
 
-// writeTo is the command with which the client writes a new file into a path of a server.
+// writeTo is the command with which the client writes a new file into a path of a server. libnfs
+// makes a verifier from its clock, of which zfs-fuse keeps 31 bits: the shift makes it fit.
 func (v *server) writeTo(path string) string {
-	return "timeout 30 nfs-cp /tmp/data \"nfs://" + v.address + path + "/$(date +%s%N)?version=4\""
+	return "timeout 30 unshare --time --monotonic 2200000 nfs-cp /tmp/data \"nfs://" + v.address + path + "/$(date +%s%N)?version=4\""
 }
 
 func (v *server) takesWrites(path string) {

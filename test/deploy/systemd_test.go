@@ -86,7 +86,7 @@ func TestUnitsUnderSystemd(t *testing.T) {
 func (m *machine) pools(names ...string) {
 	m.t.Helper()
 	m.run("mkdir", "-p", "/run/zfs", "/run/lock/zfs", "/var/lib/zfs", "/var/lock/zfs")
-	m.run("systemd-run", "--unit=pools", "zfs-fuse", "--no-daemon", "--no-kstat-mount", "-m", "64")
+	m.run("systemd-run", "--unit=pools", "zfs-fuse", "--no-daemon", "--no-kstat-mount", "-m", "64", "-a", "0", "-e", "0")
 	m.eventually("zfs-fuse answers", "zpool", "list")
 	for _, n := range names {
 		m.run("truncate", "-s", "8G", "/var/tank"+n)

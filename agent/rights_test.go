@@ -1,0 +1,47 @@
+package agent
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"tarn/agent/lease"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+func TestSavedRightsCountOnOneBoot(t *testing.T) {
+	dir := t.TempDir()
+	start := func(boot string) (s *savedRights, held string) {
+		keeper, err := lease.NewKeeper(lease.Config{HostID: "h", SessionID: "s", Renewer: renewer{}, Every: time.Second, Margin: time.Minute})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s = &savedRights{dir: dir, machine: boot, keeper: keeper, files: map[string]*tarnv1.Assignment{}}
+		resumed, err := s.load(nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, as := range resumed {
+			if keeper.Held("", as.GetReplicaId(), 1) {
+				held += as.GetReplicaId() + " "
+			}
+		}
+		return s, held
+	}
+	first, _ := start("one")
+	for id, right := range map[string]lease.Right{"standing": {Standing: true}, "leased": {Until: lease.BootTime() + time.Hour}, "ended": {Until: 1}} {
+		right.ReplicaID, right.Epoch = id, 1
+		if err := first.write(right, &tarnv1.Assignment{ReplicaId: id}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := os.WriteFile(filepath.Join(dir, "torn"), []byte(`{"Machine":"one`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for i, c := range []struct{ boot, want string }{{"one", "leased standing "}, {"one", "standing "}, {"two", ""}, {"one", ""}} {
+		if _, held := start(c.boot); held != c.want {
+			t.Errorf("start %d holds %q, want %q", i, held, c.want)
+		}
+	}
+}
