@@ -31,6 +31,8 @@ type controlLink struct {
 	requests *prometheus.CounterVec
 	// answered is when the control plane last did, in Unix nanoseconds; 0: never.
 	answered atomic.Int64
+	// registered is the index of the log at which this session was registered; 0: not yet.
+	registered atomic.Uint64
 }
 
 // newControlLink calls nobody. One attempt takes no longer than a lease can spare, so that

@@ -1,13 +1,17 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 
+	"tarn/agent/export"
+	"tarn/agent/privsep"
 	"tarn/agent/replicate"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -79,12 +83,31 @@ func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 	if err != nil {
 		return nil, fmt.Errorf("look at the dataset: %w", err)
 	}
-	if h := e.cfg.Helper; found.GetObstacle() == "" && h.Socket != "" && !h.Adopt && path.Dir(q.GetDataset()) != e.cfg.root(pool) {
-		found.Obstacle = "the helper may not touch datasets outside of " + e.cfg.root(pool) +
-			": write `adopt = true` below [helper] in /etc/tarn/agent.toml, then `systemctl restart tarn-agent`"
+	if err := e.obstacle(pool, q.GetDataset(), found); found.GetObstacle() == "" && err != nil {
+		found.Obstacle = err.Error()
 	}
 	found.Dataset = q.GetDataset()
 	return found, nil
+}
+
+// obstacle is what the helper or the NFS server would refuse of a dataset.
+func (e *examiner) obstacle(pool, dataset string, found *tarnv1.ManageFinding) error {
+	if e.cfg.Helper.Socket != "" && path.Dir(dataset) != e.cfg.root(pool) {
+		if !e.cfg.Helper.Adopt {
+			return fmt.Errorf("the helper may not touch datasets outside of %s: write `adopt = true` below [helper] in /etc/tarn/agent.toml, then `systemctl restart tarn-agent`", e.cfg.root(pool))
+		}
+		var taken []string
+		for _, as := range e.workers.assignments() {
+			taken = append(taken, e.workers.report(as.GetReplicaId()).GetMountpoint())
+		}
+		if err := privsep.CheckPath(found.GetMountpoint(), taken); err != nil {
+			return err
+		}
+	}
+	if e.cfg.Export.Server != exportKernel {
+		return nil
+	}
+	return cmp.Or(export.KernelObstacle(export.KernelConfig{}, found.GetMountpoint(), slices.Contains(found.GetSwitchedOff(), propShareNFS)), e.cfg.CheckExports())
 }
 
 // foreseeCopy looks at the dataset that has the newest of the snapshots in question, and is none of tarn's.

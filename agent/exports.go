@@ -1,10 +1,12 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"os"
 	"path/filepath"
 
 	"tarn/agent/export"
@@ -69,4 +71,18 @@ func openExports(cfg Config, serving func(string, bool) bool, log *slog.Logger) 
 		return export.NewGanesha(c)
 	}
 	return nil, fmt.Errorf("this build has no export server %q", e.Server)
+}
+
+// CheckExports tells what would keep the kernel's server from serving the replicas of a pool.
+func (c Config) CheckExports() error {
+	for _, p := range c.Pools {
+		dir := cmp.Or(p.Mountpoint, "/"+c.root(p.Name))
+		if info, err := os.Stat(dir); err == nil && info.Mode()&0o001 == 0 {
+			return fmt.Errorf("NFSv4 clients cannot pass through %s: chmod 755 %[1]s", dir)
+		}
+		if err := export.KernelObstacle(export.KernelConfig{}, dir+"/REPLICA", true); err != nil {
+			return err
+		}
+	}
+	return nil
 }

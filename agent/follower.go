@@ -97,8 +97,12 @@ func (f *follower) enlist(ctx context.Context) error {
 func (f *follower) poll(ctx context.Context, changes bool) error {
 	hang := pollWait/2 + rand.N(pollWait/2)
 	known := f.assigned.Revision
+	var since uint64
+	if known == 0 { // a node that has just started would take away what the agent before has left
+		since = f.control.registered.Load()
+	}
 	resp, err := call(ctx, f.control, "Assignments", hang+pollGrace, f.control.Assignments, &tarnv1.AssignmentsRequest{
-		HostId: f.control.host, AfterRevision: known, MaxWait: durationpb.New(hang), TakesChanges: changes,
+		HostId: f.control.host, AfterRevision: known, MaxWait: durationpb.New(hang), TakesChanges: changes, MinIndex: since,
 	})
 	if err != nil {
 		return err

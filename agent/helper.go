@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -16,6 +17,8 @@ import (
 	"tarn/agent/export"
 	"tarn/agent/lease"
 	"tarn/agent/privsep"
+	"tarn/agent/replicate"
+	"tarn/zfs"
 )
 
 // HelperOptions are what a helper is told besides its configuration.
@@ -164,4 +167,31 @@ func RunDeadmanWithin(dir string, within []string, log *slog.Logger) error {
 		}
 		return fmt.Errorf("dataset %s is not below %s: it is not this agent's", path.Clean(t.Dataset), strings.Join(within, ", "))
 	}, log)
+}
+
+// RecallAdopted tells the helper of a new installation which replicas on its pools were taken over,
+// so that they keep their paths. It is for root, before the helper starts.
+func RecallAdopted(ctx context.Context, cfg Config) error {
+	adopted, err := privsep.OpenAdopted(cfg.Helper.DataDir, true)
+	if err != nil {
+		return err
+	}
+	cfg.Helper.Socket = ""
+	storage, err := openZFS(cfg)
+	if err != nil {
+		return err
+	}
+	var errs []error
+	for _, pool := range cfg.Pools {
+		list, err := storage.Datasets(ctx, cfg.root(pool.Name))
+		if !errors.Is(err, zfs.ErrNotExist) {
+			errs = append(errs, err)
+		}
+		for _, d := range list {
+			if name, assignments := replicate.Former(d); name != "" && path.Dir(d.Name) == cfg.root(pool.Name) {
+				errs = append(errs, adopted.Recall(name, d.Mountpoint, assignments))
+			}
+		}
+	}
+	return errors.Join(append(errs, storage.Close())...)
 }

@@ -52,6 +52,9 @@ func checkHostID(path, id string) error {
 	return nil
 }
 
+// ForgetHost lets a data directory take on the id of the next certificate.
+func ForgetHost(dataDir string) error { return os.RemoveAll(filepath.Join(dataDir, hostIDFile)) }
+
 // writeHostID leaves the whole file or none: half an id would keep this host out for good.
 func writeHostID(path, id string) error {
 	if err := durable.Replace(path, []byte(id+"\n")); err != nil {

@@ -7,6 +7,7 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"connectrpc.com/connect"
@@ -37,7 +38,7 @@ func newHostLease(cfg Config, control *controlLink, workers *workers, live *live
 		return nil, err
 	}
 	l.Keeper, err = lease.NewKeeper(lease.Config{
-		HostID: control.host, SessionID: control.session, Renewer: renewer{control}, Guard: guard,
+		HostID: control.host, SessionID: control.session, Renewer: renewer{control, l}, Guard: guard,
 		Every: cfg.Lease.Renew, Margin: cfg.Lease.Margin, Logger: cfg.Logger,
 		Beat: live.turn, AnotherLife: clones.supersede,
 		Renewed: func(result string) {
@@ -60,15 +61,32 @@ func newHostLease(cfg Config, control *controlLink, workers *workers, live *live
 }
 
 // renewer asks the control plane for leases.
-type renewer struct{ control *controlLink }
+type renewer struct {
+	control *controlLink
+	lease   *hostLease
+}
 
 // RenewLease implements lease.Renewer.
 func (r renewer) RenewLease(ctx context.Context, req *tarnv1.RenewLeaseRequest) (*tarnv1.RenewLeaseResponse, error) {
+	registered := r.control.registered.Load() != 0
 	resp, err := r.control.RenewLease(ctx, req)
-	if _, follower := client.Detail[*tarnv1.NotLeader](err); !follower && connect.CodeOf(err) == connect.CodeFailedPrecondition {
-		return nil, fmt.Errorf("%w: %w", lease.ErrReplaced, err)
+	if registered {
+		r.lease.heed(ctx, err)
 	}
 	return resp, err
+}
+
+// heed ends the standing rights if the control plane has turned this agent away: the host was
+// removed or revoked, or another machine is registered as it.
+func (l *hostLease) heed(ctx context.Context, err error) {
+	if _, follower := client.Detail[*tarnv1.NotLeader](err); follower || !connect.IsWireError(err) {
+		return
+	}
+	code := connect.CodeOf(err)
+	if code == connect.CodeFailedPrecondition || code == connect.CodeNotFound || code == connect.CodeUnauthenticated && strings.Contains(err.Error(), "revoked") {
+		l.EndStanding(ctx)
+		l.saved.changed.send()
+	}
 }
 
 // covers reports that a dataset may be written now.

@@ -172,7 +172,11 @@ func (r *registration) register(ctx context.Context, turn func()) error {
 	for failures := 0; ; failures++ {
 		turn()
 		resp, err := call(ctx, r.control, "Register", callTimeout, r.control.Register, &tarnv1.RegisterRequest{Host: host})
+		if r.control.registered.Load() == 0 { // later the answers to renewals count
+			r.lease.heed(ctx, err)
+		}
 		if err == nil {
+			r.control.registered.Store(resp.GetHost().GetRevision())
 			r.peers.revoke(resp.GetRevocations())
 			r.held.registered(resp.GetHost())
 			r.ring.spread(host.GetCapabilities())

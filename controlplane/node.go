@@ -148,6 +148,7 @@ func (n *Node) openConsensus() error {
 		Lead:              n.lead,
 		Peers:             n.peers,
 		Awaited:           func(id string) bool { return n.quorum.Awaits(id) },
+		Admits:            func(id string) error { return n.quorum.Admits(id) },
 		HandOver:          true,
 		Join:              n.cfg.Join,
 		BootstrapExpect:   n.cfg.BootstrapExpect,

@@ -207,6 +207,16 @@ func (k *Kernel) verify(table etab, mountpoint string, entries []kernelEntry) er
 	return nil
 }
 
+// KernelObstacle tells of an export of others that would keep the kernel's server from serving a
+// mountpoint by a share's rules. With own, the exports of the mountpoint itself do not count.
+func KernelObstacle(config KernelConfig, mountpoint string, own bool) error {
+	table, _ := (&Kernel{config: config.defaults()}).etab() // what cannot be read is found when it is exported
+	if len(table.at(mountpoint)) > 0 && !own {
+		return fmt.Errorf("%s is exported: take it out of /etc/exports, then run `exportfs -ra`", mountpoint)
+	}
+	return table.crossed(mountpoint)
+}
+
 // etab reads what the server was told.
 func (k *Kernel) etab() (etab, error) {
 	data, err := os.ReadFile(k.config.Etab)

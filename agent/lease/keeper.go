@@ -221,6 +221,9 @@ func (k *Keeper) Grace() time.Duration {
 
 // Run renews and watches until ctx ends, then releases everything and returns nil.
 func (k *Keeper) Run(ctx context.Context) error {
+	k.mu.Lock()
+	k.holder.beat = 0 // the time since Resume is no pause
+	k.mu.Unlock()
 	k.look()
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return k.watch(ctx) })

@@ -54,9 +54,6 @@ func (l *leader) RenewLease(ctx context.Context, req *tarnv1.RenewLeaseRequest) 
 			resp.Granted = append(resp.Granted, granted)
 		}
 	}
-	if l.standing {
-		resp.Token = []byte("token")
-	}
 	l.mu.Unlock()
 	if wrong {
 		resp.Nonce++

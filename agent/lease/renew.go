@@ -63,9 +63,6 @@ func (k *Keeper) tell(err error, failing bool) bool {
 	return err != nil
 }
 
-// ErrReplaced is how a Renewer says that the leader has another session for this host.
-var ErrReplaced = errors.New("another agent has registered as this host")
-
 var (
 	errStale     = errors.New("answer carries another nonce")
 	errUnguarded = errors.New("dead-man did not confirm the new deadline")
@@ -83,9 +80,6 @@ func (k *Keeper) renew(ctx context.Context, all bool) error {
 		return nil // nothing was lost by it
 	}
 	if err != nil {
-		if errors.Is(err, ErrReplaced) {
-			k.replaced(ctx)
-		}
 		k.config.Renewed("failed")
 		return err
 	}

@@ -59,12 +59,11 @@ func (k *Keeper) guardEnded(ctx context.Context) {
 	}
 }
 
-// replaced ends all standing rights, because the leader has said that another agent is this host.
-// That does not count before its first answer: this one may not have registered yet.
-func (k *Keeper) replaced(ctx context.Context) {
+// EndStanding ends all standing rights: the control plane has said that this agent is not the host.
+func (k *Keeper) EndStanding(ctx context.Context) {
 	k.mu.Lock()
 	for _, g := range k.holder.grants {
-		if g.standing && k.token != nil {
+		if g.standing {
 			k.holder.end(g)
 		}
 	}

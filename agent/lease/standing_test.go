@@ -33,7 +33,11 @@ func TestDeadmanGuardsTheEndOfAStandingRight(t *testing.T) {
 	for name, end := range map[string]func(*world){
 		"revoked":    func(w *world) { w.leader.set(func(l *leader) { l.deny["a"] = true }) },
 		"reassigned": func(w *world) { w.Want(nil) },
-		"replaced":   func(w *world) { w.leader.set(func(l *leader) { l.err = ErrReplaced }) },
+		"replaced": func(w *world) {
+			w.leader.set(func(l *leader) { l.err = errors.New("refused") })
+			synctest.Wait()
+			w.EndStanding(t.Context())
+		},
 		"leased again": func(w *world) {
 			w.leader.set(func(l *leader) { l.standing = false })
 			time.Sleep(2 * every)

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -73,14 +74,40 @@ func (a *Adopted) mountedAt(dir string) bool {
 	return false
 }
 
-// put refuses paths within each other: links in a share are made by its users.
+// systemPath matches where an operating system has its own files.
+var systemPath = regexp.MustCompile(`^/($|(s?bin|boot|etc|lib(32|64)?|nix|opt|root|run|usr|var)(/|$))`)
+
+// CheckPath refuses to take over a dataset that is mounted at dir. taken are the paths of replicas:
+// links in a share are made by its users, so none may lie within another.
+func CheckPath(dir string, taken []string) error {
+	const next = "mount the dataset elsewhere first (zfs set mountpoint=/srv/NAME)"
+	if systemPath.MatchString(dir) {
+		return fmt.Errorf("%w: %s is a path of the operating system: %s", ErrRefused, dir, next)
+	}
+	for _, other := range taken {
+		if dir != "" && other != "" && (strings.HasPrefix(dir, other+"/") || strings.HasPrefix(other, dir+"/")) {
+			return fmt.Errorf("%w: %s and %s, where a share is or was, lie within each other: %s", ErrRefused, dir, other, next)
+		}
+	}
+	return nil
+}
+
+// Recall notes a dataset that an earlier installation has taken over. It is for root.
+func (a *Adopted) Recall(dataset, mountpoint string, assignments []string) error {
+	return a.put(dataset, original{Mountpoint: mountpoint, Taken: true, Assignments: assignments})
+}
+
 func (a *Adopted) put(dataset string, o original) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	var taken []string
 	for name, other := range a.all {
-		if x, y := o.Mountpoint, other.Mountpoint; name != dataset && other.Taken && (strings.HasPrefix(x, y+"/") || strings.HasPrefix(y, x+"/")) {
-			return fmt.Errorf("%w: %s and %s, the path of %s, lie within each other", ErrRefused, x, y, name)
+		if other.Taken && name != dataset {
+			taken = append(taken, other.Mountpoint)
 		}
+	}
+	if err := CheckPath(o.Mountpoint, taken); err != nil {
+		return err
 	}
 	next := maps.Clone(a.all)
 	next[dataset] = o

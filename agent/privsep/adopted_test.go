@@ -16,6 +16,8 @@ func TestAdoptionWidensLittle(t *testing.T) {
 		switch args[len(args)-1] {
 		case "tank/parent":
 			out += out
+		case "tank/etc":
+			out = strings.Replace(out, "/home", "/etc", 1)
 		case "tank/nested":
 			out = strings.Replace(out, "/home", "/home/u/link", 1)
 		}
@@ -26,6 +28,7 @@ func TestAdoptionWidensLittle(t *testing.T) {
 		no  unmount tank/home
 		no  set tarn:managed-from=tank tank
 		no  set tarn:managed-from=tank/parent tank/parent
+		no  set tarn:managed-from=tank/etc tank/etc
 		no  set tarn:managed-from=rpool/root rpool/root
 		yes set tarn:managed-from=tank/home tank/home
 		yes unmount tank/home

@@ -92,6 +92,18 @@ func before(ctx context.Context, e Properties, d zfs.Dataset) (was, error) {
 	return out, nil
 }
 
+// Former returns the name of a dataset before it was taken over, and the NAME=VALUE that put its
+// properties back; "" for other datasets.
+func Former(d zfs.Dataset) (name string, assignments []string) {
+	before, _ := parseWas(local(d, markWas)) // a damaged mark is told when it is given back
+	for prop, value := range before.props {
+		if prop != zfs.PropMountpoint || value == d.Mountpoint || !strings.HasPrefix(value, "/") {
+			assignments = append(assignments, prop+"="+value)
+		}
+	}
+	return local(d, markFrom), append(assignments, zfs.PropCanMount+"="+on)
+}
+
 // takeOver marks the dataset as this replica's and gives it its name. It is out of
 // everybody's reach, and stays so until the ordinary steps of its role follow.
 func (w *Worker) takeOver(ctx context.Context) error {
@@ -115,6 +127,9 @@ func (w *Worker) takeOver(ctx context.Context) error {
 	}
 	if err != nil {
 		return fmt.Errorf("make room: %w", err)
+	}
+	if err := w.pinInherited(ctx, d.Name); err != nil {
+		return fmt.Errorf("keep inherited properties: %w", err)
 	}
 	if err := w.cfg.Engine.Rename(ctx, d.Name, w.l.dataset()); err != nil {
 		return err

@@ -63,3 +63,24 @@ func (w *Worker) carrying(ctx context.Context, from string, props map[string]str
 	}
 	return err
 }
+
+// pinInherited sets on a dataset what it would stop inheriting below the base, such as acltype.
+func (w *Worker) pinInherited(ctx context.Context, name string) error {
+	pinned := map[string]string{}
+	for _, group := range carriedProps() {
+		now, err := getKnown(ctx, w.cfg.Engine, name, group...)
+		below, unread := getKnown(ctx, w.cfg.Engine, w.l.root(), group...)
+		if err = errors.Join(err, unread); err != nil {
+			return err
+		}
+		for prop, p := range now {
+			if p.Source == zfs.SourceInherited && p.Value != below[prop].Value {
+				pinned[prop] = p.Value
+			}
+		}
+	}
+	if len(pinned) == 0 {
+		return nil
+	}
+	return w.cfg.Engine.Set(ctx, name, pinned)
+}

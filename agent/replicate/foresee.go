@@ -2,6 +2,7 @@ package replicate
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path"
 	"slices"
@@ -51,6 +52,9 @@ func Foresee(ctx context.Context, e Engine, root string, q *tarnv1.ManageQuestio
 	if err != nil {
 		return nil, fmt.Errorf("list snapshots: %w", err)
 	}
+	if err := tellAccess(ctx, e, name, out); err != nil {
+		return nil, err
+	}
 	tellSnapshots(out, versions)
 	if !q.GetSecondary() {
 		tellBookmarks(out, versions)
@@ -79,4 +83,17 @@ func tellBookmarks(out *tarnv1.ManageFinding, versions zfs.History) {
 			out.Guids = append(out.Guids, uint64(v.GUID))
 		}
 	}
+}
+
+// tellAccess adds what decides who may use the files, also where it is inherited.
+func tellAccess(ctx context.Context, e Properties, name string, out *tarnv1.ManageFinding) error {
+	shared, err := getKnown(ctx, e, name, propShareNFS)
+	if v := shared[propShareNFS].Value; v != "" && v != off && v != "-" && !slices.Contains(out.SwitchedOff, propShareNFS) {
+		out.SwitchedOff = append(out.SwitchedOff, propShareNFS)
+	}
+	acl, unread := getKnown(ctx, e, name, "acltype")
+	if v := acl["acltype"].Value; strings.HasPrefix(v, "posix") {
+		out.AclType = v
+	}
+	return errors.Join(err, unread)
 }

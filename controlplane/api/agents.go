@@ -89,6 +89,9 @@ func (s *agentService) Assignments(ctx context.Context, req *tarnv1.AssignmentsR
 	if err := gate.From(ctx).SpeaksFor(req.GetHostId()); err != nil {
 		return nil, err
 	}
+	if s.Quorum.Unsure() || s.State.View().Index() < req.GetMinIndex() {
+		return nil, connect.NewError(connect.CodeUnavailable, errors.New("the state of this node may be old, ask another"))
+	}
 	news, err := s.awaitRevision(ctx, req)
 	if err != nil {
 		return nil, err

@@ -79,6 +79,6 @@ func (t *tally) quorum() {
 	case node.GetWaitsFor() != "":
 		t.problems.add(leaderless, "%s", node.GetWaitsFor())
 	case node.GetOther().GetSaidOffAt() != nil:
-		t.problems.add(hostDown, "this server goes on without %s, which joins by itself when it is back. If it is lost for good: `tarn runbook lost-host`", node.GetOther().GetName())
+		t.problems.add(hostDown, "this server goes on without %s, which joins by itself when it is back. If it is lost for good, `tarn setup --invite --lost %[1]s` adds another", node.GetOther().GetName())
 	}
 }

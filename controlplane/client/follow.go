@@ -148,6 +148,9 @@ func (c *call) once(ctx context.Context, address string) (connect.AnyResponse, e
 		// Only this attempt ran out of time: nobody knows whether it took effect.
 		return nil, connect.NewError(connect.CodeUnavailable, errors.New(address+" did not answer in time"))
 	}
+	if dial, ok := errors.AsType[*net.OpError](err); ok && dial.Op == "dial" && ctx.Err() == nil {
+		return nil, connect.NewError(connect.CodeUnavailable, dial) // a machine that is off is no deadline of the caller
+	}
 	return res, err
 }
 

@@ -89,6 +89,8 @@ type Config struct {
 	// Awaited reports a server that is no member and will be let in again, so that it is not told
 	// that it was removed. Nil: there is none.
 	Awaited func(id string) bool
+	// Admits may refuse a new server. Nil: it refuses none.
+	Admits func(id string) error
 	// HandOver lets a leader that is stopped pass its office on first.
 	HandOver bool
 }

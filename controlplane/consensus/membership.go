@@ -86,6 +86,11 @@ func (n *Node) AddServer(ctx context.Context, id, addr string) error {
 
 // admit is AddServer; proven says that whoever asks holds the certificate of id.
 func (n *Node) admit(ctx context.Context, id, addr string, proven bool) error {
+	if n.cfg.Admits != nil && id != n.cfg.ID {
+		if err := n.cfg.Admits(id); err != nil {
+			return err
+		}
+	}
 	return n.reconfigure(ctx, func(r *raft.Raft, servers []Server, index uint64) (raft.Future, error) {
 		for _, s := range servers {
 			if s.Addr == addr && s.ID != id {

@@ -42,6 +42,11 @@ const logCache = 2048
 // thus never comes back under an id that has already voted.
 // A directory with data but no id gives ErrTorn.
 func ServerID(dir string) (string, error) {
+	if !exists(dir) && exists(dir+".next") { // Reset was interrupted
+		if err := os.Rename(dir+".next", dir); err != nil {
+			return "", fmt.Errorf("finish moving the log aside: %w", err)
+		}
+	}
 	data, err := os.ReadFile(filepath.Join(dir, idFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return mintID(dir)

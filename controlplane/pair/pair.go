@@ -53,6 +53,8 @@ const recordFile = "other-server"
 // record is what this node keeps of the other one. It is zero where there are not two.
 type record struct {
 	ID, Addr, Name string
+	// Joining: one of the two has no vote yet.
+	Joining bool
 	// SaidOff is when a person said that it is off, on the boot Boot. Zero: it votes.
 	SaidOff time.Time
 	Boot    string
@@ -80,8 +82,9 @@ type Pair struct {
 	cfg    Config
 	change sync.Mutex // one at a time; readers do not wait for it
 	other  atomic.Pointer[record]
-	// silent: the other did not answer the last question. rival: it has taken over, too.
-	silent, rival atomic.Bool
+	// silent: the other did not answer the last question. rival: it has taken over, too. left: it
+	// does not wait for this one any more.
+	silent, rival, left atomic.Bool
 }
 
 // Open reads what is known of the other node and does what is due to the log, which must not be
@@ -129,7 +132,7 @@ func (p *Pair) save(r record) error {
 // Other returns the other node; nil where there are not two.
 func (p *Pair) Other() *tarnv1.OtherNode {
 	r := p.other.Load()
-	if r.ID == "" {
+	if r.ID == "" || r.Joining {
 		return nil
 	}
 	out := &tarnv1.OtherNode{Id: r.ID, Name: r.name(), Address: r.Addr, Silent: p.silent.Load(), SaidBeforeBoot: p.Unsure()}
@@ -152,6 +155,15 @@ func (p *Pair) Awaits(id string) bool {
 	return r.off() && r.ID == id
 }
 
+// Admits refuses other nodes while one is awaited. With their votes this side would go on after a
+// boot without asking it.
+func (p *Pair) Admits(id string) error {
+	if r := p.other.Load(); r.off() && r.ID != id {
+		return fmt.Errorf("%w: no other node can join before %s is back. If it will never run again as it is: `tarn setup --invite --lost %[2]s`", consensus.ErrConflict, r.name())
+	}
+	return nil
+}
+
 // Excludes reports a node that must not speak Raft with this one: it may have a log of its own.
 func (p *Pair) Excludes(id string) bool {
 	if !p.Awaits(id) {
@@ -165,11 +177,13 @@ func (p *Pair) Excludes(id string) bool {
 func (p *Pair) Advice() string {
 	r := p.other.Load()
 	switch {
+	case r.off() && p.rival.Load() && p.left.Load():
+		return fmt.Sprintf("%s has given this server up for lost, and both may take writes: run `tarn setup --invite` there, and `tarn setup --rejoin TOKEN` here", r.name())
 	case r.off() && p.rival.Load():
 		return fmt.Sprintf("both this server and %s have taken over, and both may take writes: reboot the one whose writes since then are to be put aside", r.name())
 	case p.Unsure():
 		return fmt.Sprintf("%s may have taken over while this server was off, so nothing is served here: start it, or make sure that it is off and run `tarn takeover --%[1]s-is-off`", r.name())
-	case r.ID != "" && !r.off() && p.silent.Load():
+	case r.ID != "" && !r.Joining && !r.off() && p.silent.Load():
 		return fmt.Sprintf("%s does not answer. Servers that have run since go on serving their shares; nothing else is served or changed. Start it, or make sure that it is off and run `tarn takeover --%[1]s-is-off`", r.name())
 	}
 	return ""

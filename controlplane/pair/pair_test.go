@@ -119,6 +119,9 @@ func TestWordEndsWithTheBoot(t *testing.T) {
 	if s1.takeOver(); s1.Unsure() || len(s1.members) != 1 || !s1.Excludes("s2") {
 		t.Fatalf("after the takeover: %v", s1.Other())
 	}
+	if s1.Admits("w") == nil || s1.Admits("s2") != nil {
+		t.Error("it admits another node than the absent one")
+	}
 	if s1.reboot(); !s1.Unsure() || !strings.Contains(s1.Advice(), "tarn takeover --s2-is-off") {
 		t.Errorf("after a reboot: %q", s1.Advice())
 	}

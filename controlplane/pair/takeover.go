@@ -32,12 +32,24 @@ func (p *Pair) TakeOver(ctx context.Context, off []string) error {
 	if !slices.ContainsFunc(off, func(name string) bool { return strings.EqualFold(name, r.name()) }) {
 		return fmt.Errorf("%w: the server that does not answer is %s; if that is off, say --%[2]s-is-off", consensus.ErrConflict, r.name())
 	}
+	if r.Joining {
+		return p.joining(r)
+	}
 	if !r.off() {
 		r.Due = goOnAlone
 	}
 	r.SaidOff, r.Boot = time.Now(), p.cfg.Boot
 	p.cfg.Logger.Warn("this node goes on alone: the other server is said to be off", "other", r.name())
 	return p.save(r)
+}
+
+// joining refuses a takeover by a node without a vote. One that has the only vote needs none.
+func (p *Pair) joining(r record) error {
+	servers, err := p.cfg.Cluster.Servers()
+	if slices.ContainsFunc(servers, func(s consensus.Server) bool { return s.ID == r.ID && s.Voter }) {
+		return fmt.Errorf("%w: this node had no vote yet, and may lack decisions: start %s, or see `tarn runbook lost-quorum`", consensus.ErrConflict, r.name())
+	}
+	return err
 }
 
 // Forget stops waiting for a node that was said to be off: it is gone for good.
@@ -88,6 +100,7 @@ func (p *Pair) look(ctx context.Context) error {
 	}
 	p.silent.Store(errors.Is(err, ErrSilent) || err == nil && said.GetId() != r.ID)
 	p.rival.Store(said.GetId() == r.ID && p.wentOn(said))
+	p.left.Store(said.GetOther().GetId() != p.cfg.ID)
 	if said.GetId() != r.ID {
 		return nil
 	}
@@ -95,19 +108,19 @@ func (p *Pair) look(ctx context.Context) error {
 	return p.meet(ctx, r, said)
 }
 
-// among returns the record that fits the members. A takeover is over when a second node votes.
+// among returns the record that fits the members. A takeover is over when both vote again.
 func (p *Pair) among(servers []consensus.Server) record {
 	r := *p.other.Load()
-	voters := slices.DeleteFunc(slices.Clone(servers), func(s consensus.Server) bool { return !s.Voter || s.ID == p.cfg.ID })
+	others := slices.DeleteFunc(slices.Clone(servers), func(s consensus.Server) bool { return s.ID == p.cfg.ID })
 	switch {
-	case r.off() && len(voters) == 0:
+	case r.off() && !slices.ContainsFunc(others, func(s consensus.Server) bool { return s.Voter }):
 		return r
-	case len(servers) != 2 || len(voters) != 1 || !servers[0].Voter || !servers[1].Voter:
+	case len(others) != 1:
 		return record{}
-	case voters[0].ID != r.ID:
+	case others[0].ID != r.ID:
 		r.Name = ""
 	}
-	return record{ID: voters[0].ID, Addr: voters[0].Addr, Name: r.Name}
+	return record{ID: others[0].ID, Addr: others[0].Addr, Name: r.Name, Joining: len(servers) != 2 || !servers[0].Voter || !servers[1].Voter}
 }
 
 // wentOn reports that the other node has a cluster in which this one has no vote.

@@ -1,6 +1,8 @@
 package reconcile
 
 import (
+	"slices"
+
 	"tarn/controlplane/schedule"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -50,10 +52,13 @@ func (r *round) nextIsolation(s *shareFacts, serve bool) tarnv1.OnIsolation {
 	return is
 }
 
-// leaseEnds reports that the owner of a share stops at the end of its lease.
+// leaseEnds reports that the owner of a share stops at the end of its lease. After a restore that
+// is unknown until the owner is heard of: it may have got a standing right since the backup.
 func (r *round) leaseEnds(s *shareFacts) bool {
 	owner, _ := r.view.Replica(s.owner())
-	return !raftfsm.MayStand(s.Share) && enforced(r.fenceClass(owner.GetHostId()))
+	host, _ := r.view.Host(owner.GetHostId())
+	unknown := host.GetCapabilities()[standingCapability] == "true" && slices.Contains(s.fencing.GetUnheardReplicaIds(), s.owner())
+	return !raftfsm.MayStand(s.Share) && !unknown && enforced(r.fenceClass(owner.GetHostId()))
 }
 
 // foreignEpoch handles an epoch that this log does not know although it was never restored: two

@@ -46,8 +46,9 @@ func ForeseeHost(policy Policy, view *raftfsm.View, observed *observe.Snapshot, 
 		if !ok || share.GetFencing().GetOwnerReplicaId() != rep.GetId() || deleting(rep) || share.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE {
 			continue
 		}
-		out.Shares = append(out.Shares, r.successor(r.facts(share)))
-		leasesEnd = leasesEnd && !raftfsm.MayStand(share)
+		s := r.facts(share)
+		out.Shares = append(out.Shares, r.successor(s))
+		leasesEnd = leasesEnd && r.leaseEnds(s)
 	}
 	out.TakeoverIn, out.Missing = r.takeover(hostID, leasesEnd)
 	slices.SortFunc(out.Shares, func(a, b ShareForecast) int {

@@ -83,7 +83,7 @@ func deaths(s *site, s1, s2 *server) {
 	s2.on()
 	s2.isBack()
 
-	s1.sh("echo last >/tank/home/last; sync /tank/home/last")
+	s1.sh("echo last >/tank/home/last; zfs snapshot tank@last") // zfs-fuse forgets what was only synced
 	s1.off()
 	s2.takesNoWrites(homeOnS2)
 	s.says(s2.types("tarn takeover --s1-is-off"), "what was written after")
@@ -94,6 +94,16 @@ func deaths(s *site, s1, s2 *server) {
 	s1.takesNoWrites(homeOnS1)
 	s1.types("tarn replica promote home/s1 --wait")
 	s1.until("grep new /tank/home/new && { grep last /tank/home/last || tarn status | grep 'divergent copies are kept'; }")
+
+	// The owner is installed anew, from what was kept elsewhere.
+	s1.sh("tarn operator snapshot save /root/backup; cp -r /var/lib/tarn/pki /root/pki; dpkg --purge tarn")
+	s2.types("systemctl stop tarn-controlplane")
+	s1.types("dpkg -i tarn_*.deb")
+	s1.types("tarn setup --pool tank")
+	s1.refuses("tarn restore /root/backup", "--ca")
+	s1.types("tarn restore FILE", "FILE", "/root/backup --ca /root/pki")
+	s2.types("tarn setup --rejoin TOKEN")
+	s1.takesWrites(homeOnS1)
 }
 
 // wrongWords takes over from a server that is only cut off, and then from each server in turn.
@@ -108,7 +118,7 @@ func wrongWords(s *site, s1, s2 *server) {
 
 	s2.off()
 	s1.types("tarn takeover --s2-is-off")
-	s1.sh("echo first >/tank/home/first; tarn snapshot create home --name first; sync /tank/home/first")
+	s1.sh("echo first >/tank/home/first; zfs snapshot tank@first")
 	s1.off()
 	s2.on()
 	s2.until("tarn status 2>&1 | grep 'tarn takeover --s1-is-off'")
@@ -179,7 +189,8 @@ func secondDay(s *site, s1, s2 *server) {
 	s2.isBack()
 	s2.off()
 	s1.types("tarn takeover --s2-is-off")
-	s1.types("tarn setup --invite")
+	s1.refuses("tarn setup --invite", "--lost s2")
+	s1.types("tarn setup --invite --lost s2")
 	s4 := s.add("s4", 4, true)
 	s4.types("tarn setup --join TOKEN --pool tank")
 	s1.types("tarn host replace s2 --by s4")

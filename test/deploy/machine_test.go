@@ -66,7 +66,7 @@ systemd)
 	mount -t sysfs -o ro sysfs "$1/root/sys"
 	mount -t cgroup2 cgroup2 "$1/root/sys/fs/cgroup"
 	cd "$1/root"
-	mkdir old
+	mkdir -p old
 	pivot_root . old
 	umount -l /old
 	# As a systemd does that is not told of a container: what is unmounted here is unmounted

@@ -99,6 +99,10 @@ func (c *hostReplace) move(ctx context.Context, a *app, old, next *tarnv1.Replic
 			return err
 		}
 	}
+	if old.GetManagedFrom() != "" && !lost {
+		return fail(exitRefused, "replica %s was the dataset %s, and may have older snapshots that no other replica has", old.GetId(), old.GetManagedFrom()).
+			next("`tarn replica unmanage %s --wait` keeps them, `tarn replica delete %[1]s --wait` destroys them; then repeat the command", old.GetId())
+	}
 	_, err := a.api.Replicas.DeleteReplica(ctx, &tarnv1.DeleteReplicaRequest{Id: old.GetId(), Force: lost})
 	return err
 }

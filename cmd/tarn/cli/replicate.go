@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/agent"
@@ -119,7 +120,11 @@ func (c *replicateCmd) shareOf(ctx context.Context, a *app, from *tarnv1.Host) (
 	for _, r := range replicas {
 		if r.GetManagedFrom() == c.Dataset {
 			fmt.Fprintf(a.stderr, "%s on %s has become share %s already\n", c.Dataset, from.GetName(), r.GetShareId())
-			return r.GetShareId(), nil
+			s, err := a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: r.GetShareId()})
+			if err == nil && !s.GetHasReplicas() && c.Copy == "" {
+				err = usage("it has no copy yet").next("add --copy with the dataset that %s has of it, or --copy none to send everything", c.To)
+			}
+			return r.GetShareId(), err
 		}
 	}
 	return "", err
@@ -164,7 +169,12 @@ func (c *replicateCmd) preview(ctx context.Context, a *app, req *tarnv1.ManageSh
 		ask.CopyHost = to.GetName()
 	}
 	p, err := a.api.Shares.ManageSharePreview(ctx, ask)
+	if err == nil && c.copyDataset() != "" {
+		p.Copy, err = c.previewCopy(ctx, a, req, p.GetFinding())
+	}
 	switch found := p.GetFinding(); {
+	case err != nil && strings.Contains(err.Error(), "copy_host"):
+		return nil, fail(exitCode(err), "%w", err).next("name the copy with --copy DATASET, or say --copy none")
 	case err != nil:
 		return nil, err
 	case found.GetObstacle() != "":
@@ -175,6 +185,18 @@ func (c *replicateCmd) preview(ctx context.Context, a *app, req *tarnv1.ManageSh
 		return nil, usage("%s has NFS clients by sharenfs, which is switched off", c.Dataset).next("name them with --allow PREFIX")
 	}
 	return p, nil
+}
+
+// previewCopy looks at the copy that was named, before the original is touched.
+func (c *replicateCmd) previewCopy(ctx context.Context, a *app, req *tarnv1.ManageShareRequest, original *tarnv1.ManageFinding) (*tarnv1.ManageFinding, error) {
+	ask := proto.CloneOf(req)
+	ask.Dataset, ask.Host = c.Copy, c.To
+	p, err := a.api.Shares.ManageSharePreview(ctx, &tarnv1.ManageSharePreviewRequest{Share: ask, MaxWait: durationpb.New(20 * time.Second)})
+	found := p.GetFinding()
+	if err == nil && found.GetObstacle() == "" && !slices.ContainsFunc(found.GetGuids(), func(g uint64) bool { return slices.Contains(original.GetGuids(), g) }) {
+		found.Obstacle = c.Copy + " has no snapshot in common with " + c.Dataset
+	}
+	return found, err
 }
 
 func (c *replicateCmd) tell(w io.Writer, req *tarnv1.ManageShareRequest, p *tarnv1.ManagePreview) {
@@ -191,8 +213,14 @@ func (c *replicateCmd) tell(w io.Writer, req *tarnv1.ManageShareRequest, p *tarn
 		fmt.Fprintf(w, "  %s is switched off\n", name)
 	}
 	fmt.Fprintf(w, "  NFS clients: %s\n", cmp.Or(strings.Join(c.Allow, ", "), "none, until `tarn access allow` names some"))
+	if c.Type == "" {
+		fmt.Fprintf(w, "  their root becomes nobody; `tarn share set %s --squash none` changes that\n", req.GetName())
+	}
+	if acl := found.GetAclType(); acl != "" && p.GetCopy().GetAclType() == "" {
+		fmt.Fprintf(w, "  its ACLs hold on the copy only after `zfs set acltype=%s POOL/tarn` on %s\n", acl, c.To)
+	}
 	if c.copyDataset() == "" {
-		fmt.Fprintf(w, "  everything is sent to %s\n", c.To)
+		fmt.Fprintf(w, "  all its files are sent to %s, without the snapshots that it has now\n", c.To)
 	} else {
 		fmt.Fprintf(w, "  %s on %s becomes its copy, and is sent only what it lacks\n", c.Copy, c.To)
 	}
@@ -209,8 +237,9 @@ func (c *replicateCmd) copyDataset() string {
 func (c *replicateCmd) serve(ctx context.Context, a *app, id string) error {
 	flags := waitFlags{Timeout: c.Timeout}
 	if _, err := a.awaitManaged(ctx, flags, &tarnv1.Share{Id: id, Name: cmp.Or(c.Name, path.Base(c.Dataset))}); err != nil {
-		a.goesOn("the host takes the dataset over all the same", "the same command with --copy "+cmp.Or(c.Copy, "none")+" goes on")
-		return err
+		again := "the same command with --copy " + cmp.Or(c.Copy, "none") + " lets clients in and makes the copy; `tarn share unmanage " + id + "` gives up"
+		a.goesOn("the host takes the dataset over all the same", again)
+		return fail(exitCode(err), "%w", err).next("when the cause is gone, %s", again)
 	}
 	for _, to := range c.Allow {
 		rule, err := a.api.AccessRules.AllowAccess(ctx, &tarnv1.AllowAccessRequest{ShareId: id, AccessType: "ip", AccessTo: to, AccessLevel: tarnv1.AccessLevel_ACCESS_LEVEL_RW})

@@ -7,12 +7,15 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"time"
 
+	"tarn/agent"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane"
 	"tarn/controlplane/backup"
 	"tarn/controlplane/identity"
+	tarnv1 "tarn/proto/tarn/v1"
 )
 
 type restoreCmd struct {
@@ -27,7 +30,7 @@ func (c *restoreCmd) Run(ctx context.Context, a *app) error {
 		return err
 	}
 	if d.node == nil {
-		return fail(exitNotFound, "this machine has no %s", install.NodeFile).next("`tarn runbook restore` has the steps for other machines")
+		return fail(exitNotFound, "this machine has no %s", install.NodeFile).next("set it up under its former name with `tarn setup --pool POOL`, then repeat the command with --ca")
 	}
 	if err := c.restore(ctx, a, *d.node); err != nil {
 		return err
@@ -35,8 +38,8 @@ func (c *restoreCmd) Run(ctx context.Context, a *app) error {
 	if err := a.startNode().do(ctx); err != nil {
 		return err
 	}
-	if d.agent != nil { // the backup does not know its session
-		if err := install.Start(ctx, install.AgentUnit); err != nil {
+	if d.agent != nil {
+		if err := a.restoreAgent(ctx, d); err != nil {
 			return err
 		}
 	}
@@ -64,6 +67,9 @@ func (c *restoreCmd) restore(ctx context.Context, a *app, cfg controlplane.Confi
 	if err != nil {
 		return stateFailure(c.File, err)
 	}
+	if c.CA == "" && !slices.ContainsFunc(summary.Servers, func(s backup.Server) bool { return s.ID == idIn(cfg.PKIDir) }) {
+		return usage("the backup does not know this node, so it may be of another authority").next("give --ca with the %s of that cluster, or a copy of it", install.NodePKI)
+	}
 	if err := a.confirm(ctx, c.Yes, "This sets the control plane back to %s. The data of shares stay as they are.", summary.TakenAt.Format(time.RFC3339)); err != nil {
 		return err
 	}
@@ -77,6 +83,26 @@ func (c *restoreCmd) restore(ctx context.Context, a *app, cfg controlplane.Confi
 	}
 	fmt.Fprintf(a.stderr, "the state of %s is restored; the one before is in %s\n", summary.TakenAt.Format(time.RFC3339), aside)
 	return nil
+}
+
+// restoreAgent gives the agent the identity that its host has in the backup, and a new session.
+func (a *app) restoreAgent(ctx context.Context, d daemons) error {
+	api, err := a.client()
+	if err != nil {
+		return err
+	}
+	h, err := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: d.agent.Name})
+	if err != nil && exitCode(err) != exitNotFound {
+		return err
+	}
+	ca, err := identity.LoadCA(d.node.PKIDir)
+	if err == nil {
+		err = install.Issue(ca, d.agent.PKIDir, identity.Subject{Role: identity.RoleAgent, ID: cmp.Or(h.GetId(), idIn(d.agent.PKIDir))}, "")
+	}
+	if err != nil {
+		return err
+	}
+	return errors.Join(install.Own(d.agent.PKIDir, d.agent.DataDir), agent.ForgetHost(d.agent.DataDir), install.Start(ctx, install.AgentUnit))
 }
 
 // replaceState restores beside the node's state first, so that a refusal changes nothing.
@@ -102,5 +128,5 @@ func replaceState(ctx context.Context, ca *identity.CA, cfg controlplane.Config,
 	if err != nil {
 		return "", err
 	}
-	return aside, install.IssueNode(ca, cfg)
+	return aside, errors.Join(install.IssueNode(ca, cfg), install.SaveAuthority(ca, cfg.PKIDir))
 }

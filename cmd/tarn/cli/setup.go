@@ -8,12 +8,9 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"time"
 
-	"tarn/agent"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane/identity"
-	tarnv1 "tarn/proto/tarn/v1"
 )
 
 type setupCmd struct {
@@ -23,6 +20,7 @@ type setupCmd struct {
 	Rejoin    string   `xor:"mode" help:"Come back after a long time off, a new installation, or a restore elsewhere." placeholder:"TOKEN"`
 	Invite    bool     `xor:"mode" help:"Print the command for the next machine."`
 	Returning string   `help:"With --invite: the host that comes back." placeholder:"HOST"`
+	Lost      string   `help:"With --invite, after a takeover: this server will never run again as it is." placeholder:"NAME"`
 	Name      string   `help:"Name of this server; its host name if left out."`
 	Address   string   `help:"Address under which others reach it; found if left out. On a machine that is set up: change it."`
 	Zone      string   `help:"Its availability zone; its name if left out."`
@@ -38,11 +36,11 @@ type step struct {
 }
 
 func (c *setupCmd) Run(ctx context.Context, a *app) error {
-	if c.Invite || c.Returning != "" {
+	if c.Invite || c.Returning != "" || c.Lost != "" {
 		if c.DryRun || !c.Invite {
-			return usage("--invite has no dry run, and --returning needs it")
+			return usage("--invite has no dry run, and --returning and --lost need it")
 		}
-		return a.printInvitation(ctx, c.Returning)
+		return c.invite(ctx, a)
 	}
 	invitation, err := c.invitation(a)
 	if err = cmp.Or(err, needRoot()); err != nil {
@@ -95,7 +93,7 @@ func (c *setupCmd) server(ctx context.Context, i install.Invitation) (install.Se
 	case len(c.Pool) == 0 && !c.Witness:
 		return s, usage("which pool?").next("give --pool with a name of `zpool list`, or --witness on a machine without storage")
 	case c.Witness && i.Node == "":
-		return s, usage("a witness joins a cluster that has fewer than three control-plane nodes").next("`tarn setup --invite` there prints the command")
+		return s, usage("a witness joins a cluster that has fewer than four control-plane nodes").next("`tarn setup --invite` there prints the command")
 	case !serverName.MatchString(s.Name) || !serverName.MatchString(s.Zone):
 		return s, usage("name %q and zone %q may have up to 63 letters, digits, '.', '_' and '-'", s.Name, s.Zone).next("give --name")
 	case !identity.ValidCluster(c.Cluster):
@@ -145,54 +143,4 @@ func (c *setupCmd) carryOut(ctx context.Context, a *app, steps []step) error {
 		return nil
 	}
 	return (&doctorCmd{}).Run(ctx, a)
-}
-
-// invite makes the tokens for another machine. It gets a control-plane node unless three run.
-func (a *app) invite(ctx context.Context, returning string) (i install.Invitation, err error) {
-	api, err := a.client()
-	if err != nil {
-		return i, err
-	}
-	s, err := (&statusCmd{}).ask(ctx, api)
-	if err != nil {
-		return i, err
-	}
-	host, err := api.Operator.CreateJoinToken(ctx, &tarnv1.CreateJoinTokenRequest{Role: "agent", NodeId: returning})
-	i = install.Invitation{Host: host.GetToken(), Addresses: addressesOf(s.GetRaftServers())}
-	if err == nil && returning != "" {
-		var h *tarnv1.Host
-		h, err = api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: returning})
-		i.Returning = h.GetName()
-	}
-	if running := slices.DeleteFunc(s.GetRaftServers(), silentNode); err != nil || len(running) >= 3 {
-		return i, err
-	}
-	node, err := api.Operator.CreateJoinToken(ctx, &tarnv1.CreateJoinTokenRequest{Role: "control"})
-	i.Node = node.GetToken()
-	return i, err
-}
-
-func silentNode(s *tarnv1.RaftServer) bool {
-	return !s.GetLeader() && (s.GetLastContact() == nil || s.GetLastContact().AsDuration() > 10*time.Second)
-}
-
-func (a *app) printInvitation(ctx context.Context, returning string) error {
-	i, err := a.invite(ctx, returning)
-	if err != nil {
-		return err
-	}
-	pool := "POOL"
-	if own, err := agent.LoadConfig(install.AgentFile); err == nil {
-		pool = own.Pools[0].Name
-	}
-	const secret = "within an hour; keep the token secret"
-	switch {
-	case returning != "":
-		a.printResult(i.Text(), "\nOn %s, %s. Add --pool if it was installed anew:\n  tarn setup --rejoin %s", i.Returning, secret, i.Text())
-	case i.Node != "" && len(i.Addresses) > 1:
-		a.printResult(i.Text(), "\nFor automatic failover, on any third machine, %s. A server takes --pool in place of --witness:\n  tarn setup --join %s --witness", secret, i.Text())
-	default:
-		a.printResult(i.Text(), "\nOn the next server, %s:\n  tarn setup --join %s --pool %s", secret, i.Text(), pool)
-	}
-	return nil
 }

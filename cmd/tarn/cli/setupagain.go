@@ -17,7 +17,6 @@ import (
 	"tarn/controlplane"
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
-	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // daemons are the configurations of a machine that is set up; nil for one that it lacks.
@@ -110,7 +109,7 @@ func rejoinNode(ctx context.Context, cfg controlplane.Config, i install.Invitati
 	if err != nil {
 		return err
 	}
-	member, err := isMember(ctx, ca, idIn(cfg.PKIDir), i.Addresses)
+	member, err := isMember(ctx, ca, cfg, i.Addresses)
 	if err != nil {
 		return err
 	}
@@ -129,8 +128,8 @@ func rejoinNode(ctx context.Context, cfg controlplane.Config, i install.Invitati
 	return install.IssueNode(ca, cfg)
 }
 
-// isMember asks the leader, under a certificate of the moment: that of the node may have ended.
-func isMember(ctx context.Context, ca *identity.CA, id string, nodes []string) (bool, error) {
+// isMember calls makeRoom under a certificate of the moment: that of the node may have ended.
+func isMember(ctx context.Context, ca *identity.CA, cfg controlplane.Config, nodes []string) (bool, error) {
 	dir, err := os.MkdirTemp("", "tarn")
 	if err != nil {
 		return false, err
@@ -148,8 +147,7 @@ func isMember(ctx context.Context, ca *identity.CA, id string, nodes []string) (
 		return false, err
 	}
 	defer api.Close()
-	s, err := api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{})
-	return slices.ContainsFunc(s.GetRaftServers(), func(s *tarnv1.RaftServer) bool { return s.GetId() == id }), err
+	return makeRoom(ctx, api, idIn(cfg.PKIDir), cfg.Advertise)
 }
 
 // move gives both daemons another address.

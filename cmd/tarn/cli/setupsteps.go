@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,6 +17,7 @@ import (
 	"tarn/agent"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane"
+	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -47,7 +49,8 @@ func (n *installation) steps(ctx context.Context) ([]step, error) {
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, step{"prepare the NFS server: " + s.NFS, s.PrepareNFS}, writeStep(install.AgentFile, text), n.startAgent())
+		all = append(all, step{"prepare the NFS server: " + s.NFS, s.PrepareNFS}, writeStep(install.AgentFile, text),
+			step{"look for replicas of an earlier installation", recall}, n.startAgent())
 	}
 	if n.founds() {
 		all = append(all, step{"make the share type " + replicatedType + ", and lift the quotas of the project default", n.defaults})
@@ -57,6 +60,15 @@ func (n *installation) steps(ctx context.Context) ([]step, error) {
 
 func writeStep(file, text string) step {
 	return step{"write " + file + "\n" + text, func(context.Context) error { return install.Write(file, text, 0o644) }}
+}
+
+func recall(ctx context.Context) error {
+	d, err := readDaemons()
+	if err != nil {
+		return err
+	}
+	d.agent.Logger = slog.New(slog.DiscardHandler)
+	return agent.RecallAdopted(ctx, *d.agent)
 }
 
 func hasIdentity(dir string) bool { return install.Exists(filepath.Join(dir, identity.CertFile)) }
@@ -126,13 +138,30 @@ func (n *installation) access(ctx context.Context) error {
 	if h, err := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: n.server.Name}); err == nil && h.GetId() != idIn(install.AgentPKI) {
 		return fail(exitRefused, "the cluster has a host %s already, at %s", h.GetName(), h.GetAddress()).next("repeat the command with --name NAME")
 	}
+	_, err = makeRoom(ctx, api, idIn(install.NodePKI), n.server.NodeAddress())
+	return err
+}
+
+// makeRoom removes the node that an earlier installation had at this address, and reports whether
+// the node of this id is a member.
+func makeRoom(ctx context.Context, api *client.Client, id, address string) (member bool, err error) {
 	s, err := api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{})
+	earlier := ""
+	if other := s.GetNode().GetOther(); other.GetSaidOffAt() != nil && (other.GetAddress() == address || other.GetId() == id) {
+		earlier = other.GetId()
+	}
 	for _, m := range s.GetRaftServers() {
-		if m.GetAddress() == n.server.NodeAddress() && m.GetId() != idIn(install.NodePKI) && silentNode(m) { // of an earlier installation
-			_, err = api.Operator.RemoveRaftServer(ctx, &tarnv1.RemoveRaftServerRequest{Id: m.GetId()})
+		if m.GetId() == id {
+			return true, nil
+		}
+		if m.GetAddress() == address && silentNode(m) {
+			earlier = m.GetId()
 		}
 	}
-	return err
+	if earlier != "" {
+		_, err = api.Operator.RemoveRaftServer(ctx, &tarnv1.RemoveRaftServerRequest{Id: earlier})
+	}
+	return false, err
 }
 
 // idIn is the id of the certificate in dir; "" if there is none.

@@ -52,6 +52,9 @@ func CheckStorage(ctx context.Context, cfg agent.Config) (all []Finding) {
 		}
 		all = CheckPools(ctx, pools)
 	}
+	if err := cfg.CheckExports(); err != nil && cfg.Export.Server == "kernel" {
+		all = append(all, Wrong("nfs", "", "%v", err))
+	}
 	return append(all, checkNFS(ctx, cfg.Export), checkFence(cfg.Fence))
 }
 

@@ -61,31 +61,22 @@ func (s Server) NodeConfig() string {
 	return fmt.Sprintf("name = %q\ndata_dir = %q\nadvertise = %q\n%s\n%swait = \"25s\"\n", s.Name, NodeDir, s.NodeAddress(), cluster, leaseTable)
 }
 
-// systemPath matches where an operating system has its own files.
-var systemPath = regexp.MustCompile(`^/($|(boot|etc|opt|root|usr|var)(/|$))`)
-
-// AgentConfig is the text of AgentFile. The helper may take datasets over unless a pool holds a
-// part of the operating system.
+// AgentConfig is the text of AgentFile.
 func (s Server) AgentConfig(ctx context.Context) (string, error) {
 	text := fmt.Sprintf("name = %q\ndata_dir = %q\nadvertise = %q\njoin = %s\navailability_zone = %q\nstorage = \"zfs\"\n",
 		s.Name, AgentDir, net.JoinHostPort(s.Address, "7410"), List(s.Nodes()), s.Zone)
-	adopt := "adopt = true\n"
 	for _, pool := range s.Pools {
-		out, err := output(ctx, toolTime, "zfs", "list", "-H", "-r", "-t", "filesystem", "-o", "mountpoint", pool)
+		out, err := output(ctx, toolTime, "zfs", "list", "-H", "-o", "mountpoint", pool)
 		if err != nil {
 			return "", err
 		}
-		paths := strings.Split(out, "\n")
-		if slices.ContainsFunc(paths, systemPath.MatchString) {
-			adopt = ""
-		}
 		text += fmt.Sprintf("\n[[pool]]\nname = %q\nreplication_domain = \"main\"\n", pool)
-		if paths[0] != "/"+pool { // the helper has to know where replicas are mounted
+		if out != "/"+pool { // the helper has to know where replicas are mounted
 			text += fmt.Sprintf("mountpoint = %q\n", path.Join("/", pool, "tarn"))
 		}
 	}
 	text += map[string]string{"kernel": "\n[export]\nserver = \"kernel\"\n", "ganesha": "\n[export]\nserver = \"ganesha\"\nlisten = \"" + s.nfsAddress() + "\"\n"}[s.NFS]
-	return text + leaseTable + "\n[helper]\nsocket = \"/run/tarn/helper.sock\"\ndeadman_socket = \"/run/tarn-deadman/deadman.sock\"\n" + adopt, nil
+	return text + leaseTable + "\n[helper]\nsocket = \"/run/tarn/helper.sock\"\ndeadman_socket = \"/run/tarn-deadman/deadman.sock\"\nadopt = true\n", nil
 }
 
 func (s Server) nfsAddress() string {

@@ -243,7 +243,9 @@ type AssignmentsRequest struct {
 	// 0 to 60 s.
 	MaxWait *durationpb.Duration `protobuf:"bytes,3,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
 	// The agent has the whole set as of after_revision, and takes what has changed since.
-	TakesChanges  bool `protobuf:"varint,230,opt,name=takes_changes,json=takesChanges,proto3" json:"takes_changes,omitempty"`
+	TakesChanges bool `protobuf:"varint,230,opt,name=takes_changes,json=takesChanges,proto3" json:"takes_changes,omitempty"`
+	// A node that has not applied the log up to this index is unavailable.
+	MinIndex      uint64 `protobuf:"varint,240,opt,name=min_index,json=minIndex,proto3" json:"min_index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -304,6 +306,13 @@ func (x *AssignmentsRequest) GetTakesChanges() bool {
 		return x.TakesChanges
 	}
 	return false
+}
+
+func (x *AssignmentsRequest) GetMinIndex() uint64 {
+	if x != nil {
+		return x.MinIndex
+	}
+	return 0
 }
 
 type AssignmentsResponse struct {
@@ -3024,12 +3033,13 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vrevocations\x18\x03 \x01(\v2\x14.tarn.v1.RevocationsR\vrevocations\"7\n" +
 	"\vRevocations\x12\x10\n" +
 	"\x03ids\x18\x01 \x03(\tR\x03ids\x12\x16\n" +
-	"\x06digest\x18\x02 \x01(\fR\x06digest\"\xb0\x01\n" +
+	"\x06digest\x18\x02 \x01(\fR\x06digest\"\xce\x01\n" +
 	"\x12AssignmentsRequest\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12%\n" +
 	"\x0eafter_revision\x18\x02 \x01(\x04R\rafterRevision\x124\n" +
 	"\bmax_wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\x12$\n" +
-	"\rtakes_changes\x18\xe6\x01 \x01(\bR\ftakesChanges\"\x81\x02\n" +
+	"\rtakes_changes\x18\xe6\x01 \x01(\bR\ftakesChanges\x12\x1c\n" +
+	"\tmin_index\x18\xf0\x01 \x01(\x04R\bminIndex\"\x81\x02\n" +
 	"\x13AssignmentsResponse\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x1c\n" +
 	"\tunchanged\x18\x02 \x01(\bR\tunchanged\x125\n" +

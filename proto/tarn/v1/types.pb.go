@@ -4525,7 +4525,9 @@ type ManageFinding struct {
 	SwitchedOff []string `protobuf:"bytes,11,rep,name=switched_off,json=switchedOff,proto3" json:"switched_off,omitempty"`
 	HasQuota    bool     `protobuf:"varint,240,opt,name=has_quota,json=hasQuota,proto3" json:"has_quota,omitempty"`
 	// The dataset that was found for ManageQuestion.copy_of; empty if there is none.
-	Dataset       string `protobuf:"bytes,241,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	Dataset string `protobuf:"bytes,241,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	// The property acltype, if ACLs are on. Streams do not carry it.
+	AclType       string `protobuf:"bytes,242,opt,name=acl_type,json=aclType,proto3" json:"acl_type,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4647,6 +4649,13 @@ func (x *ManageFinding) GetHasQuota() bool {
 func (x *ManageFinding) GetDataset() string {
 	if x != nil {
 		return x.Dataset
+	}
+	return ""
+}
+
+func (x *ManageFinding) GetAclType() string {
+	if x != nil {
+		return x.AclType
 	}
 	return ""
 }
@@ -7594,7 +7603,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"created_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x14\n" +
 	"\x05holds\x18\x04 \x03(\tR\x05holds\x12\x16\n" +
-	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xc5\x03\n" +
+	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xe1\x03\n" +
 	"\rManageFinding\x12\x1a\n" +
 	"\bobstacle\x18\x01 \x01(\tR\bobstacle\x12\x1d\n" +
 	"\n" +
@@ -7612,7 +7621,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	" \x01(\tR\frenamedBelow\x12!\n" +
 	"\fswitched_off\x18\v \x03(\tR\vswitchedOff\x12\x1c\n" +
 	"\thas_quota\x18\xf0\x01 \x01(\bR\bhasQuota\x12\x19\n" +
-	"\adataset\x18\xf1\x01 \x01(\tR\adataset\"\xb6\x01\n" +
+	"\adataset\x18\xf1\x01 \x01(\tR\adataset\x12\x1a\n" +
+	"\bacl_type\x18\xf2\x01 \x01(\tR\aaclType\"\xb6\x01\n" +
 	"\vBaseFinding\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\tR\x04base\x12B\n" +

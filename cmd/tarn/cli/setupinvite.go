@@ -1,0 +1,84 @@
+package cli
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"tarn/agent"
+	"tarn/cmd/tarn/install"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// invite prints the command for another machine. While a node is awaited that can only be this one.
+func (c *setupCmd) invite(ctx context.Context, a *app) error {
+	api, err := a.client()
+	if err != nil {
+		return err
+	}
+	s, err := (&statusCmd{}).ask(ctx, api)
+	switch other := s.GetNode().GetOther(); {
+	case other.GetSaidOffAt() == nil || c.Returning != "":
+	case strings.EqualFold(c.Lost, other.GetName()):
+		_, err = api.Operator.RemoveRaftServer(ctx, &tarnv1.RemoveRaftServerRequest{Id: other.GetId()})
+	default:
+		return fail(exitRefused, "no other server can join before %s is back", other.GetName()).
+			next("if it will never run again as it is, add --lost %s; if it was installed anew, --returning %[1]s", other.GetName())
+	}
+	if err != nil {
+		return err
+	}
+	return a.printInvitation(ctx, c.Returning)
+}
+
+// invite makes the tokens for another machine. It gets a control-plane node unless four run: the
+// fourth may replace one of three.
+func (a *app) invite(ctx context.Context, returning string) (i install.Invitation, err error) {
+	api, err := a.client()
+	if err != nil {
+		return i, err
+	}
+	s, err := (&statusCmd{}).ask(ctx, api)
+	if err != nil {
+		return i, err
+	}
+	host, err := api.Operator.CreateJoinToken(ctx, &tarnv1.CreateJoinTokenRequest{Role: "agent", NodeId: returning})
+	i = install.Invitation{Host: host.GetToken(), Addresses: addressesOf(s.GetRaftServers())}
+	if err == nil && returning != "" {
+		var h *tarnv1.Host
+		h, err = api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: returning})
+		i.Returning = h.GetName()
+	}
+	if running := slices.DeleteFunc(s.GetRaftServers(), silentNode); err != nil || len(running) >= 4 {
+		return i, err
+	}
+	node, err := api.Operator.CreateJoinToken(ctx, &tarnv1.CreateJoinTokenRequest{Role: "control"})
+	i.Node = node.GetToken()
+	return i, err
+}
+
+func silentNode(s *tarnv1.RaftServer) bool {
+	return !s.GetLeader() && (s.GetLastContact() == nil || s.GetLastContact().AsDuration() > 10*time.Second)
+}
+
+func (a *app) printInvitation(ctx context.Context, returning string) error {
+	i, err := a.invite(ctx, returning)
+	if err != nil {
+		return err
+	}
+	pool := "POOL"
+	if own, err := agent.LoadConfig(install.AgentFile); err == nil {
+		pool = own.Pools[0].Name
+	}
+	const secret = "within an hour; keep the token secret"
+	switch {
+	case returning != "":
+		a.printResult(i.Text(), "\nOn %s, %s. Add --pool if it was installed anew:\n  tarn setup --rejoin %s", i.Returning, secret, i.Text())
+	case i.Node != "" && len(i.Addresses) == 2:
+		a.printResult(i.Text(), "\nFor automatic failover, on any third machine, %s. A server takes --pool in place of --witness:\n  tarn setup --join %s --witness", secret, i.Text())
+	default:
+		a.printResult(i.Text(), "\nOn the next server, %s:\n  tarn setup --join %s --pool %s", secret, i.Text(), pool)
+	}
+	return nil
+}
