@@ -81,7 +81,7 @@ func RunHelper(ctx context.Context, cfg Config, o HelperOptions) error {
 		return err
 	}
 	o.Serving()
-	log.Info("helper serves", "socket", socket, "uid", uid, "policy", serve.Policy)
+	log.Info("helper serves", "socket", socket, "uid", uid, "pools", serve.Policy.Pools, "base", serve.Policy.Base)
 	group.Go(func() error { return privsep.NewServer(serve).Run(ctx, listener) })
 	return group.Wait()
 }

@@ -166,6 +166,9 @@ func (h *Host) Clone(ctx context.Context, snapshot, name string, props map[strin
 		return err
 	}
 	_, err = h.run(ctx, "clone", name, append(args, snapshot, name)...)
+	if err == nil && h.isFuse() && props[PropCanMount] != "on" { // zfs-fuse mounts it in spite of noauto
+		return h.Unmount(ctx, name, false)
+	}
 	return err
 }
 

@@ -51,7 +51,7 @@ func (w *Worker) putAside(ctx context.Context) error {
 	if err := e.Rename(ctx, w.l.dataset(), name); err != nil {
 		return err
 	}
-	w.s.diverged, w.s.heldLast = nil, 0
+	w.s.diverged, w.s.heldLast, w.s.pathTried = nil, 0, false
 	w.mu.Lock()
 	w.view.clock.reset()
 	w.mu.Unlock()
@@ -118,6 +118,11 @@ func (w *Worker) rebase(ctx context.Context) error {
 // finishAside records data put aside as a divergent copy: kept until somebody
 // purges it by name.
 func (w *Worker) finishAside(ctx context.Context) error {
+	if moved := *w.s.f.moved; local(moved, markWas) != "" { // mounted at its clients' path, it would hide the replica
+		if err := ignore(w.cfg.Engine.Inherit(ctx, moved.Name, zfs.PropMountpoint), zfs.ErrUnsupported); err != nil {
+			return fmt.Errorf("give up the replica's path: %w", err)
+		}
+	}
 	return w.cfg.Engine.Set(ctx, w.s.f.moved.Name, map[string]string{
 		markRole: roleDivergent, markOp: noOp, markSince: time.Now().UTC().Format(time.RFC3339), markBase: w.s.f.common().String(),
 		markEpoch:     strconv.FormatUint(w.s.wroteUnder(marksOf(*w.s.f.moved)), 10),

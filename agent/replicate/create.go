@@ -21,7 +21,11 @@ func (w *Worker) create(ctx context.Context) error {
 	}
 	maps.Copy(props, secret)
 	w.s.released = true // nobody can have it open yet
-	return w.cfg.Engine.Create(ctx, w.l.dataset(), props, true)
+	if err := w.cfg.Engine.Create(ctx, w.l.dataset(), props, true); err != nil {
+		return err
+	}
+	w.s.export = &exportState{} // its path is new
+	return nil
 }
 
 // cloneLocal starts a share from a snapshot of another one on this pool.

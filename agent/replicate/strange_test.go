@@ -105,6 +105,9 @@ func managedStaysManaged(t *testing.T, on maker) {
 	if a.mem != nil && ds.Mountpoint != path || local(ds, markFrom) != foreignName || local(ds, markWas) == "" {
 		t.Errorf("mounted at %s, was at %s; marks %v", ds.Mountpoint, path, ds.User)
 	}
+	if aside, _, _ := a.fs.Peek(a.report().GetDivergentCopies()[0].GetDataset()); aside.Name == "" || aside.Mountpoint == path {
+		t.Errorf("the divergent copy %q has the path %s", aside.Name, aside.Mountpoint)
+	}
 }
 
 // TestManagedSentAgainStaysManaged: the same where nothing is in common and everything is

@@ -73,6 +73,13 @@ func fromState(err *raftfsm.Error) *connect.Error {
 	return connect.NewError(connect.CodeInternal, fmt.Errorf("state refused the request: code %v", err.Code))
 }
 
+// shortlyUnavailable refuses a request that is worth repeating in a second.
+func shortlyUnavailable(err error) *connect.Error {
+	refusal := connect.NewError(connect.CodeUnavailable, err)
+	refusal.Meta().Set(client.RetryAfterHeader, "1")
+	return refusal
+}
+
 // fromCluster translates what the log and the clock answered.
 func fromCluster(err error, requestID string) *connect.Error {
 	if other, ok := errors.AsType[*consensus.NotLeaderError](err); ok {
@@ -80,9 +87,9 @@ func fromCluster(err error, requestID string) *connect.Error {
 	}
 	switch {
 	case errors.Is(err, consensus.ErrUnknownOutcome):
-		return connect.NewError(connect.CodeUnavailable, errors.New("outcome unknown, retry with the same id"))
+		return shortlyUnavailable(errors.New("outcome unknown, retry with the same id"))
 	case errors.Is(err, consensus.ErrNotRunning), errors.Is(err, consensus.ErrBusy):
-		return connect.NewError(connect.CodeUnavailable, errors.New("node cannot take the request now, retry"))
+		return shortlyUnavailable(errors.New("node cannot take the request now, retry"))
 	case errors.Is(err, consensus.ErrConflict):
 		return connect.NewError(connect.CodeFailedPrecondition, err)
 	case errors.Is(err, identity.ErrToken):

@@ -59,9 +59,7 @@ func newRelay(transport http.RoundTripper, log *slog.Logger) *relay {
 
 // noAnswer is the refusal of a request that was to be passed on.
 func noAnswer(err error) *connect.Error {
-	refusal := connect.NewError(connect.CodeUnavailable, fmt.Errorf("no answer from the leader, repeat the request with the same ids: %w", err))
-	refusal.Meta().Set(client.RetryAfterHeader, "1")
-	return refusal
+	return shortlyUnavailable(fmt.Errorf("no answer from the leader, repeat the request with the same ids: %w", err))
 }
 
 type relayKey struct{}

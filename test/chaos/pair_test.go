@@ -40,7 +40,8 @@ func TestChaosOfTwoServers(t *testing.T) {
 // all of them after the takeover.
 func (r *run) serverDies(number int) error {
 	ctx, node, host := r.t.Context(), fmt.Sprint("control", number), fmt.Sprint("agent", number)
-	if err := eventually(ctx, patience, r.well); err != nil {
+	anywhere := func(*tarnv1.Replica) bool { return true }
+	if err := errors.Join(eventually(ctx, patience, r.well), r.allWritten(time.Now(), anywhere)); err != nil {
 		return err
 	}
 	for _, name := range []string{host, node} {
@@ -56,7 +57,7 @@ func (r *run) serverDies(number int) error {
 	if out, err := takeover.CombinedOutput(); err != nil {
 		return fmt.Errorf("takeover: %w\n%s", err, out)
 	}
-	return r.allWritten(time.Now(), func(*tarnv1.Replica) bool { return true })
+	return r.allWritten(time.Now(), anywhere)
 }
 
 func (r *run) allWritten(since time.Time, counts func(owner *tarnv1.Replica) bool) error {

@@ -50,6 +50,9 @@ func testPromote(t *testing.T, s *suite) {
 	fails(t, s.Host.Promote(ctx, ds), zfs.ErrInvalid)
 	clone := s.Source + "/c"
 	ok(t, s.Host.Clone(ctx, ds+"@2", clone, nil))
+	if s.get(t, clone).Mounted {
+		t.Error("a clone with canmount=noauto is mounted")
+	}
 	s.snap(t, clone+"@1")
 	fails(t, s.Host.Promote(ctx, clone), zfs.ErrExists)
 	ok(t, s.Host.DestroySnapshots(ctx, clone, "1"))

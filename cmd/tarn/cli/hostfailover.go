@@ -37,7 +37,7 @@ func (c *hostFailover) Run(ctx context.Context, a *app, api *client.Client) erro
 			next("`tarn host drain %s --wait` moves them", lost.GetHostName())
 	}
 	plan := c.plan(lost)
-	if err := plan.print(a); err != nil || c.DryRun {
+	if err := plan.print(a, c.AttestHostIsDown); err != nil || c.DryRun {
 		return err
 	}
 	if len(plan.going) > 0 {
@@ -110,7 +110,7 @@ func failoverLoss(s *tarnv1.ShareFailover) string {
 	return text
 }
 
-func (p *failoverPlan) print(a *app) error {
+func (p *failoverPlan) print(a *app, attested bool) error {
 	name := p.lost.GetHostName()
 	fmt.Fprintf(a.stderr, "host %s has not been heard of for %s", name, shortDuration(p.lost.GetSilentFor().AsDuration()))
 	if len(p.lost.GetShares()) == 0 {
@@ -122,13 +122,16 @@ func (p *failoverPlan) print(a *app) error {
 		return shareFailoverView.printList(a, a.stdout, p.lost.GetShares())
 	}
 	fmt.Fprintf(a.stderr, ". Force takes over %d of its %s %s; what they took after the host was last heard of is lost as well.\n",
-		len(p.going), counted(len(p.lost.GetShares()), "share"), takeoverTime(p.lost))
+		len(p.going), counted(len(p.lost.GetShares()), "share"), takeoverTime(p.lost, attested))
 	return shareFailoverView.printList(a, a.stdout, p.lost.GetShares())
 }
 
-func takeoverTime(lost *tarnv1.PreviewFailoverResponse) string {
+func takeoverTime(lost *tarnv1.PreviewFailoverResponse, attested bool) string {
 	switch lost.GetMissingProof() {
 	case tarnv1.MissingProof_MISSING_PROOF_ATTESTATION:
+		if attested {
+			return "on your word that it is off"
+		}
 		return "when somebody has made sure that it is off"
 	case tarnv1.MissingProof_MISSING_PROOF_STONITH:
 		return "when the configured command has switched it off"
