@@ -30,15 +30,15 @@ func TestStandingRightOutlastsTheControlPlane(t *testing.T) {
 }
 
 func TestDeadmanGuardsTheEndOfAStandingRight(t *testing.T) {
-	for name, end := range map[string]func(*world){
-		"revoked":    func(w *world) { w.leader.set(func(l *leader) { l.deny["a"] = true }) },
-		"reassigned": func(w *world) { w.Want(nil) },
-		"replaced": func(w *world) {
+	for name, end := range map[string]func(*testing.T, *world){
+		"revoked":    func(_ *testing.T, w *world) { w.leader.set(func(l *leader) { l.deny["a"] = true }) },
+		"reassigned": func(_ *testing.T, w *world) { w.Want(nil) },
+		"replaced": func(t *testing.T, w *world) {
 			w.leader.set(func(l *leader) { l.err = errors.New("refused") })
 			synctest.Wait()
 			w.EndStanding(t.Context())
 		},
-		"leased again": func(w *world) {
+		"leased again": func(_ *testing.T, w *world) {
 			w.leader.set(func(l *leader) { l.standing = false })
 			time.Sleep(2 * every)
 			w.leader.set(func(l *leader) { l.err = errors.New("no leader") })
@@ -46,7 +46,7 @@ func TestDeadmanGuardsTheEndOfAStandingRight(t *testing.T) {
 	} {
 		inBubble(t, func(t *testing.T, w *world) {
 			w.stand(t)
-			end(w)
+			end(t, w)
 			time.Sleep(span)
 			w.expect(t, "a", 1, false, name)
 			if at := w.guard.deadline(share("a", 1).Target); at == 0 || at > w.now() {
