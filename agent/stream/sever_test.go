@@ -32,6 +32,8 @@ func TestSevered(t *testing.T) {
 			}
 			begun <- struct{}{}
 			<-req.Context().Done() // a stream, or a poll, that would go on for ever
+			// A return would end the body properly, and a client that is closing may still read that.
+			panic(http.ErrAbortHandler)
 		})
 	})
 	conf := r.client.cfg.TLS
