@@ -58,6 +58,11 @@ func (l *leader) RenewLease(ctx context.Context, req *tarnv1.RenewLeaseRequest) 
 	if wrong {
 		resp.Nonce++
 	}
+	// Timers of a bubble share one context of the race detector, which can crash when two
+	// goroutines each run a timer that is due at once (unlockAndRun in runtime/time.go).
+	if delay == 0 {
+		return resp, err
+	}
 	select {
 	case <-time.After(delay):
 	case <-ctx.Done():

@@ -18,8 +18,9 @@ func propertiesSurviveARebase(t *testing.T, on maker) {
 	a.write("one\n")
 	c.until("in sync", inSync(a, b))
 	c.must(b.fs.Set(t.Context(), b.dataset(), b.administered()))
+	b.kill() // ZFS would put a stream that is under way on top of a snapshot without changes
 	c.must(b.fs.Snapshot(t.Context(), b.dataset()+"@by-hand"))
-	b.worker.Look()
+	b.start()
 	a.write("two\n")
 	c.until("put aside", func() bool { return len(b.report().GetDivergentCopies()) == 1 && inSync(a, b)() })
 	b.keptWhatWasSet("a clone")
