@@ -68,7 +68,7 @@ func fromState(err *raftfsm.Error) *connect.Error {
 		}
 		return withDetail(connect.CodeResourceExhausted, err, err.Quota)
 	case raftfsm.Halted:
-		return connect.NewError(connect.CodeUnavailable, errors.New("this node has stopped applying the log, ask another"))
+		return shortlyUnavailable(errors.New("this node has stopped applying the log, ask another"))
 	}
 	return connect.NewError(connect.CodeInternal, fmt.Errorf("state refused the request: code %v", err.Code))
 }
@@ -98,7 +98,7 @@ func fromCluster(err error, requestID string) *connect.Error {
 		return connect.NewError(connect.CodeDeadlineExceeded, errors.New("request ran out of time"))
 	case errors.Is(err, context.Canceled):
 		// A caller that has gone hears nothing: who hears this was cut off by the node's end.
-		return connect.NewError(connect.CodeUnavailable, errors.New("the node is stopping and the outcome unknown, retry with the same id"))
+		return shortlyUnavailable(errors.New("the node is stopping and the outcome unknown, retry with the same id"))
 	}
 	return connect.NewError(connect.CodeInternal, fmt.Errorf("internal error; the log has it under request id %s", requestID))
 }
