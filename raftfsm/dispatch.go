@@ -25,6 +25,14 @@ func (tx *txn) apply(cmd *raftv1.Command) (proto.Message, *Error) {
 		return answer(tx.putShareType(v.PutShareType))
 	case *raftv1.Command_DeleteShareType:
 		return nil, tx.deleteShareType(v.DeleteShareType)
+	case *raftv1.Command_PutAddressPool:
+		return answer(tx.putAddressPool(v.PutAddressPool))
+	case *raftv1.Command_DeleteAddressPool:
+		return nil, tx.deleteAddressPool(v.DeleteAddressPool.GetId())
+	case *raftv1.Command_PutShareNetwork:
+		return answer(tx.putShareNetwork(v.PutShareNetwork))
+	case *raftv1.Command_DeleteShareNetwork:
+		return nil, tx.deleteShareNetwork(v.DeleteShareNetwork.GetId())
 	case *raftv1.Command_PutQuota:
 		return answer(tx.putQuota(v.PutQuota))
 	case *raftv1.Command_ResetQuota:

@@ -168,6 +168,10 @@ func putRecord(o *raftv1.KeptOutcome, record proto.Message) {
 		o.Record = &raftv1.KeptOutcome_Snapshot{Snapshot: r}
 	case *tarnv1.AccessRule:
 		o.Record = &raftv1.KeptOutcome_AccessRule{AccessRule: r}
+	case *tarnv1.AddressPool:
+		o.Record = &raftv1.KeptOutcome_AddressPool{AddressPool: r}
+	case *tarnv1.ShareNetwork:
+		o.Record = &raftv1.KeptOutcome_ShareNetwork{ShareNetwork: r}
 	case *tarnv1.Lock:
 		o.Record = &raftv1.KeptOutcome_Lock{Lock: r}
 	case *tarnv1.QuotaLimits:

@@ -72,7 +72,7 @@ func (s *state) ProjectShare(share *tarnv1.Share) *tarnv1.Share {
 	clearShareOutput(out)
 	r := s.chosen(share)
 	out.Status, out.AvailabilityZone, out.Host = shownStatus(share, r), r.GetAvailabilityZone(), r.GetHost()
-	out.Progress = progressOf(r)
+	out.Progress, out.ShareServerId = progressOf(r), r.GetShareServer().GetId()
 	states := 0
 	rules := tarnv1.AccessRulesStatus_ACCESS_RULES_STATUS_ACTIVE
 	for _, r := range s.ReplicasOfShare(share.GetId()) {

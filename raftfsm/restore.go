@@ -148,6 +148,10 @@ func (l *loader) record(b []byte) error {
 		mutable(l.tx.own, &l.tx.s.types).put(r.ShareType)
 	case *raftv1.SnapshotRecord_Host:
 		mutable(l.tx.own, &l.tx.s.hosts).put(r.Host)
+	case *raftv1.SnapshotRecord_AddressPool:
+		mutable(l.tx.own, &l.tx.s.addressPools).put(r.AddressPool)
+	case *raftv1.SnapshotRecord_ShareNetwork:
+		mutable(l.tx.own, &l.tx.s.networks).put(r.ShareNetwork)
 	case *raftv1.SnapshotRecord_Share:
 		l.share(r.Share)
 	case *raftv1.SnapshotRecord_Replica:

@@ -107,6 +107,12 @@ func (s *state) records() iter.Seq[*raftv1.SnapshotRecord] {
 		}) && emit(s.hosts, func(r *tarnv1.Host) bool {
 			rec.Record = &raftv1.SnapshotRecord_Host{Host: r}
 			return yield(rec)
+		}) && emit(s.addressPools, func(r *tarnv1.AddressPool) bool {
+			rec.Record = &raftv1.SnapshotRecord_AddressPool{AddressPool: r}
+			return yield(rec)
+		}) && emit(s.networks, func(r *tarnv1.ShareNetwork) bool {
+			rec.Record = &raftv1.SnapshotRecord_ShareNetwork{ShareNetwork: r}
+			return yield(rec)
 		}) && emit(s.shares, func(r *tarnv1.Share) bool {
 			rec.Record = &raftv1.SnapshotRecord_Share{Share: r}
 			return yield(rec)

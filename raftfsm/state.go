@@ -38,6 +38,9 @@ type state struct {
 	outcomes  *table[raftv1.KeptOutcome]
 	removals  *table[tarnv1.PurgeOrder]
 
+	addressPools *table[tarnv1.AddressPool]
+	networks     *table[tarnv1.ShareNetwork]
+
 	// Derived from the tables above in the same transaction, rebuilt by Restore.
 	outcomeBytes int
 	usage        *table[usageRow]
@@ -61,9 +64,14 @@ const (
 	shareByType     = 2
 	shareBySnapshot = 3
 	sharePublic     = 4
+	shareByAddress  = 5
 
-	replicaByShare = 1
-	replicaByHost  = 2
+	replicaByShare  = 1
+	replicaByHost   = 2
+	replicaBySubnet = 3
+
+	addressPoolByName = 1
+	networkByProject  = 1
 
 	snapshotByShare   = 1
 	snapshotByProject = 2
@@ -105,11 +113,15 @@ func (s *state) initRecords(own *token) {
 		by((*tarnv1.Share).GetShareTypeId, (*tarnv1.Share).GetId),
 		sparse(by((*tarnv1.Share).GetSnapshotId, (*tarnv1.Share).GetId),
 			func(r *tarnv1.Share) bool { return r.GetSnapshotId() != "" }),
-		sparse(by((*tarnv1.Share).GetId), (*tarnv1.Share).GetIsPublic))
+		sparse(by((*tarnv1.Share).GetId), (*tarnv1.Share).GetIsPublic),
+		sparse(by(addressPoolOf, (*tarnv1.Share).GetId), func(r *tarnv1.Share) bool { return r.GetServiceAddress() != nil }))
 	s.replicas = newTable(own,
 		by((*tarnv1.Replica).GetId),
 		by((*tarnv1.Replica).GetShareId, (*tarnv1.Replica).GetId),
-		by((*tarnv1.Replica).GetHostId, (*tarnv1.Replica).GetId))
+		by((*tarnv1.Replica).GetHostId, (*tarnv1.Replica).GetId),
+		sparse(by(subnetOf, (*tarnv1.Replica).GetId), func(r *tarnv1.Replica) bool { return r.GetShareServer() != nil }))
+	s.addressPools = newTable(own, by((*tarnv1.AddressPool).GetId), by((*tarnv1.AddressPool).GetName))
+	s.networks = newTable(own, by((*tarnv1.ShareNetwork).GetId), by((*tarnv1.ShareNetwork).GetProjectId, (*tarnv1.ShareNetwork).GetId))
 	s.snapshots = newTable(own,
 		by((*tarnv1.Snapshot).GetId),
 		by((*tarnv1.Snapshot).GetShareId, (*tarnv1.Snapshot).GetId),

@@ -185,6 +185,9 @@ func (tx *txn) checkPromotable(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.Pro
 	if h, ok := tx.s.Host(r.GetHostId()); planned && tx.s.minVersion > baseVersion && ok && h.GetState() == tarnv1.HostState_HOST_STATE_DOWN {
 		return refuse(FailedPrecondition, "id", "the host of replica %s is down, so that it cannot take over; nothing was stopped: promote another replica", r.GetId())
 	}
+	if why := tx.s.ReplicaUnreachable(s, r); why != "" && planned && preparing(s) == nil {
+		return refuse(FailedPrecondition, "id", "clients would not reach replica %s: %s; nothing was stopped: correct that, or promote another replica", r.GetId(), why)
+	}
 	return checkTarget(r, c.GetAllowOutOfSync())
 }
 

@@ -60,6 +60,9 @@ func (tx *txn) createReplica(c *raftv1.CreateReplica) (*tarnv1.Replica, *Error) 
 	if err := tx.addInstances(s, asked.GetId(), c.GetSnapshotInstanceIds()); err != nil {
 		return nil, err
 	}
+	if err := tx.connectReplica(s, asked, host); err != nil {
+		return nil, err
+	}
 	r := tx.newReplica(asked, s, host)
 	r.ReplicaState = tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC
 	r.CastRulesToReadonly = readable(s)

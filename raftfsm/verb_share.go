@@ -47,6 +47,9 @@ func (tx *txn) createShare(c *raftv1.CreateShare) (*tarnv1.Share, *Error) {
 	if exists {
 		return nil, refuseForeign()
 	}
+	if err := tx.connectShare(share, replica, host); err != nil {
+		return nil, err
+	}
 	tx.storeNewShare(share, replica, host)
 	return share, nil
 }
@@ -189,7 +192,7 @@ func (tx *txn) newReplica(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host
 		Id: asked.GetId(), ShareId: s.GetId(), ProjectId: s.GetProjectId(),
 		Status: tarnv1.Status_STATUS_CREATING, AvailabilityZone: tx.zoneOf(h, asked.GetPool()),
 		Host: fullName(h, asked.GetPool()), HostId: h.GetId(), Pool: asked.GetPool(),
-		CreatedAt: tx.now, Metadata: asked.GetMetadata(), ManagedFrom: asked.GetManagedFrom(),
+		CreatedAt: tx.now, Metadata: asked.GetMetadata(), ManagedFrom: asked.GetManagedFrom(), ShareServer: asked.GetShareServer(),
 	}
 	if r.GetManagedFrom() != "" {
 		r.Status = tarnv1.Status_STATUS_MANAGE_STARTING
@@ -204,7 +207,7 @@ func fullName(h *tarnv1.Host, pool string) string {
 
 func clearShareOutput(s *tarnv1.Share) {
 	s.Status, s.AvailabilityZone, s.Host, s.HasReplicas = 0, "", "", false
-	s.AccessRulesStatus, s.Progress, s.ExportLocations = 0, "", nil
+	s.AccessRulesStatus, s.Progress, s.ExportLocations, s.ShareServerId = 0, "", nil, ""
 }
 
 func (tx *txn) updateShare(c *raftv1.UpdateShare) (*tarnv1.Share, *Error) {

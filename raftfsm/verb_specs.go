@@ -49,7 +49,7 @@ func (tx *txn) setShareSpecs(c *raftv1.SetShareSpecs) (*tarnv1.Share, *Error) {
 	if err != nil {
 		return nil, err
 	}
-	if squashed := old.GetExtraSpecs()[specSquash] != next.GetExtraSpecs()[specSquash]; squashed || old.GetReplicationType() != next.GetReplicationType() {
+	if specsDiffer(old, next, specSquash, specAddress, specAddressPool) || old.GetReplicationType() != next.GetReplicationType() {
 		next.AccessRevision = tx.s.index // hosts apply the rules again
 	}
 	next = tx.saveShare(old, next)
@@ -73,6 +73,9 @@ func (tx *txn) promised(c *raftv1.SetShareSpecs) (old, next *tarnv1.Share, err *
 		return nil, nil, err
 	}
 	if err := tx.checkReplicationChange(old, next); err != nil {
+		return nil, nil, err
+	}
+	if err := tx.readdress(old, next); err != nil {
 		return nil, nil, err
 	}
 	n := int64(tx.s.countReplicas(old.GetId()))
@@ -125,4 +128,8 @@ func (tx *txn) recast(s *tarnv1.Share) {
 func (v *View) PlanShareSpecs(c *raftv1.SetShareSpecs) (*tarnv1.Share, *Error) {
 	_, next, err := begin(v.state).promised(c)
 	return next, err
+}
+
+func specsDiffer(a, b *tarnv1.Share, keys ...string) bool {
+	return slices.ContainsFunc(keys, func(key string) bool { return a.GetExtraSpecs()[key] != b.GetExtraSpecs()[key] })
 }

@@ -25,7 +25,7 @@ const (
 	// Version7 has extra specs of single shares, forced promotions that begin as planned ones,
 	// losses that are kept, orders to destroy replicas' data, zones of pools, people who are more
 	// than their names, and shares that are locked, deleted softly, reverted or served in isolation.
-	// It bounds what one thing of a member's can hold.
+	// It has address pools and share networks. It bounds what one thing of a member's can hold.
 	Version7 = 7
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version7
@@ -53,7 +53,8 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 	case *raftv1.Command_CommitProof:
 		return versionWith(false, slices.ContainsFunc(v.CommitProof.GetLoss().GetLostSnapshots(), (*tarnv1.LostSnapshot).GetReplicated))
 	case *raftv1.Command_CreateShare:
-		return versionWith(len(v.CreateShare.GetShare().GetOwnSpecKeys()) > 0, v.CreateShare.GetReplica().GetManagedFrom() != "")
+		s := v.CreateShare.GetShare()
+		return versionWith(len(s.GetOwnSpecKeys()) > 0 || WantsAddress(s), v.CreateShare.GetReplica().GetManagedFrom() != "")
 	case *raftv1.Command_PutUser:
 		return versionWith(v.PutUser.GetRenew(), true)
 	case *raftv1.Command_RegisterHost:

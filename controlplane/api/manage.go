@@ -48,6 +48,9 @@ func planManaged(v *raftfsm.View, who gate.Caller, req *tarnv1.ManageShareReques
 	if err != nil {
 		return nil, nil, err
 	}
+	if specs.DriverHandlesShareServers {
+		return nil, nil, gate.Refused("share_type", "a dataset cannot be taken into a share network; choose a type with %s=false", schedule.ServersKey)
+	}
 	if req.GetSizeGib() > 0 {
 		if err := fitsSpecs(specs, create, nil); err != nil {
 			return nil, nil, err
@@ -57,7 +60,7 @@ func planManaged(v *raftfsm.View, who gate.Caller, req *tarnv1.ManageShareReques
 	cmd := &raftv1.Command{Verb: &raftv1.Command_CreateShare{CreateShare: &raftv1.CreateShare{Share: share, Replica: replica}}}
 	return cmd, &schedule.Request{
 		ShareProto: share.GetShareProto(), ExtraSpecs: share.GetExtraSpecs(), ReplicationType: specs.ReplicationType,
-		OnlyHost: place, InPlace: true,
+		OnlyHost: place, InPlace: true, Unreachable: v.Unreachable(share),
 	}, nil
 }
 

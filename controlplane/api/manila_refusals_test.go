@@ -233,6 +233,6 @@ func TestManilaSpellings(t *testing.T) {
 		{admin, "PUT", "/v2/shares/SHARE", `{"share": {"display_name": null, "is_public": true}}`, ok, " name:<nil>"},
 		{stranger, "GET", "/v2/shares/SHARE/export_locations", "", ok, ""},
 		{admin, "POST", "/v2/shares", `{"share": {"size": 1, "share_proto": "NFS", "share_type": "web", "share_network_id": "", "availability_zone": "x"}}`, http.StatusNotFound, "zone x"},
-		{admin, "GET", "/v2/share-networks/x/subnets", "", http.StatusNotFound, "share servers"},
+		{admin, "GET", "/v2/share-networks/x/subnets", "", http.StatusNotFound, "share network"},
 	}, "SHARE", share, "SNAP", snapshot)
 }

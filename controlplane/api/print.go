@@ -21,7 +21,7 @@ func printShare(v *raftfsm.View, who gate.Caller, s *tarnv1.Share) *tarnv1.Share
 	out := v.ProjectShare(s)
 	out.ExportLocations = visibleLocations(who, out.GetExportLocations())
 	if !who.IsOperator() {
-		out.Host = ""
+		out.Host, out.ShareServerId = "", ""
 		if f := out.GetFencing(); f != nil {
 			f.ProofDetail, f.Attestation = "", ""
 			for _, u := range f.GetUnknownReplicas() {
@@ -60,6 +60,9 @@ func printReplica(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica, observed 
 // hideHost blanks whatever names machines and pools.
 func hideHost(r *tarnv1.Replica) {
 	r.Host, r.HostId, r.Pool, r.ManagedFrom = "", "", "", ""
+	if r.GetShareServer() != nil {
+		r.ShareServer.Id = ""
+	}
 	r.Error = forUsers(r.GetError())
 	if r.GetObserved() != nil {
 		r.Observed.Mountpoint, r.Observed.KeyFile = "", ""

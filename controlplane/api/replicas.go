@@ -44,6 +44,9 @@ func planReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequ
 	if share.GetIsSoftDeleted() {
 		return nil, nil, gate.Refused("share_id", "the share was deleted softly; `tarn share restore %s` brings it back", share.GetId())
 	}
+	if err := checkSubnet(v, share, req.GetAvailabilityZone()); err != nil {
+		return nil, nil, err
+	}
 	siblings := v.ReplicasOfShare(share.GetId())
 	active, err := activeOf(share, siblings)
 	if err != nil {
@@ -66,6 +69,7 @@ func planReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequ
 		InPlace:          req.GetFromDataset() != "",
 		Active:           &schedule.PoolRef{HostID: active.GetHostId(), Pool: active.GetPool()},
 		Existing:         existing(siblings),
+		Unreachable:      v.Unreachable(share),
 	}, nil
 }
 

@@ -26,7 +26,7 @@ func (s *shares) CreateShare(ctx context.Context, req *tarnv1.CreateShareRequest
 	who := gate.From(ctx)
 	made, err := record[*tarnv1.Share](s.placed(ctx, func(v *raftfsm.View) (*raftv1.Command, *schedule.Request, error) {
 		if old, ok := v.Share(req.GetId()); ok && who.MayWrite(old.GetProjectId()) {
-			return nil, nil, again("share", old, v.SameShare(old, askedShare(who, req), ""))
+			return nil, nil, again("share", old, v.SameShare(old, askedShare(who, req), "") && inNetwork(v, old, req.GetShareNetwork()))
 		}
 		return planShare(v, who, req)
 	}))
@@ -50,6 +50,9 @@ func planShare(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest)
 	if err := fitsSpecs(specs, req, origin); err != nil {
 		return nil, nil, err
 	}
+	if err := joinNetwork(v, who, share, req, origin); err != nil {
+		return nil, nil, err
+	}
 	cmd := &raftv1.Command{Verb: &raftv1.Command_CreateShare{CreateShare: &raftv1.CreateShare{
 		Share: share, Replica: &tarnv1.Replica{Id: newID()},
 	}}}
@@ -61,6 +64,7 @@ func planShare(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest)
 		AvailabilityZone: req.GetAvailabilityZone(),
 		OnlyHost:         req.GetOnlyHost(),
 		SnapshotPools:    poolsWithSnapshot(v, origin),
+		Unreachable:      v.Unreachable(share),
 	}, nil
 }
 

@@ -29,7 +29,10 @@ type facts struct {
 	// guests are replicas of other shares that are being made from a snapshot of this one.
 	guests []*tarnv1.Replica
 	clone  *tarnv1.CloneSource
-	host   func(id string) (*tarnv1.Host, bool)
+	// pool or network is where the share's addresses are from; both may be nil.
+	pool    *tarnv1.AddressPool
+	network *tarnv1.ShareNetwork
+	host    func(id string) (*tarnv1.Host, bool)
 	// holds reports that a replica has a record of a snapshot.
 	holds func(replicaID, snapshotID string) bool
 }
@@ -169,6 +172,10 @@ func (f *facts) wanted(r *tarnv1.Replica) (keep, remove []*tarnv1.WantedSnapshot
 func (f *facts) exports(r *tarnv1.Replica, role tarnv1.Role) *tarnv1.Exports {
 	e := &tarnv1.Exports{
 		Revision: f.share.GetAccessRevision(), Fsid: r.GetId(), Squash: schedule.Squash(f.share.GetExtraSpecs()),
+	}
+	e.ShareServer = f.shareServer(r)
+	if role == tarnv1.Role_ROLE_ACTIVE {
+		e.Service = f.service(r)
 	}
 	if f.share.GetIsSoftDeleted() {
 		return e

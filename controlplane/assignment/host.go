@@ -91,6 +91,10 @@ func gather(view *raftfsm.View, share *tarnv1.Share) *facts {
 			return ok
 		},
 	}
+	if a := share.GetServiceAddress(); a != nil {
+		f.pool, _ = view.AddressPool(a.GetPoolId())
+		f.network, _ = view.ShareNetwork(share.GetShareNetworkId())
+	}
 	for _, s := range f.snapshots {
 		for clone := range view.SharesFromSnapshot(s.GetId()) {
 			f.guests = append(f.guests, beingCloned(view, clone)...)

@@ -117,6 +117,8 @@ type Client struct {
 	Snapshots   tarnv1connect.SnapshotServiceClient
 	AccessRules tarnv1connect.AccessRuleServiceClient
 	Locks       tarnv1connect.LockServiceClient
+	Addresses   tarnv1connect.AddressPoolServiceClient
+	Networks    tarnv1connect.ShareNetworkServiceClient
 	Quotas      tarnv1connect.QuotaServiceClient
 	Messages    tarnv1connect.MessageServiceClient
 	Hosts       tarnv1connect.HostServiceClient
@@ -168,6 +170,8 @@ func assemble(transport *http.Transport, follow *follower) *Client {
 		Snapshots:   tarnv1connect.NewSnapshotServiceClient(caller, base, opts),
 		AccessRules: tarnv1connect.NewAccessRuleServiceClient(caller, base, opts),
 		Locks:       tarnv1connect.NewLockServiceClient(caller, base, opts),
+		Addresses:   tarnv1connect.NewAddressPoolServiceClient(caller, base, opts),
+		Networks:    tarnv1connect.NewShareNetworkServiceClient(caller, base, opts),
 		Quotas:      tarnv1connect.NewQuotaServiceClient(caller, base, opts),
 		Messages:    tarnv1connect.NewMessageServiceClient(caller, base, opts),
 		Hosts:       tarnv1connect.NewHostServiceClient(caller, base, opts),

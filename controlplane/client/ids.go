@@ -26,6 +26,8 @@ func idempotencyKey(msg any) *string {
 		return &m.Id
 	case *tarnv1.AllowAccessRequest:
 		return &m.Id
+	case *tarnv1.CreateShareNetworkRequest:
+		return &m.Id
 	case *tarnv1.CreateLockRequest:
 		return &m.Id
 	case *tarnv1.PromoteReplicaRequest:

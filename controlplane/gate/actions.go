@@ -117,6 +117,7 @@ func catalogue() []row {
 	}
 	rows = append(rows, clusterRows()...)
 	rows = append(rows, shareRows()...)
+	rows = append(rows, networkRows()...)
 	return append(rows, recordRows()...)
 }
 
@@ -191,6 +192,27 @@ func shareRows() []row {
 		{clusterwide("unknown_replica:adopt"), tarnv1connect.ReplicaServiceAdoptUnknownReplicaProcedure, 0},
 		{clusterwide("unknown_replica:dismiss"), tarnv1connect.ReplicaServiceDismissUnknownReplicaProcedure, 0},
 		{clusterwide("unknown_replica:purge"), tarnv1connect.ReplicaServicePurgeUnknownReplicaProcedure, 0},
+	}
+}
+
+// networkRows are for the addresses under which clients reach shares.
+func networkRows() []row {
+	return []row{
+		{clusterwide("address_pool:create"), tarnv1connect.AddressPoolServiceCreateAddressPoolProcedure, 0},
+		{clusterwide("address_pool:show"), tarnv1connect.AddressPoolServiceGetAddressPoolProcedure, 0},
+		{clusterwide("address_pool:list"), tarnv1connect.AddressPoolServiceListAddressPoolsProcedure, 0},
+		{clusterwide("address_pool:update"), tarnv1connect.AddressPoolServiceUpdateAddressPoolProcedure, 0},
+		{clusterwide("address_pool:delete"), tarnv1connect.AddressPoolServiceDeleteAddressPoolProcedure, 0},
+		{act("share_network:create", byMembers), tarnv1connect.ShareNetworkServiceCreateShareNetworkProcedure, 0},
+		{act("share_network:show", byAll), tarnv1connect.ShareNetworkServiceGetShareNetworkProcedure, 0},
+		{act("share_network:list", byAll), tarnv1connect.ShareNetworkServiceListShareNetworksProcedure, 0},
+		{act("share_network:update", byMembers), tarnv1connect.ShareNetworkServiceUpdateShareNetworkProcedure, 0},
+		{act("share_network:delete", byMembers), tarnv1connect.ShareNetworkServiceDeleteShareNetworkProcedure, 0},
+		{clusterwide("share_network_subnet:create"), tarnv1connect.ShareNetworkServiceAddSubnetProcedure, 0},
+		{act("share_network_subnet:delete", byMembers), tarnv1connect.ShareNetworkServiceRemoveSubnetProcedure, 0},
+		{clusterwide("share_server:show"), tarnv1connect.ShareNetworkServiceGetShareServerProcedure, 0},
+		{clusterwide("share_server:list"), tarnv1connect.ShareNetworkServiceListShareServersProcedure, 0},
+		{clusterwide("share_server:delete"), tarnv1connect.ShareNetworkServiceDeleteShareServerProcedure, 0},
 	}
 }
 

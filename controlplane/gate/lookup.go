@@ -115,3 +115,23 @@ func (c Caller) QuotaProject(wanted string) (string, error) {
 	}
 	return wanted, nil
 }
+
+// ShareNetwork finds one that the caller may see by id, or by a name that is unique in the project.
+func (c Caller) ShareNetwork(v *raftfsm.View, ref string) (found *tarnv1.ShareNetwork, _ error) {
+	if n, ok := v.ShareNetwork(ref); ok && c.MayWrite(n.GetProjectId()) {
+		return n, nil
+	}
+	for n := range v.ShareNetworksOfProject(c.Project) {
+		if n.GetName() != ref {
+			continue
+		}
+		if found != nil {
+			return nil, Invalid("share_network", "%s and %s are both named %q; give the id", found.GetId(), n.GetId(), ref)
+		}
+		found = n
+	}
+	if found == nil {
+		return nil, NotFound("share network", ref)
+	}
+	return found, nil
+}

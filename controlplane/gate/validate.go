@@ -87,6 +87,7 @@ func newRules() rules {
 	addShareRules(r)
 	addRecordRules(r)
 	addLockRules(r)
+	addNetworkRules(r)
 	addAgentRules(r)
 	addOperatorRules(r)
 	addInquiryRules(r)

@@ -222,8 +222,9 @@ func (c *checker) reference(id string) {
 }
 
 func (c *checker) namesAllowed() bool {
-	return strings.HasPrefix(c.procedure, "/"+tarnv1connect.ShareTypeServiceName+"/") ||
-		strings.HasPrefix(c.procedure, "/"+tarnv1connect.HostServiceName+"/")
+	return slices.ContainsFunc([]string{
+		tarnv1connect.ShareTypeServiceName, tarnv1connect.HostServiceName, tarnv1connect.AddressPoolServiceName, tarnv1connect.ShareNetworkServiceName,
+	}, func(service string) bool { return strings.HasPrefix(c.procedure, "/"+service+"/") })
 }
 
 // resettable allows what Manila's reset-state allows. Migration has no meaning here.

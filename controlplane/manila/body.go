@@ -120,8 +120,6 @@ func (o *object) without(key, reason string) {
 	}
 }
 
-const noNetworks = "share networks belong to share servers, and there are none"
-
 // onlyHost reads the scheduler's hint; it is ignored without the right to give it.
 func (o *object) onlyHost(c *call) string {
 	hints, _ := o.fields["scheduler_hints"].(map[string]any)

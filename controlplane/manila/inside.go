@@ -20,6 +20,7 @@ type services struct {
 	snapshots tarnv1connect.SnapshotServiceClient
 	rules     tarnv1connect.AccessRuleServiceClient
 	locks     tarnv1connect.LockServiceClient
+	networks  tarnv1connect.ShareNetworkServiceClient
 	quotas    tarnv1connect.QuotaServiceClient
 	messages  tarnv1connect.MessageServiceClient
 	hosts     tarnv1connect.HostServiceClient
@@ -36,6 +37,7 @@ func newServices(api http.Handler) *services {
 		snapshots: tarnv1connect.NewSnapshotServiceClient(caller, base, opts),
 		rules:     tarnv1connect.NewAccessRuleServiceClient(caller, base, opts),
 		locks:     tarnv1connect.NewLockServiceClient(caller, base, opts),
+		networks:  tarnv1connect.NewShareNetworkServiceClient(caller, base, opts),
 		quotas:    tarnv1connect.NewQuotaServiceClient(caller, base, opts),
 		messages:  tarnv1connect.NewMessageServiceClient(caller, base, opts),
 		hosts:     tarnv1connect.NewHostServiceClient(caller, base, opts),

@@ -56,16 +56,15 @@ func (c *call) allTenants() bool {
 
 // sharesLike has the filters that the service does not have. nil keeps all.
 func (q *query) sharesLike() func(share) bool {
-	for _, key := range []string{"share_network_id", "share_server_id", "share_group_id"} {
-		q.none = q.none || q.text(key) != ""
-	}
-	if !slices.ContainsFunc([]string{"description", "description~", "export_location_id", "export_location_path", "extra_specs", "project_id", "user_id"}, q.c.query.Has) {
+	q.none = q.none || q.text("share_group_id") != ""
+	if !slices.ContainsFunc([]string{"description", "description~", "export_location_id", "export_location_path", "extra_specs", "project_id", "user_id", "share_network_id", "share_server_id"}, q.c.query.Has) {
 		return nil
 	}
 	specs, unlike := q.pairs("extra_specs"), shareDetail.unlike(q.c, "description")
 	return func(s share) bool {
 		return q.ownedBy(s.GetProjectId(), s.GetUserId()) && !unlike(s) && strings.Contains(s.GetDescription(), q.text("description~")) &&
-			contains(s.GetExtraSpecs(), specs) && q.exportedAt(s.GetExportLocations())
+			contains(s.GetExtraSpecs(), specs) && q.exportedAt(s.GetExportLocations()) &&
+			q.is("share_network_id", s.GetShareNetworkId()) && q.is("share_server_id", s.GetShareServerId())
 	}
 }
 

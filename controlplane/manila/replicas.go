@@ -45,10 +45,10 @@ var replicaDetail = view[replica]{
 	{name: "availability_zone", of: func(_ *call, r replica) any { return orNull(r.GetAvailabilityZone()) }},
 	{name: "created_at", of: func(_ *call, r replica) any { return r.GetCreatedAt() }},
 	{name: "status", of: func(_ *call, r replica) any { return statuses[r.GetStatus()] }},
-	{name: "share_network_id", of: nothing[replica]},
+	{name: "share_network_id", of: func(_ *call, r replica) any { return orNull(r.GetShareServer().GetShareNetworkId()) }},
 	{name: "replica_state", of: func(_ *call, r replica) any { return replicaStates[r.GetReplicaState()] }},
 	{name: "updated_at", of: func(_ *call, r replica) any { return r.GetUpdatedAt() }},
-	{name: "share_server_id", admin: true, of: nothing[replica]},
+	{name: "share_server_id", admin: true, of: func(_ *call, r replica) any { return orNull(r.GetShareServer().GetId()) }},
 	{name: "host", admin: true, of: func(_ *call, r replica) any { return r.GetHost() }},
 	{name: "cast_rules_to_readonly", span: since(30), admin: true, of: func(_ *call, r replica) any { return r.GetCastRulesToReadonly() }},
 	{name: "metadata", span: since(95), of: func(_ *call, r replica) any { return r.GetMetadata() }},
@@ -81,7 +81,11 @@ func createReplica(ctx context.Context, c *call) (reply, error) {
 	if c.version >= 95 {
 		req.Metadata = o.pairs("metadata")
 	}
-	o.without("share_network_id", noNetworks)
+	if network := o.text("share_network_id"); network != "" {
+		if s, err := c.api.shares.GetShare(ctx, &tarnv1.GetRequest{Id: req.GetShareId()}); err == nil && s.GetShareNetworkId() != network {
+			o.fail("share_network_id", "a replica is in the network of its share")
+		}
+	}
 	if o.err != nil {
 		return reply{}, o.err
 	}

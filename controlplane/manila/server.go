@@ -50,7 +50,7 @@ func New(cfg Config) *Server {
 	return &Server{Config: cfg, services: newServices(cfg.API), routes: newTable(
 		replicaRoutes(), shareRoutes(), instanceRoutes(), exportRoutes(), typeRoutes(),
 		snapshotRoutes(), snapshotInstanceRoutes(), accessRoutes(), lockRoutes(),
-		zoneRoutes(), serviceRoutes(), poolRoutes(), quotaRoutes(), limitRoutes(), messageRoutes(), absentRoutes(),
+		zoneRoutes(), serviceRoutes(), poolRoutes(), quotaRoutes(), limitRoutes(), messageRoutes(), networkRoutes(),
 	)}
 }
 

@@ -57,7 +57,7 @@ var shareDetail = view[share]{
 	{name: "description", of: func(_ *call, s share) any { return orNull(s.GetDescription()) }},
 	{name: "project_id", of: func(_ *call, s share) any { return s.GetProjectId() }},
 	{name: "snapshot_id", of: func(_ *call, s share) any { return orNull(s.GetSnapshotId()) }},
-	{name: "share_network_id", of: nothing[share]},
+	{name: "share_network_id", of: func(_ *call, s share) any { return orNull(s.GetShareNetworkId()) }},
 	{name: "share_proto", of: func(_ *call, s share) any { return s.GetShareProto() }},
 	{name: "metadata", of: func(_ *call, s share) any { return s.GetMetadata() }},
 	{name: "share_type", span: span{until: 5}, of: func(_ *call, s share) any { return s.GetShareTypeName() }},
@@ -85,7 +85,7 @@ var shareDetail = view[share]{
 	{name: "scheduled_to_be_deleted_at", span: since(69), of: func(_ *call, s share) any { return s.GetScheduledToBeDeletedAt() }},
 	{name: "source_backup_id", span: since(80), of: nothing[share]},
 	{name: "encryption_key_ref", span: since(90), of: nothing[share]},
-	{name: "share_server_id", admin: true, of: nothing[share]},
+	{name: "share_server_id", admin: true, of: func(_ *call, s share) any { return orNull(s.GetShareServerId()) }},
 	{name: "host", admin: true, of: func(_ *call, s share) any { return s.GetHost() }},
 }
 
@@ -160,9 +160,8 @@ func createShare(ctx context.Context, c *call) (reply, error) {
 		Name: o.text("name", "display_name"), Description: o.text("description", "display_description"),
 		SizeGib: o.number("size"), ShareProto: strings.ToUpper(o.needed("share_proto")), ShareType: o.text("share_type", "volume_type"),
 		AvailabilityZone: o.text("availability_zone"), SnapshotId: o.text("snapshot_id"),
-		Metadata: o.pairs("metadata"), IsPublic: o.yes("is_public"), OnlyHost: o.onlyHost(c),
+		Metadata: o.pairs("metadata"), IsPublic: o.yes("is_public"), OnlyHost: o.onlyHost(c), ShareNetwork: o.text("share_network_id"),
 	}
-	o.without("share_network_id", noNetworks)
 	o.without("share_group_id", "there are no share groups")
 	o.without("mount_point_name", "tarn chooses the mount point")
 	o.without("encryption_key_ref", "keys of encrypted shares are on the hosts, and the share type says where")

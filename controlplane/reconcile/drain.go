@@ -101,6 +101,7 @@ func (r *round) drainPlan(shareID string) []schedule.DrainStep {
 			ID: rep.GetId(), Replaces: rep.GetMetadata()[schedule.ReplacesKey], Host: h.GetName(), Draining: draining(h),
 			Down: silent || h.GetState() != tarnv1.HostState_HOST_STATE_UP, Owner: f.GetOwnerReplicaId() == rep.GetId(),
 			Status: rep.GetStatus(), State: rep.GetReplicaState(), Keyless: schedule.Encrypted(share.GetExtraSpecs()) && !r.keyed(rep),
+			Unreachable: r.view.ReplicaUnreachable(share, rep),
 		})
 	}
 	steps := schedule.PlanDrain(plan)
@@ -182,7 +183,7 @@ func (r *round) placeFor(leaving string) (schedule.Placement, error) {
 	share, _ := r.view.Share(old.GetShareId())
 	req := &schedule.Request{
 		SizeGiB: max(share.GetSizeGib(), share.GetPendingSizeGib()), ShareProto: share.GetShareProto(),
-		ExtraSpecs: share.GetExtraSpecs(), ReplicationType: share.GetReplicationType(),
+		ExtraSpecs: share.GetExtraSpecs(), ReplicationType: share.GetReplicationType(), Unreachable: r.view.Unreachable(share),
 	}
 	for _, rep := range r.view.ReplicasOfShare(share.GetId()) {
 		if rep.GetId() == share.GetFencing().GetOwnerReplicaId() {

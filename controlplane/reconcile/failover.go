@@ -109,7 +109,7 @@ func (r *round) canTakeOver(s *shareFacts, rep *tarnv1.Replica) bool {
 		return false
 	case report.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED || fatal(report):
 		return false
-	case schedule.Encrypted(s.GetExtraSpecs()) && !r.keyed(rep):
+	case schedule.Encrypted(s.GetExtraSpecs()) && !r.keyed(rep), r.view.ReplicaUnreachable(s.Share, rep) != "":
 		return false
 	}
 	return !slices.ContainsFunc(s.lost(report), (*tarnv1.LostSnapshot).GetReplicated)

@@ -118,6 +118,9 @@ func (o Owner) made() *tarnv1.Serving {
 	case tarnv1.Status_STATUS_ERROR, tarnv1.Status_STATUS_MANAGE_ERROR:
 		return down(tarnv1.ServingCause_SERVING_CAUSE_ERROR, o.Replica.GetError().GetSince().AsTime(), "it could not be made: "+o.told(o.Replica.GetError()))
 	}
+	if seen := o.Heard.Replica; seen != nil && seen.Report.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_EXPORT_FAILED {
+		return down(tarnv1.ServingCause_SERVING_CAUSE_ERROR, seen.Report.GetError().GetSince().AsTime(), o.told(seen.Report.GetError()))
+	}
 	return &tarnv1.Serving{State: changing, Reason: "it is being made"}
 }
 

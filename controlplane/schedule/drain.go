@@ -38,6 +38,8 @@ type DrainReplica struct {
 	State  tarnv1.ReplicaState
 	// Keyless is true if the share is encrypted and the host has not reported its key.
 	Keyless bool
+	// Unreachable says why clients could not reach it as the active replica, or "".
+	Unreachable string
 }
 
 // DrainAction is what a drain does next with a replica.
@@ -138,6 +140,8 @@ func (s *DrainShare) next(r *DrainReplica) DrainStep {
 		return DrainStep{Reason: s.say(fmt.Sprintf("waits for %s, which has replica %s in the place of %s and is not heard of", replacement.Host, replacement.ID, r.ID))}
 	case !replacement.good():
 		return DrainStep{Reason: s.say(fmt.Sprintf("waits for replica %s, which takes the place of %s, to be in_sync", replacement.ID, r.ID))}
+	case r.Owner && replacement.Unreachable != "":
+		return DrainStep{Reason: s.say(fmt.Sprintf("waits for replica %s, which takes over: %s", replacement.ID, replacement.Unreachable))}
 	case r.Owner && replacement.Keyless:
 		return DrainStep{Reason: s.say(fmt.Sprintf("waits for its key: copy the key file to the host of replica %s, which takes over", replacement.ID))}
 	case r.Owner:

@@ -24,6 +24,7 @@ func filters() [][2]string {
 		{FilterOnlyHost, "elsewhere than asked for"},
 		{FilterState, "not taking new replicas"},
 		{FilterZone, "in another zone"},
+		{FilterNetwork, "outside of the share's network"},
 		{FilterDomain, "in another replication domain"},
 		{FilterOnePerPool, "with a replica of the share already"},
 		{FilterCapabilities, "without what the share type asks for"},

@@ -15,6 +15,7 @@ const (
 	FilterOnlyHost     = "only_host"
 	FilterState        = "state"
 	FilterZone         = "zone"
+	FilterNetwork      = "network"
 	FilterDomain       = "replication_domain"
 	FilterOnePerPool   = "one_per_pool"
 	FilterCapabilities = "capabilities"
@@ -88,7 +89,7 @@ func (s *search) refuse(e *poolEntry) (filter, reason string) {
 		name string
 		ask  func(*poolEntry) string
 	}{
-		{FilterOnlyHost, s.onlyHost}, {FilterState, stateRefusal}, {FilterZone, s.zone},
+		{FilterOnlyHost, s.onlyHost}, {FilterState, stateRefusal}, {FilterZone, s.zone}, {FilterNetwork, s.network},
 		{FilterDomain, s.domainRefusal}, {FilterOnePerPool, s.onePerPool},
 		{FilterCapabilities, s.capabilities}, {FilterCapacity, s.capacity}, {FilterSnapshot, s.snapshot},
 	} {
@@ -133,6 +134,13 @@ func (s *search) zoneRefusal(zone string) string {
 		return fmt.Sprintf("it is in zone %q, the share type allows %s", zone, strings.Join(s.zones, ", "))
 	}
 	return ""
+}
+
+func (s *search) network(e *poolEntry) string {
+	if s.Unreachable == nil {
+		return ""
+	}
+	return s.Unreachable(e.host, e.zone())
 }
 
 func (s *search) domainRefusal(e *poolEntry) string {

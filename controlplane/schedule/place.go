@@ -59,7 +59,7 @@ func (c candidate) placement() Placement {
 
 func (inv *Inventory) best(s *search) candidate {
 	switch {
-	case s.OnlyHost != "" || s.perPool():
+	case s.OnlyHost != "" || s.Unreachable != nil || s.perPool():
 		return scan(s, inv.all())
 	case len(s.SnapshotPools) > 0:
 		if c := scan(s, inv.snapshotPools(s)); c.pool != nil {

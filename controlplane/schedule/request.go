@@ -42,6 +42,8 @@ type Request struct {
 	Existing []Existing
 	// SnapshotPools are the pools with the snapshot that the share is made from.
 	SnapshotPools []PoolRef
+	// Unreachable says why the share's clients could not reach a host in a zone, or "". Optional.
+	Unreachable func(h *tarnv1.Host, zone string) string
 }
 
 // Placement is the pool that was chosen.

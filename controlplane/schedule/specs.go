@@ -30,6 +30,9 @@ const (
 	specFsidOnLoss     = "tarn:fsid_on_loss"
 	specOnIsolation    = "tarn:on_isolation"
 	specQuota          = "tarn:quota"
+	specAddress        = "tarn:address"
+	specAddressPool    = "tarn:address_pool"
+	specLockGrace      = "tarn:lock_grace"
 	specEncryption     = EncryptionKey
 	tarnScope          = "tarn:"
 )
@@ -129,7 +132,7 @@ func parse(specs map[string]string) (Specs, []*tarnv1.FieldViolation) {
 		bad = append(bad, &tarnv1.FieldViolation{Field: "extra_specs." + shorten(key), Rule: rule})
 	}
 	if _, ok := specs[specDHSS]; !ok {
-		violate(specDHSS, "is required: true or false; tarn's storage hosts offer false")
+		violate(specDHSS, "is required: false, or true for shares of share networks")
 	}
 	readers := out.readers()
 	for _, key := range sortedKeys(specs) {
@@ -170,7 +173,10 @@ func parse(specs map[string]string) (Specs, []*tarnv1.FieldViolation) {
 
 // tarnKeys are the keys of tarn's own scope.
 func tarnKeys() []string {
-	return []string{specAutoFailover, specEncryption, specFsidOnLoss, GroupKey, specKeep, ModeKey, specOnIsolation, OwnerKey, specQuota, specRateLimit, specRPO, specSquash}
+	return []string{
+		specAddress, specAddressPool, specAutoFailover, specEncryption, specFsidOnLoss, GroupKey, specKeep, specLockGrace,
+		ModeKey, specOnIsolation, OwnerKey, specQuota, specRateLimit, specRPO, specSquash,
+	}
 }
 
 func mirrored(t tarnv1.ReplicationType) bool {
@@ -208,6 +214,9 @@ func (s *Specs) readers() map[string]func(string) error {
 		GroupKey:            func(v string) (err error) { s.Group, err = parseID(v); return err },
 		ModeKey:             func(v string) (err error) { s.Mode, err = parseMode(v); return err },
 		specAutoFailover:    func(v string) (err error) { s.AutoFailover, err = parseAutoFailover(v); return err },
+		specAddress:         checkAddress,
+		specAddressPool:     func(string) error { return nil }, // the state knows the pools
+		specLockGrace:       checkLockGrace,
 		specOnIsolation:     oneOf("serve", "stop"),
 		specQuota:           oneOf("size", "none"),
 		specFsidOnLoss:      func(v string) (err error) { s.KeepFsidOnLoss, err = parseFsidOnLoss(v); return err },

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"net/netip"
 	"strconv"
 	"strings"
 	"time"
@@ -121,4 +122,25 @@ func parseRate(s string) (int64, error) {
 		return 0, errRate
 	}
 	return n << shift, nil
+}
+
+func checkAddress(v string) error {
+	if _, err := netip.ParseAddr(v); err != nil {
+		return errors.New("must be an IP address without a length, as in 10.0.5.100")
+	}
+	return nil
+}
+
+// checkLockGrace has the kernel's lower limit of an NFSv4 lease.
+func checkLockGrace(v string) error {
+	if d, err := time.ParseDuration(v); err != nil || d < 10*time.Second || d > 3*time.Minute {
+		return errors.New("must be a duration of 10s to 3m")
+	}
+	return nil
+}
+
+// LockGrace returns tarn:lock_grace; 0 if it is absent or invalid.
+func LockGrace(specs map[string]string) time.Duration {
+	d, _ := time.ParseDuration(specs[specLockGrace])
+	return d
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"log/slog"
 	"path/filepath"
+	"regexp"
 	"slices"
 )
 
@@ -86,3 +87,11 @@ func (l Log) New(w io.Writer) *slog.Logger {
 	}
 	return slog.New(slog.NewTextHandler(w, options))
 }
+
+// TagRule says in words what IsTag accepts.
+const TagRule = "1 to 32 letters, digits, '.', '_' or '-'"
+
+var tagPattern = regexp.MustCompile(`^[\w.-]{1,32}$`)
+
+// IsTag reports that a text can be the tag of a network interface.
+func IsTag(text string) bool { return tagPattern.MatchString(text) }

@@ -112,3 +112,23 @@ func (a *app) confirmSnapshots(ctx context.Context, yes bool, snapshots []target
 	}
 	return a.confirm(ctx, yes, "This destroys on all replicas, with what was changed or removed since:\n%s", printable(strings.Join(lines, "\n")))
 }
+
+// deleteAll deletes records that hold no data, after it has found them all.
+func (v view[T]) deleteAll(ctx context.Context, a *app, kind string, refs []string,
+	get func(context.Context, *tarnv1.GetRequest) (T, error), remove func(context.Context, *tarnv1.GetRequest) (*tarnv1.Empty, error),
+) error {
+	all, err := resolveAll(ctx, refs, func(ctx context.Context, ref string) (*tarnv1.GetRequest, error) {
+		record, err := get(ctx, &tarnv1.GetRequest{Id: ref})
+		return &tarnv1.GetRequest{Id: v.id(record)}, err
+	})
+	if err != nil {
+		return err
+	}
+	for _, t := range all {
+		if _, err := remove(ctx, t.record); err != nil {
+			return err
+		}
+		a.printResult(t.record.GetId(), "%s %s deleted", kind, t.ref)
+	}
+	return nil
+}

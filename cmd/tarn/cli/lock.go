@@ -93,19 +93,7 @@ type lockDelete struct {
 }
 
 func (c *lockDelete) Run(ctx context.Context, a *app, api *client.Client) error {
-	locks, err := resolveAll(ctx, c.Locks, func(ctx context.Context, id string) (*tarnv1.Lock, error) {
-		return api.Locks.GetLock(ctx, &tarnv1.GetRequest{Id: id})
-	})
-	if err != nil {
-		return err
-	}
-	for _, t := range locks {
-		if _, err := api.Locks.DeleteLock(ctx, &tarnv1.GetRequest{Id: t.record.GetId()}); err != nil {
-			return err
-		}
-		a.printResult(t.record.GetId(), "lock %s deleted", t.ref)
-	}
-	return nil
+	return lockView.deleteAll(ctx, a, "lock", c.Locks, api.Locks.GetLock, api.Locks.DeleteLock)
 }
 
 // unlocked refuses a locked share before its user is told to delete replicas and snapshots. Where

@@ -39,6 +39,10 @@ type root struct {
 	Message   messageCmd   `cmd:"" help:"Why something asynchronous failed."`
 	Events    eventsCmd    `cmd:"" help:"What has changed, and with --follow what changes."`
 
+	AddressPool  addressPoolCmd  `cmd:"" help:"Addresses that follow shares from host to host."`
+	ShareNetwork shareNetworkCmd `cmd:"" help:"Networks of tenants."`
+	ShareServer  shareServerCmd  `cmd:"" help:"The NFS servers that hosts run in share networks."`
+
 	Host             hostCmd     `cmd:"" help:"Storage hosts."`
 	Pool             poolCmd     `cmd:"" help:"Pools as the scheduler sees them."`
 	AvailabilityZone zoneCmd     `cmd:"" name:"availability-zone" help:"Availability zones."`
@@ -73,7 +77,12 @@ Exit codes: 0 done, 1 failed, 2 wrong usage or invalid value, 3 not found, 4 ref
 // program's name; env is in the form of os.Environ. Cancelling ctx ends daemons
 // gracefully and everything else at once. It never calls os.Exit.
 func Run(ctx context.Context, args, env []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	return run(ctx, args, newApp(env, stdin, stdout, stderr))
+	a := newApp(env, stdin, stdout, stderr)
+	code := run(ctx, args, a)
+	if a.api != nil {
+		a.api.Close()
+	}
+	return code
 }
 
 func run(ctx context.Context, args []string, a *app) int {

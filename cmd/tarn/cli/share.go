@@ -59,6 +59,8 @@ var shareView = view[*tarnv1.Share]{
 		{"Host", (*tarnv1.Share).GetHost},
 		{"Has replicas", func(s *tarnv1.Share) string { return boolText(s.GetHasReplicas()) }},
 		{"Access rules", func(s *tarnv1.Share) string { return enumText(s.GetAccessRulesStatus()) }},
+		{"Share network", (*tarnv1.Share).GetShareNetworkId},
+		{"Service address", func(s *tarnv1.Share) string { return s.GetServiceAddress().GetAddress() }},
 		{"Export locations", func(s *tarnv1.Share) string { return locationsText(s.GetExportLocations()) }},
 		{"Mount with", func(s *tarnv1.Share) string { return mountsText(s.GetExportLocations()) }},
 		{"From snapshot", (*tarnv1.Share).GetSnapshotId},
@@ -94,6 +96,7 @@ type shareCreate struct {
 	Property         []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata; repeatable."`
 	Public           bool     `help:"Readable by every project."`
 	Spec             []string `short:"e" aliases:"extra-spec" sep:"none" placeholder:"KEY=VALUE" help:"Extra spec for this share alone, in place of its type's; repeatable."`
+	ShareNetwork     string   `help:"Name or id; for a type with driver_handles_share_servers=true." placeholder:"NETWORK"`
 	OnlyHost         string   `help:"Exactly this host@backend#pool; operators only."`
 	ID               string   `name:"id" key:"" help:"Idempotency key, a UUID; minted if left out."`
 }
@@ -108,7 +111,7 @@ func (c *shareCreate) request(ctx context.Context, a *app) (*tarnv1.CreateShareR
 	}
 	req := &tarnv1.CreateShareRequest{
 		Id: c.ID, Name: c.Name, Description: c.Description, SizeGib: int64(c.Size), ShareProto: c.Protocol, ShareType: c.Type,
-		AvailabilityZone: c.AvailabilityZone, Metadata: metadata, IsPublic: c.Public, OnlyHost: c.OnlyHost,
+		AvailabilityZone: c.AvailabilityZone, Metadata: metadata, IsPublic: c.Public, OnlyHost: c.OnlyHost, ShareNetwork: c.ShareNetwork,
 	}
 	if req.ExtraSpecs, err = c.with(c.Spec); err != nil {
 		return nil, err
@@ -141,7 +144,11 @@ func awaitAvailable[T interface{ GetStatus() tarnv1.Status }](ctx context.Contex
 		if record, err = get(ctx, &tarnv1.GetRequest{Id: id}); err != nil {
 			return progress{}, err
 		}
-		return statusProgress(record.GetStatus())
+		p, err := statusProgress(record.GetStatus())
+		if s, _ := any(record).(*tarnv1.Share); s.GetServing().GetCause() == tarnv1.ServingCause_SERVING_CAUSE_ERROR {
+			p.text += ": " + printable(s.GetServing().GetReason())
+		}
+		return p, err
 	})
 	return record, err
 }

@@ -12,16 +12,22 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// clientSpecs are the extra specs that say what clients of a share may do in it.
+// clientSpecs are the extra specs that say how clients reach a share and what they may do in it.
 type clientSpecs struct {
 	Owner  string `help:"Number of the user whose the root directory is (extra spec tarn:owner)." placeholder:"UID"`
 	Group  string `help:"Number of its group (tarn:group)." placeholder:"GID"`
 	Mode   string `help:"Its mode, as in 2770 (tarn:mode)." placeholder:"MODE"`
 	Squash string `help:"Whose identity NFS clients lose: none, root or all (tarn:squash)." placeholder:"WHOSE"`
+
+	AddressPool    string `help:"Give it a service address of this pool, or none (tarn:address_pool); operators only." placeholder:"POOL"`
+	ServiceAddress string `name:"address" help:"Give it this service address, or none (tarn:address); operators only." placeholder:"IP"`
 }
 
 func (c *clientSpecs) short() map[string]string {
-	return map[string]string{"tarn:owner": c.Owner, "tarn:group": c.Group, "tarn:mode": c.Mode, "tarn:squash": c.Squash}
+	return map[string]string{
+		"tarn:owner": c.Owner, "tarn:group": c.Group, "tarn:mode": c.Mode, "tarn:squash": c.Squash,
+		"tarn:address_pool": c.AddressPool, "tarn:address": c.ServiceAddress,
+	}
 }
 
 // with adds to what --spec says what the flags of their own say.
@@ -70,6 +76,9 @@ func (c *specFlags) request() (*tarnv1.SetShareSpecsRequest, error) {
 	}
 	req := &tarnv1.SetShareSpecsRequest{ExtraSpecs: specs, UnsetKeys: c.UnsetSpec, ResetKeys: c.ResetSpec, DryRun: c.DryRun}
 	short := c.short()
+	if c.AddressPool != "" || c.ServiceAddress != "" { // one replaces what the other said before
+		short["tarn:address_pool"], short["tarn:address"] = cmp.Or(c.AddressPool, "none"), cmp.Or(c.ServiceAddress, "none")
+	}
 	short["tarn:rpo"], short["tarn:rate_limit"], short["tarn:keep"] = c.Rpo, c.RateLimit, c.Keep
 	short["tarn:auto_failover"], short["replication_type"] = c.AutoFailover, c.ReplicationType
 	if short["provisioning:min_share_size"], err = sizeSpec("--min-size", c.MinSize); err != nil {

@@ -1069,7 +1069,15 @@ type Exports struct {
 	// Explicit NFS fsid: constant over planned moves.
 	Fsid string `protobuf:"bytes,3,opt,name=fsid,proto3" json:"fsid,omitempty"`
 	// Whom clients are taken for. Unspecified is root.
-	Squash        Squash `protobuf:"varint,4,opt,name=squash,proto3,enum=tarn.v1.Squash" json:"squash,omitempty"`
+	Squash Squash `protobuf:"varint,4,opt,name=squash,proto3,enum=tarn.v1.Squash" json:"squash,omitempty"`
+	// The service address; for the active replica only.
+	Service *Endpoint `protobuf:"bytes,5,opt,name=service,proto3" json:"service,omitempty"`
+	// In a share network this takes the place of the host's own NFS server.
+	ShareServer *Endpoint `protobuf:"bytes,6,opt,name=share_server,json=shareServer,proto3" json:"share_server,omitempty"`
+	// Set by the agent: the end of the lease, in nanoseconds since boot; 0 for no end.
+	LeaseEnd int64 `protobuf:"varint,7,opt,name=lease_end,json=leaseEnd,proto3" json:"lease_end,omitempty"`
+	// Set by the agent: the path that one server shows; empty for the mountpoint.
+	Path          string `protobuf:"bytes,8,opt,name=path,proto3" json:"path,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1130,6 +1138,34 @@ func (x *Exports) GetSquash() Squash {
 		return x.Squash
 	}
 	return Squash_SQUASH_UNSPECIFIED
+}
+
+func (x *Exports) GetService() *Endpoint {
+	if x != nil {
+		return x.Service
+	}
+	return nil
+}
+
+func (x *Exports) GetShareServer() *Endpoint {
+	if x != nil {
+		return x.ShareServer
+	}
+	return nil
+}
+
+func (x *Exports) GetLeaseEnd() int64 {
+	if x != nil {
+		return x.LeaseEnd
+	}
+	return 0
+}
+
+func (x *Exports) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
 }
 
 type ExportRule struct {
@@ -3019,6 +3055,119 @@ func (x *RenewLeaseResponse) GetGrace() *durationpb.Duration {
 	return nil
 }
 
+// Endpoint is an address with an NFS server of its own.
+type Endpoint struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Of the share server; for a service address, of the replica.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// With the length of its network, as in 10.0.5.100/24.
+	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	// Of this replica on that server.
+	Path    string `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`
+	Tag     string `protobuf:"bytes,4,opt,name=tag,proto3" json:"tag,omitempty"`
+	Routed  bool   `protobuf:"varint,5,opt,name=routed,proto3" json:"routed,omitempty"`
+	Gateway string `protobuf:"bytes,6,opt,name=gateway,proto3" json:"gateway,omitempty"`
+	Vlan    uint32 `protobuf:"varint,7,opt,name=vlan,proto3" json:"vlan,omitempty"`
+	Mtu     uint32 `protobuf:"varint,8,opt,name=mtu,proto3" json:"mtu,omitempty"`
+	// How long clients may reclaim locks after the server's start.
+	LockGrace     *durationpb.Duration `protobuf:"bytes,9,opt,name=lock_grace,json=lockGrace,proto3" json:"lock_grace,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Endpoint) Reset() {
+	*x = Endpoint{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Endpoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Endpoint) ProtoMessage() {}
+
+func (x *Endpoint) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
+func (*Endpoint) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *Endpoint) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Endpoint) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *Endpoint) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *Endpoint) GetTag() string {
+	if x != nil {
+		return x.Tag
+	}
+	return ""
+}
+
+func (x *Endpoint) GetRouted() bool {
+	if x != nil {
+		return x.Routed
+	}
+	return false
+}
+
+func (x *Endpoint) GetGateway() string {
+	if x != nil {
+		return x.Gateway
+	}
+	return ""
+}
+
+func (x *Endpoint) GetVlan() uint32 {
+	if x != nil {
+		return x.Vlan
+	}
+	return 0
+}
+
+func (x *Endpoint) GetMtu() uint32 {
+	if x != nil {
+		return x.Mtu
+	}
+	return 0
+}
+
+func (x *Endpoint) GetLockGrace() *durationpb.Duration {
+	if x != nil {
+		return x.LockGrace
+	}
+	return nil
+}
+
 var File_tarn_v1_agent_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_agent_proto_rawDesc = "" +
@@ -3111,12 +3260,16 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"snapshotId\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\x06R\x04guid\x12!\n" +
 	"\fmanaged_from\x18\x03 \x01(\tR\vmanagedFrom\x12\x18\n" +
-	"\arelease\x18\x04 \x01(\bR\arelease\"\x8d\x01\n" +
+	"\arelease\x18\x04 \x01(\bR\arelease\"\xa1\x02\n" +
 	"\aExports\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12)\n" +
 	"\x05rules\x18\x02 \x03(\v2\x13.tarn.v1.ExportRuleR\x05rules\x12\x12\n" +
 	"\x04fsid\x18\x03 \x01(\tR\x04fsid\x12'\n" +
-	"\x06squash\x18\x04 \x01(\x0e2\x0f.tarn.v1.SquashR\x06squash\"\x88\x01\n" +
+	"\x06squash\x18\x04 \x01(\x0e2\x0f.tarn.v1.SquashR\x06squash\x12+\n" +
+	"\aservice\x18\x05 \x01(\v2\x11.tarn.v1.EndpointR\aservice\x124\n" +
+	"\fshare_server\x18\x06 \x01(\v2\x11.tarn.v1.EndpointR\vshareServer\x12\x1b\n" +
+	"\tlease_end\x18\a \x01(\x03R\bleaseEnd\x12\x12\n" +
+	"\x04path\x18\b \x01(\tR\x04path\"\x88\x01\n" +
 	"\n" +
 	"ExportRule\x12$\n" +
 	"\x0eaccess_rule_id\x18\x01 \x01(\tR\faccessRuleId\x12\x1b\n" +
@@ -3287,7 +3440,18 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\bduration\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\bduration\x12\x14\n" +
 	"\x05token\x18\x05 \x01(\fR\x05token\x12!\n" +
 	"\fanother_life\x18\x06 \x01(\bR\vanotherLife\x120\n" +
-	"\x05grace\x18\xc8\x01 \x01(\v2\x19.google.protobuf.DurationR\x05grace*R\n" +
+	"\x05grace\x18\xc8\x01 \x01(\v2\x19.google.protobuf.DurationR\x05grace\"\xec\x01\n" +
+	"\bEndpoint\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x12\n" +
+	"\x04path\x18\x03 \x01(\tR\x04path\x12\x10\n" +
+	"\x03tag\x18\x04 \x01(\tR\x03tag\x12\x16\n" +
+	"\x06routed\x18\x05 \x01(\bR\x06routed\x12\x18\n" +
+	"\agateway\x18\x06 \x01(\tR\agateway\x12\x12\n" +
+	"\x04vlan\x18\a \x01(\rR\x04vlan\x12\x10\n" +
+	"\x03mtu\x18\b \x01(\rR\x03mtu\x128\n" +
+	"\n" +
+	"lock_grace\x18\t \x01(\v2\x19.google.protobuf.DurationR\tlockGrace*R\n" +
 	"\x06Squash\x12\x16\n" +
 	"\x12SQUASH_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vSQUASH_NONE\x10\x01\x12\x0f\n" +
@@ -3314,7 +3478,7 @@ func file_tarn_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_tarn_v1_agent_proto_goTypes = []any{
 	(Squash)(0),                   // 0: tarn.v1.Squash
 	(*RegisterRequest)(nil),       // 1: tarn.v1.RegisterRequest
@@ -3349,109 +3513,113 @@ var file_tarn_v1_agent_proto_goTypes = []any{
 	(*RenewLeaseRequest)(nil),     // 30: tarn.v1.RenewLeaseRequest
 	(*LeaseShare)(nil),            // 31: tarn.v1.LeaseShare
 	(*RenewLeaseResponse)(nil),    // 32: tarn.v1.RenewLeaseResponse
-	(*Host)(nil),                  // 33: tarn.v1.Host
-	(*durationpb.Duration)(nil),   // 34: google.protobuf.Duration
-	(*PurgeOrder)(nil),            // 35: tarn.v1.PurgeOrder
-	(Role)(0),                     // 36: tarn.v1.Role
-	(*LineageEntry)(nil),          // 37: tarn.v1.LineageEntry
-	(ReplicationType)(0),          // 38: tarn.v1.ReplicationType
-	(*KeepPolicy)(nil),            // 39: tarn.v1.KeepPolicy
-	(AccessLevel)(0),              // 40: tarn.v1.AccessLevel
-	(FenceClass)(0),               // 41: tarn.v1.FenceClass
-	(*DivergentCopy)(nil),         // 42: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),        // 43: tarn.v1.UnknownReplica
-	(*GossipState)(nil),           // 44: tarn.v1.GossipState
-	(*timestamppb.Timestamp)(nil), // 45: google.protobuf.Timestamp
-	(*GossipOrders)(nil),          // 46: tarn.v1.GossipOrders
-	(*RetentionPreview)(nil),      // 47: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 48: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 49: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 50: tarn.v1.BaseFinding
-	(*TransferProgress)(nil),      // 51: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 52: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 53: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 54: tarn.v1.KeyState
+	(*Endpoint)(nil),              // 33: tarn.v1.Endpoint
+	(*Host)(nil),                  // 34: tarn.v1.Host
+	(*durationpb.Duration)(nil),   // 35: google.protobuf.Duration
+	(*PurgeOrder)(nil),            // 36: tarn.v1.PurgeOrder
+	(Role)(0),                     // 37: tarn.v1.Role
+	(*LineageEntry)(nil),          // 38: tarn.v1.LineageEntry
+	(ReplicationType)(0),          // 39: tarn.v1.ReplicationType
+	(*KeepPolicy)(nil),            // 40: tarn.v1.KeepPolicy
+	(AccessLevel)(0),              // 41: tarn.v1.AccessLevel
+	(FenceClass)(0),               // 42: tarn.v1.FenceClass
+	(*DivergentCopy)(nil),         // 43: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),        // 44: tarn.v1.UnknownReplica
+	(*GossipState)(nil),           // 45: tarn.v1.GossipState
+	(*timestamppb.Timestamp)(nil), // 46: google.protobuf.Timestamp
+	(*GossipOrders)(nil),          // 47: tarn.v1.GossipOrders
+	(*RetentionPreview)(nil),      // 48: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 49: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 50: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 51: tarn.v1.BaseFinding
+	(*TransferProgress)(nil),      // 52: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 53: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 54: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 55: tarn.v1.KeyState
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
-	33, // 0: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
-	33, // 1: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
+	34, // 0: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
+	34, // 1: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
 	3,  // 2: tarn.v1.RegisterResponse.revocations:type_name -> tarn.v1.Revocations
-	34, // 3: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
+	35, // 3: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
 	6,  // 4: tarn.v1.AssignmentsResponse.assignments:type_name -> tarn.v1.Assignment
-	35, // 5: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
-	36, // 6: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
+	36, // 5: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
+	37, // 6: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
 	8,  // 7: tarn.v1.Assignment.source:type_name -> tarn.v1.Source
 	9,  // 8: tarn.v1.Assignment.peers:type_name -> tarn.v1.Peer
 	11, // 9: tarn.v1.Assignment.snapshots:type_name -> tarn.v1.WantedSnapshot
 	11, // 10: tarn.v1.Assignment.removed_snapshots:type_name -> tarn.v1.WantedSnapshot
 	12, // 11: tarn.v1.Assignment.exports:type_name -> tarn.v1.Exports
-	34, // 12: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
-	34, // 13: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
+	35, // 12: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
+	35, // 13: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
 	14, // 14: tarn.v1.Assignment.options:type_name -> tarn.v1.ReplicationOptions
-	37, // 15: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
+	38, // 15: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
 	10, // 16: tarn.v1.Assignment.clone_source:type_name -> tarn.v1.CloneSource
-	38, // 17: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
-	39, // 18: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
+	39, // 17: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
+	40, // 18: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
 	7,  // 19: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
 	8,  // 20: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
 	13, // 21: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
 	0,  // 22: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
-	40, // 23: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
-	25, // 24: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
-	24, // 25: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
-	41, // 26: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
-	18, // 27: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
-	42, // 28: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
-	43, // 29: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	23, // 30: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
-	44, // 31: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
-	45, // 32: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
-	45, // 33: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	17, // 34: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	46, // 35: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
-	3,  // 36: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	19, // 37: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	20, // 38: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	21, // 39: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	22, // 40: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	47, // 41: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	48, // 42: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	49, // 43: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	50, // 44: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	39, // 45: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	36, // 46: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	45, // 47: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	34, // 48: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	51, // 49: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	27, // 50: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	52, // 51: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	28, // 52: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	53, // 53: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	29, // 54: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	29, // 55: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	42, // 56: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	54, // 57: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	26, // 58: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	45, // 59: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	45, // 60: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	31, // 61: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	31, // 62: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	31, // 63: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	34, // 64: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	34, // 65: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	1,  // 66: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	4,  // 67: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	15, // 68: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	30, // 69: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	2,  // 70: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	5,  // 71: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	16, // 72: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	32, // 73: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	70, // [70:74] is the sub-list for method output_type
-	66, // [66:70] is the sub-list for method input_type
-	66, // [66:66] is the sub-list for extension type_name
-	66, // [66:66] is the sub-list for extension extendee
-	0,  // [0:66] is the sub-list for field type_name
+	33, // 23: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
+	33, // 24: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
+	41, // 25: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
+	25, // 26: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
+	24, // 27: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
+	42, // 28: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
+	18, // 29: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
+	43, // 30: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
+	44, // 31: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	23, // 32: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
+	45, // 33: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
+	46, // 34: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
+	46, // 35: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	17, // 36: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
+	47, // 37: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	3,  // 38: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
+	19, // 39: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	20, // 40: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	21, // 41: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	22, // 42: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	48, // 43: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	49, // 44: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	50, // 45: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	51, // 46: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	40, // 47: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	37, // 48: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	46, // 49: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	35, // 50: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	52, // 51: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	27, // 52: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	53, // 53: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	28, // 54: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	54, // 55: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	29, // 56: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	29, // 57: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	43, // 58: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	55, // 59: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	26, // 60: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	46, // 61: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	46, // 62: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	31, // 63: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	31, // 64: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	31, // 65: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	35, // 66: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	35, // 67: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	35, // 68: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	1,  // 69: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	4,  // 70: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	15, // 71: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	30, // 72: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	2,  // 73: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	5,  // 74: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	16, // 75: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	32, // 76: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	73, // [73:77] is the sub-list for method output_type
+	69, // [69:73] is the sub-list for method input_type
+	69, // [69:69] is the sub-list for extension type_name
+	69, // [69:69] is the sub-list for extension extendee
+	0,  // [0:69] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }
@@ -3480,7 +3648,7 @@ func file_tarn_v1_agent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_agent_proto_rawDesc), len(file_tarn_v1_agent_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   32,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

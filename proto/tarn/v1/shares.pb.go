@@ -618,7 +618,9 @@ type CreateShareRequest struct {
 	OnlyHost string `protobuf:"bytes,11,opt,name=only_host,json=onlyHost,proto3" json:"only_host,omitempty"`
 	// For this share alone, in place of what its type says. Who may give which key: as in
 	// SetShareSpecs.
-	ExtraSpecs    map[string]string `protobuf:"bytes,160,rep,name=extra_specs,json=extraSpecs,proto3" json:"extra_specs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	ExtraSpecs map[string]string `protobuf:"bytes,160,rep,name=extra_specs,json=extraSpecs,proto3" json:"extra_specs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Id or name. Required with driver_handles_share_servers=true, and refused without.
+	ShareNetwork  string `protobuf:"bytes,250,opt,name=share_network,json=shareNetwork,proto3" json:"share_network,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -735,6 +737,13 @@ func (x *CreateShareRequest) GetExtraSpecs() map[string]string {
 		return x.ExtraSpecs
 	}
 	return nil
+}
+
+func (x *CreateShareRequest) GetShareNetwork() string {
+	if x != nil {
+		return x.ShareNetwork
+	}
+	return ""
 }
 
 type ManageShareRequest struct {
@@ -5521,7 +5530,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x14ProjectAccessRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
-	"project_id\x18\x02 \x01(\tR\tprojectId\"\xcf\x04\n" +
+	"project_id\x18\x02 \x01(\tR\tprojectId\"\xf5\x04\n" +
 	"\x12CreateShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -5539,7 +5548,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	" \x01(\bR\bisPublic\x12\x1b\n" +
 	"\tonly_host\x18\v \x01(\tR\bonlyHost\x12M\n" +
 	"\vextra_specs\x18\xa0\x01 \x03(\v2+.tarn.v1.CreateShareRequest.ExtraSpecsEntryR\n" +
-	"extraSpecs\x1a;\n" +
+	"extraSpecs\x12$\n" +
+	"\rshare_network\x18\xfa\x01 \x01(\tR\fshareNetwork\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +

@@ -1595,7 +1595,12 @@ type Share struct {
 	Progress          string            `protobuf:"bytes,45,opt,name=progress,proto3" json:"progress,omitempty"`
 	ExportLocations   []*ExportLocation `protobuf:"bytes,46,rep,name=export_locations,json=exportLocations,proto3" json:"export_locations,omitempty"`
 	// Whether clients reach the share's data; absent in stale reads of other nodes.
-	Serving       *Serving `protobuf:"bytes,150,opt,name=serving,proto3" json:"serving,omitempty"`
+	Serving *Serving `protobuf:"bytes,150,opt,name=serving,proto3" json:"serving,omitempty"`
+	// The address that follows the active replica; unset for none.
+	ServiceAddress *ServiceAddress `protobuf:"bytes,250,opt,name=service_address,json=serviceAddress,proto3" json:"service_address,omitempty"`
+	ShareNetworkId string          `protobuf:"bytes,251,opt,name=share_network_id,json=shareNetworkId,proto3" json:"share_network_id,omitempty"`
+	// Output only, for operators: that of the active replica.
+	ShareServerId string `protobuf:"bytes,252,opt,name=share_server_id,json=shareServerId,proto3" json:"share_server_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1894,6 +1899,27 @@ func (x *Share) GetServing() *Serving {
 		return x.Serving
 	}
 	return nil
+}
+
+func (x *Share) GetServiceAddress() *ServiceAddress {
+	if x != nil {
+		return x.ServiceAddress
+	}
+	return nil
+}
+
+func (x *Share) GetShareNetworkId() string {
+	if x != nil {
+		return x.ShareNetworkId
+	}
+	return ""
+}
+
+func (x *Share) GetShareServerId() string {
+	if x != nil {
+		return x.ShareServerId
+	}
+	return ""
 }
 
 // Serving is what the leader knows of a share's being served.
@@ -3149,7 +3175,9 @@ type Replica struct {
 	// administrators only. Unmanaging gives it back under this name.
 	ManagedFrom string `protobuf:"bytes,28,opt,name=managed_from,json=managedFrom,proto3" json:"managed_from,omitempty"`
 	// Output only: the leader's soft state, absent in stale reads of other nodes.
-	Observed      *ReplicaObservation `protobuf:"bytes,40,opt,name=observed,proto3" json:"observed,omitempty"`
+	Observed *ReplicaObservation `protobuf:"bytes,40,opt,name=observed,proto3" json:"observed,omitempty"`
+	// Set in a share network.
+	ShareServer   *ReplicaServer `protobuf:"bytes,250,opt,name=share_server,json=shareServer,proto3" json:"share_server,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3369,6 +3397,13 @@ func (x *Replica) GetManagedFrom() string {
 func (x *Replica) GetObserved() *ReplicaObservation {
 	if x != nil {
 		return x.Observed
+	}
+	return nil
+}
+
+func (x *Replica) GetShareServer() *ReplicaServer {
+	if x != nil {
+		return x.ShareServer
 	}
 	return nil
 }
@@ -7258,6 +7293,146 @@ func (x *Lock) GetUpdatedAt() *timestamppb.Timestamp {
 	return nil
 }
 
+type ServiceAddress struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The address pool, or the subnet of a share network.
+	PoolId  string `protobuf:"bytes,1,opt,name=pool_id,json=poolId,proto3" json:"pool_id,omitempty"`
+	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
+	// What clients mount, as in /web. It stays when the share is renamed.
+	Path          string `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServiceAddress) Reset() {
+	*x = ServiceAddress{}
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServiceAddress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServiceAddress) ProtoMessage() {}
+
+func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServiceAddress.ProtoReflect.Descriptor instead.
+func (*ServiceAddress) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *ServiceAddress) GetPoolId() string {
+	if x != nil {
+		return x.PoolId
+	}
+	return ""
+}
+
+func (x *ServiceAddress) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *ServiceAddress) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+// ReplicaServer is the share server of a replica.
+type ReplicaServer struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// For operators.
+	Id             string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	ShareNetworkId string                 `protobuf:"bytes,2,opt,name=share_network_id,json=shareNetworkId,proto3" json:"share_network_id,omitempty"`
+	SubnetId       string                 `protobuf:"bytes,3,opt,name=subnet_id,json=subnetId,proto3" json:"subnet_id,omitempty"`
+	Address        string                 `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
+	CreatedAt      *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *ReplicaServer) Reset() {
+	*x = ReplicaServer{}
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplicaServer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplicaServer) ProtoMessage() {}
+
+func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplicaServer.ProtoReflect.Descriptor instead.
+func (*ReplicaServer) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
+}
+
+func (x *ReplicaServer) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ReplicaServer) GetShareNetworkId() string {
+	if x != nil {
+		return x.ShareNetworkId
+	}
+	return ""
+}
+
+func (x *ReplicaServer) GetSubnetId() string {
+	if x != nil {
+		return x.SubnetId
+	}
+	return ""
+}
+
+func (x *ReplicaServer) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *ReplicaServer) GetCreatedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.CreatedAt
+	}
+	return nil
+}
+
 var File_tarn_v1_types_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_types_proto_rawDesc = "" +
@@ -7281,7 +7456,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	" \x01(\x04R\brevision\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x89\x0e\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa0\x0f\n" +
 	"\x05Share\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
@@ -7327,7 +7502,10 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x13access_rules_status\x18, \x01(\x0e2\x1a.tarn.v1.AccessRulesStatusR\x11accessRulesStatus\x12\x1a\n" +
 	"\bprogress\x18- \x01(\tR\bprogress\x12B\n" +
 	"\x10export_locations\x18. \x03(\v2\x17.tarn.v1.ExportLocationR\x0fexportLocations\x12+\n" +
-	"\aserving\x18\x96\x01 \x01(\v2\x10.tarn.v1.ServingR\aserving\x1a;\n" +
+	"\aserving\x18\x96\x01 \x01(\v2\x10.tarn.v1.ServingR\aserving\x12A\n" +
+	"\x0fservice_address\x18\xfa\x01 \x01(\v2\x17.tarn.v1.ServiceAddressR\x0eserviceAddress\x12)\n" +
+	"\x10share_network_id\x18\xfb\x01 \x01(\tR\x0eshareNetworkId\x12'\n" +
+	"\x0fshare_server_id\x18\xfc\x01 \x01(\tR\rshareServerId\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
@@ -7456,7 +7634,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x04guid\x18\x03 \x01(\x06R\x04guid\x12\x1e\n" +
 	"\n" +
 	"replicated\x18\x04 \x01(\bR\n" +
-	"replicated\"\xfb\t\n" +
+	"replicated\"\xb7\n" +
+	"\n" +
 	"\aReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
@@ -7490,7 +7669,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\fforce_delete\x18\x18 \x01(\bR\vforceDelete\x12A\n" +
 	"\x10divergent_copies\x18\x19 \x03(\v2\x16.tarn.v1.DivergentCopyR\x0fdivergentCopies\x12!\n" +
 	"\fmanaged_from\x18\x1c \x01(\tR\vmanagedFrom\x127\n" +
-	"\bobserved\x18( \x01(\v2\x1b.tarn.v1.ReplicaObservationR\bobserved\x1a;\n" +
+	"\bobserved\x18( \x01(\v2\x1b.tarn.v1.ReplicaObservationR\bobserved\x12:\n" +
+	"\fshare_server\x18\xfa\x01 \x01(\v2\x16.tarn.v1.ReplicaServerR\vshareServer\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcf\x05\n" +
@@ -7927,7 +8107,18 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"created_at\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x129\n" +
 	"\n" +
 	"updated_at\x18\n" +
-	" \x01(\v2\x1a.google.protobuf.TimestampR\tupdatedAt*\xf9\x04\n" +
+	" \x01(\v2\x1a.google.protobuf.TimestampR\tupdatedAt\"W\n" +
+	"\x0eServiceAddress\x12\x17\n" +
+	"\apool_id\x18\x01 \x01(\tR\x06poolId\x12\x18\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x12\n" +
+	"\x04path\x18\x03 \x01(\tR\x04path\"\xbb\x01\n" +
+	"\rReplicaServer\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12(\n" +
+	"\x10share_network_id\x18\x02 \x01(\tR\x0eshareNetworkId\x12\x1b\n" +
+	"\tsubnet_id\x18\x03 \x01(\tR\bsubnetId\x12\x18\n" +
+	"\aaddress\x18\x04 \x01(\tR\aaddress\x129\n" +
+	"\n" +
+	"created_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt*\xf9\x04\n" +
 	"\x06Status\x12\x16\n" +
 	"\x12STATUS_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fSTATUS_CREATING\x10\x01\x12!\n" +
@@ -8110,7 +8301,7 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 22)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 63)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 65)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -8186,171 +8377,176 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(*AuditLink)(nil),             // 71: tarn.v1.AuditLink
 	(*User)(nil),                  // 72: tarn.v1.User
 	(*Lock)(nil),                  // 73: tarn.v1.Lock
-	nil,                           // 74: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 75: tarn.v1.Share.MetadataEntry
-	nil,                           // 76: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 77: tarn.v1.Replica.MetadataEntry
-	nil,                           // 78: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 79: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 80: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 81: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 82: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 83: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 84: tarn.v1.PlacementFailure.RefusedByEntry
-	(*timestamppb.Timestamp)(nil), // 85: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 86: google.protobuf.Duration
+	(*ServiceAddress)(nil),        // 74: tarn.v1.ServiceAddress
+	(*ReplicaServer)(nil),         // 75: tarn.v1.ReplicaServer
+	nil,                           // 76: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 77: tarn.v1.Share.MetadataEntry
+	nil,                           // 78: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 79: tarn.v1.Replica.MetadataEntry
+	nil,                           // 80: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 81: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 82: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 83: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 84: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 85: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 86: tarn.v1.PlacementFailure.RefusedByEntry
+	(*timestamppb.Timestamp)(nil), // 87: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 88: google.protobuf.Duration
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	74,  // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	85,  // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	85,  // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	76,  // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	87,  // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	87,  // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	75,  // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	86,  // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	85,  // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	85,  // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	77,  // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	88,  // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	87,  // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	87,  // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
 	25,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	76,  // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	78,  // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
 	33,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	85,  // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	87,  // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	14,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
 	50,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
 	24,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
-	3,   // 17: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
-	4,   // 18: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	85,  // 19: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
-	5,   // 20: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
-	6,   // 21: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
-	7,   // 22: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	31,  // 23: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	32,  // 24: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	85,  // 25: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	30,  // 26: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	28,  // 27: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	27,  // 28: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	85,  // 29: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	26,  // 30: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	29,  // 31: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
-	21,  // 32: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	85,  // 33: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	45,  // 34: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	85,  // 35: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	85,  // 36: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	85,  // 37: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	31,  // 38: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	27,  // 39: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
-	7,   // 40: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	85,  // 41: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
-	8,   // 42: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
-	18,  // 43: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	85,  // 44: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	86,  // 45: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	85,  // 46: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	86,  // 47: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	34,  // 48: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	85,  // 49: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	85,  // 50: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	32,  // 51: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	44,  // 52: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
-	0,   // 53: tarn.v1.Replica.status:type_name -> tarn.v1.Status
-	1,   // 54: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	85,  // 55: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	85,  // 56: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	85,  // 57: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	77,  // 58: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	50,  // 59: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	55,  // 60: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	85,  // 61: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	38,  // 62: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	44,  // 63: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	36,  // 64: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	85,  // 65: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	86,  // 66: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	37,  // 67: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	15,  // 68: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	85,  // 69: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	38,  // 70: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	9,   // 71: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	86,  // 72: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	86,  // 73: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	10,  // 74: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	85,  // 75: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	40,  // 76: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	86,  // 77: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	86,  // 78: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	11,  // 79: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	85,  // 80: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	41,  // 81: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	85,  // 82: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	42,  // 83: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	85,  // 84: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	85,  // 85: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	45,  // 86: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	85,  // 87: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	44,  // 88: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	47,  // 89: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	85,  // 90: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	85,  // 91: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	85,  // 92: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	85,  // 93: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	85,  // 94: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 95: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	78,  // 96: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	85,  // 97: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	85,  // 98: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	85,  // 99: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 100: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 101: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	85,  // 102: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	85,  // 103: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	12,  // 104: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	79,  // 105: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	85,  // 106: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	85,  // 107: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	13,  // 108: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	80,  // 109: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	85,  // 110: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	59,  // 111: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	18,  // 112: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	16,  // 113: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	17,  // 114: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	85,  // 115: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	85,  // 116: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	81,  // 117: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	45,  // 118: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	85,  // 119: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	18,  // 120: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	85,  // 121: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	56,  // 122: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	85,  // 123: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	58,  // 124: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	2,   // 125: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	82,  // 126: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	85,  // 127: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	83,  // 128: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	85,  // 129: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	85,  // 130: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	86,  // 131: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	86,  // 132: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	19,  // 133: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	86,  // 134: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	32,  // 135: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	68,  // 136: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	84,  // 137: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	85,  // 138: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	85,  // 139: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	85,  // 140: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	85,  // 141: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	20,  // 142: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	85,  // 143: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	85,  // 144: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	145, // [145:145] is the sub-list for method output_type
-	145, // [145:145] is the sub-list for method input_type
-	145, // [145:145] is the sub-list for extension type_name
-	145, // [145:145] is the sub-list for extension extendee
-	0,   // [0:145] is the sub-list for field type_name
+	74,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
+	3,   // 18: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
+	4,   // 19: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
+	87,  // 20: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	5,   // 21: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
+	6,   // 22: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
+	7,   // 23: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
+	31,  // 24: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	32,  // 25: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	87,  // 26: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	30,  // 27: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	28,  // 28: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	27,  // 29: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	87,  // 30: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	26,  // 31: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	29,  // 32: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	21,  // 33: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
+	87,  // 34: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	45,  // 35: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	87,  // 36: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	87,  // 37: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	87,  // 38: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	31,  // 39: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	27,  // 40: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	7,   // 41: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
+	87,  // 42: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	8,   // 43: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
+	18,  // 44: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
+	87,  // 45: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	88,  // 46: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	87,  // 47: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	88,  // 48: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	34,  // 49: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	87,  // 50: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	87,  // 51: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	32,  // 52: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	44,  // 53: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	0,   // 54: tarn.v1.Replica.status:type_name -> tarn.v1.Status
+	1,   // 55: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
+	87,  // 56: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	87,  // 57: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	87,  // 58: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	79,  // 59: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	50,  // 60: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	55,  // 61: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	87,  // 62: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	38,  // 63: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	44,  // 64: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	36,  // 65: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	75,  // 66: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	87,  // 67: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	88,  // 68: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	37,  // 69: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	15,  // 70: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	87,  // 71: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	38,  // 72: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	9,   // 73: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	88,  // 74: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	88,  // 75: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	10,  // 76: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	87,  // 77: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	40,  // 78: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	88,  // 79: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	88,  // 80: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	11,  // 81: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	87,  // 82: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	41,  // 83: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	87,  // 84: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	42,  // 85: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	87,  // 86: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	87,  // 87: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	45,  // 88: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	87,  // 89: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	44,  // 90: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	47,  // 91: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	87,  // 92: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	87,  // 93: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	87,  // 94: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	87,  // 95: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	87,  // 96: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 97: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	80,  // 98: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	87,  // 99: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	87,  // 100: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	87,  // 101: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 102: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 103: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	87,  // 104: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	87,  // 105: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	12,  // 106: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	81,  // 107: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	87,  // 108: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	87,  // 109: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	13,  // 110: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	82,  // 111: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	87,  // 112: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	59,  // 113: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	18,  // 114: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	16,  // 115: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	17,  // 116: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	87,  // 117: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	87,  // 118: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	83,  // 119: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	45,  // 120: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	87,  // 121: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	18,  // 122: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	87,  // 123: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	56,  // 124: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	87,  // 125: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	58,  // 126: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	2,   // 127: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	84,  // 128: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	87,  // 129: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	85,  // 130: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	87,  // 131: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	87,  // 132: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	88,  // 133: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	88,  // 134: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	19,  // 135: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	88,  // 136: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	32,  // 137: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	68,  // 138: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	86,  // 139: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	87,  // 140: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	87,  // 141: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	87,  // 142: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	87,  // 143: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	20,  // 144: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	87,  // 145: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	87,  // 146: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	87,  // 147: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	148, // [148:148] is the sub-list for method output_type
+	148, // [148:148] is the sub-list for method input_type
+	148, // [148:148] is the sub-list for extension type_name
+	148, // [148:148] is the sub-list for extension extendee
+	0,   // [0:148] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -8365,7 +8561,7 @@ func file_tarn_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
 			NumEnums:      22,
-			NumMessages:   63,
+			NumMessages:   65,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -102,6 +102,10 @@ type Command struct {
 	//	*Command_CreateLock
 	//	*Command_UpdateLock
 	//	*Command_DeleteLock
+	//	*Command_PutAddressPool
+	//	*Command_PutShareNetwork
+	//	*Command_DeleteAddressPool
+	//	*Command_DeleteShareNetwork
 	Verb          isCommand_Verb `protobuf_oneof:"verb"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -704,6 +708,42 @@ func (x *Command) GetDeleteLock() *DeleteLock {
 	return nil
 }
 
+func (x *Command) GetPutAddressPool() *v1.AddressPool {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_PutAddressPool); ok {
+			return x.PutAddressPool
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetPutShareNetwork() *v1.ShareNetwork {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_PutShareNetwork); ok {
+			return x.PutShareNetwork
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetDeleteAddressPool() *DeleteNetwork {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_DeleteAddressPool); ok {
+			return x.DeleteAddressPool
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetDeleteShareNetwork() *DeleteNetwork {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_DeleteShareNetwork); ok {
+			return x.DeleteShareNetwork
+		}
+	}
+	return nil
+}
+
 type isCommand_Verb interface {
 	isCommand_Verb()
 }
@@ -934,6 +974,23 @@ type Command_DeleteLock struct {
 	DeleteLock *DeleteLock `protobuf:"bytes,222,opt,name=delete_lock,json=deleteLock,proto3,oneof"`
 }
 
+type Command_PutAddressPool struct {
+	// Both have the revision of the record that they replace; 0 for a new one.
+	PutAddressPool *v1.AddressPool `protobuf:"bytes,250,opt,name=put_address_pool,json=putAddressPool,proto3,oneof"`
+}
+
+type Command_PutShareNetwork struct {
+	PutShareNetwork *v1.ShareNetwork `protobuf:"bytes,251,opt,name=put_share_network,json=putShareNetwork,proto3,oneof"`
+}
+
+type Command_DeleteAddressPool struct {
+	DeleteAddressPool *DeleteNetwork `protobuf:"bytes,252,opt,name=delete_address_pool,json=deleteAddressPool,proto3,oneof"`
+}
+
+type Command_DeleteShareNetwork struct {
+	DeleteShareNetwork *DeleteNetwork `protobuf:"bytes,253,opt,name=delete_share_network,json=deleteShareNetwork,proto3,oneof"`
+}
+
 func (*Command_PutShareType) isCommand_Verb() {}
 
 func (*Command_DeleteShareType) isCommand_Verb() {}
@@ -1046,6 +1103,14 @@ func (*Command_UpdateLock) isCommand_Verb() {}
 
 func (*Command_DeleteLock) isCommand_Verb() {}
 
+func (*Command_PutAddressPool) isCommand_Verb() {}
+
+func (*Command_PutShareNetwork) isCommand_Verb() {}
+
+func (*Command_DeleteAddressPool) isCommand_Verb() {}
+
+func (*Command_DeleteShareNetwork) isCommand_Verb() {}
+
 // AuditNote is what the proposer knows for the audit record; the state machine adds the
 // number, the epochs, the result and the hash.
 // RequestKey names one change that a caller asked for, however often it is asked.
@@ -1139,6 +1204,8 @@ type KeptOutcome struct {
 	//	*KeptOutcome_PurgeOrder
 	//	*KeptOutcome_User
 	//	*KeptOutcome_Lock
+	//	*KeptOutcome_AddressPool
+	//	*KeptOutcome_ShareNetwork
 	Record        isKeptOutcome_Record `protobuf_oneof:"record"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1334,6 +1401,24 @@ func (x *KeptOutcome) GetLock() *v1.Lock {
 	return nil
 }
 
+func (x *KeptOutcome) GetAddressPool() *v1.AddressPool {
+	if x != nil {
+		if x, ok := x.Record.(*KeptOutcome_AddressPool); ok {
+			return x.AddressPool
+		}
+	}
+	return nil
+}
+
+func (x *KeptOutcome) GetShareNetwork() *v1.ShareNetwork {
+	if x != nil {
+		if x, ok := x.Record.(*KeptOutcome_ShareNetwork); ok {
+			return x.ShareNetwork
+		}
+	}
+	return nil
+}
+
 type isKeptOutcome_Record interface {
 	isKeptOutcome_Record()
 }
@@ -1378,6 +1463,14 @@ type KeptOutcome_Lock struct {
 	Lock *v1.Lock `protobuf:"bytes,29,opt,name=lock,proto3,oneof"`
 }
 
+type KeptOutcome_AddressPool struct {
+	AddressPool *v1.AddressPool `protobuf:"bytes,250,opt,name=address_pool,json=addressPool,proto3,oneof"`
+}
+
+type KeptOutcome_ShareNetwork struct {
+	ShareNetwork *v1.ShareNetwork `protobuf:"bytes,251,opt,name=share_network,json=shareNetwork,proto3,oneof"`
+}
+
 func (*KeptOutcome_ShareType) isKeptOutcome_Record() {}
 
 func (*KeptOutcome_Share) isKeptOutcome_Record() {}
@@ -1397,6 +1490,10 @@ func (*KeptOutcome_PurgeOrder) isKeptOutcome_Record() {}
 func (*KeptOutcome_User) isKeptOutcome_Record() {}
 
 func (*KeptOutcome_Lock) isKeptOutcome_Record() {}
+
+func (*KeptOutcome_AddressPool) isKeptOutcome_Record() {}
+
+func (*KeptOutcome_ShareNetwork) isKeptOutcome_Record() {}
 
 // Refusal is raftfsm.Error.
 type Refusal struct {
@@ -5694,6 +5791,8 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_KeptAudit
 	//	*SnapshotRecord_Removal
 	//	*SnapshotRecord_Lock
+	//	*SnapshotRecord_AddressPool
+	//	*SnapshotRecord_ShareNetwork
 	Record        isSnapshotRecord_Record `protobuf_oneof:"record"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5880,6 +5979,24 @@ func (x *SnapshotRecord) GetLock() *v1.Lock {
 	return nil
 }
 
+func (x *SnapshotRecord) GetAddressPool() *v1.AddressPool {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_AddressPool); ok {
+			return x.AddressPool
+		}
+	}
+	return nil
+}
+
+func (x *SnapshotRecord) GetShareNetwork() *v1.ShareNetwork {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_ShareNetwork); ok {
+			return x.ShareNetwork
+		}
+	}
+	return nil
+}
+
 type isSnapshotRecord_Record interface {
 	isSnapshotRecord_Record()
 }
@@ -5949,6 +6066,14 @@ type SnapshotRecord_Lock struct {
 	Lock *v1.Lock `protobuf:"bytes,220,opt,name=lock,proto3,oneof"`
 }
 
+type SnapshotRecord_AddressPool struct {
+	AddressPool *v1.AddressPool `protobuf:"bytes,250,opt,name=address_pool,json=addressPool,proto3,oneof"`
+}
+
+type SnapshotRecord_ShareNetwork struct {
+	ShareNetwork *v1.ShareNetwork `protobuf:"bytes,251,opt,name=share_network,json=shareNetwork,proto3,oneof"`
+}
+
 func (*SnapshotRecord_ShareType) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Share) isSnapshotRecord_Record() {}
@@ -5980,6 +6105,10 @@ func (*SnapshotRecord_KeptAudit) isSnapshotRecord_Record() {}
 func (*SnapshotRecord_Removal) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Lock) isSnapshotRecord_Record() {}
+
+func (*SnapshotRecord_AddressPool) isSnapshotRecord_Record() {}
+
+func (*SnapshotRecord_ShareNetwork) isSnapshotRecord_Record() {}
 
 // KeptAudit is an audit record that outlasts the newest ones.
 type KeptAudit struct {
@@ -6141,11 +6270,55 @@ func (x *IsolationChange) GetExpectedEpoch() uint64 {
 	return 0
 }
 
+type DeleteNetwork struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteNetwork) Reset() {
+	*x = DeleteNetwork{}
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteNetwork) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteNetwork) ProtoMessage() {}
+
+func (x *DeleteNetwork) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteNetwork.ProtoReflect.Descriptor instead.
+func (*DeleteNetwork) Descriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{74}
+}
+
+func (x *DeleteNetwork) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
 var File_tarn_raft_v1_command_proto protoreflect.FileDescriptor
 
 const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x15tarn/v1/options.proto\x1a\x13tarn/v1/types.proto\"\xb4!\n" +
+	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16tarn/v1/networks.proto\x1a\x15tarn/v1/options.proto\x1a\x13tarn/v1/types.proto\"\xdf#\n" +
 	"\aCommand\x12;\n" +
 	"\vproposed_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"proposedAt\x12\x14\n" +
@@ -6223,13 +6396,17 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\vupdate_lock\x18\xdd\x01 \x01(\v2\x18.tarn.raft.v1.UpdateLockH\x00R\n" +
 	"updateLock\x12<\n" +
 	"\vdelete_lock\x18\xde\x01 \x01(\v2\x18.tarn.raft.v1.DeleteLockH\x00R\n" +
-	"deleteLockB\x06\n" +
+	"deleteLock\x12A\n" +
+	"\x10put_address_pool\x18\xfa\x01 \x01(\v2\x14.tarn.v1.AddressPoolH\x00R\x0eputAddressPool\x12D\n" +
+	"\x11put_share_network\x18\xfb\x01 \x01(\v2\x15.tarn.v1.ShareNetworkH\x00R\x0fputShareNetwork\x12N\n" +
+	"\x13delete_address_pool\x18\xfc\x01 \x01(\v2\x1b.tarn.raft.v1.DeleteNetworkH\x00R\x11deleteAddressPool\x12P\n" +
+	"\x14delete_share_network\x18\xfd\x01 \x01(\v2\x1b.tarn.raft.v1.DeleteNetworkH\x00R\x12deleteShareNetworkB\x06\n" +
 	"\x04verb\"J\n" +
 	"\n" +
 	"RequestKey\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04step\x18\x02 \x01(\rR\x04step\x12\x16\n" +
-	"\x06digest\x18\x03 \x01(\fR\x06digest\"\xef\x05\n" +
+	"\x06digest\x18\x03 \x01(\fR\x06digest\"\xea\x06\n" +
 	"\vKeptOutcome\x12\x14\n" +
 	"\x05actor\x18\x01 \x01(\tR\x05actor\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x12\n" +
@@ -6254,7 +6431,9 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\vpurge_order\x18\x1b \x01(\v2\x13.tarn.v1.PurgeOrderH\x00R\n" +
 	"purgeOrder\x12#\n" +
 	"\x04user\x18\x1c \x01(\v2\r.tarn.v1.UserH\x00R\x04user\x12#\n" +
-	"\x04lock\x18\x1d \x01(\v2\r.tarn.v1.LockH\x00R\x04lockB\b\n" +
+	"\x04lock\x18\x1d \x01(\v2\r.tarn.v1.LockH\x00R\x04lock\x12:\n" +
+	"\faddress_pool\x18\xfa\x01 \x01(\v2\x14.tarn.v1.AddressPoolH\x00R\vaddressPool\x12=\n" +
+	"\rshare_network\x18\xfb\x01 \x01(\v2\x15.tarn.v1.ShareNetworkH\x00R\fshareNetworkB\b\n" +
 	"\x06record\"{\n" +
 	"\aRefusal\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\rR\x04code\x12\x14\n" +
@@ -6604,7 +6783,7 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x06 \x01(\tR\tclusterId\x128\n" +
 	"\n" +
-	"lease_wait\x18\a \x01(\v2\x19.google.protobuf.DurationR\tleaseWait\"\xeb\x06\n" +
+	"lease_wait\x18\a \x01(\v2\x19.google.protobuf.DurationR\tleaseWait\"\xe6\a\n" +
 	"\x0eSnapshotRecord\x123\n" +
 	"\n" +
 	"share_type\x18\x01 \x01(\v2\x12.tarn.v1.ShareTypeH\x00R\tshareType\x12&\n" +
@@ -6626,7 +6805,9 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\n" +
 	"kept_audit\x18\xaa\x01 \x01(\v2\x17.tarn.raft.v1.KeptAuditH\x00R\tkeptAudit\x120\n" +
 	"\aremoval\x18\x96\x01 \x01(\v2\x13.tarn.v1.PurgeOrderH\x00R\aremoval\x12$\n" +
-	"\x04lock\x18\xdc\x01 \x01(\v2\r.tarn.v1.LockH\x00R\x04lockB\b\n" +
+	"\x04lock\x18\xdc\x01 \x01(\v2\r.tarn.v1.LockH\x00R\x04lock\x12:\n" +
+	"\faddress_pool\x18\xfa\x01 \x01(\v2\x14.tarn.v1.AddressPoolH\x00R\vaddressPool\x12=\n" +
+	"\rshare_network\x18\xfb\x01 \x01(\v2\x15.tarn.v1.ShareNetworkH\x00R\fshareNetworkB\b\n" +
 	"\x06record\"a\n" +
 	"\tKeptAudit\x12,\n" +
 	"\x06record\x18\x01 \x01(\v2\x14.tarn.v1.AuditRecordR\x06record\x12&\n" +
@@ -6636,7 +6817,9 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x0fIsolationChange\x12$\n" +
 	"\x02to\x18\x01 \x01(\x0e2\x14.tarn.v1.OnIsolationR\x02to\x12)\n" +
 	"\x10expected_changes\x18\x02 \x01(\x04R\x0fexpectedChanges\x12%\n" +
-	"\x0eexpected_epoch\x18\x03 \x01(\x04R\rexpectedEpochB Z\x1etarn/proto/tarn/raft/v1;raftv1b\x06proto3"
+	"\x0eexpected_epoch\x18\x03 \x01(\x04R\rexpectedEpoch\"\x1f\n" +
+	"\rDeleteNetwork\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02idB Z\x1etarn/proto/tarn/raft/v1;raftv1b\x06proto3"
 
 var (
 	file_tarn_raft_v1_command_proto_rawDescOnce sync.Once
@@ -6650,7 +6833,7 @@ func file_tarn_raft_v1_command_proto_rawDescGZIP() []byte {
 	return file_tarn_raft_v1_command_proto_rawDescData
 }
 
-var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 78)
+var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 79)
 var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*Command)(nil),               // 0: tarn.raft.v1.Command
 	(*RequestKey)(nil),            // 1: tarn.raft.v1.RequestKey
@@ -6726,47 +6909,50 @@ var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*KeptAudit)(nil),             // 71: tarn.raft.v1.KeptAudit
 	(*PurgeUnknownReplica)(nil),   // 72: tarn.raft.v1.PurgeUnknownReplica
 	(*IsolationChange)(nil),       // 73: tarn.raft.v1.IsolationChange
-	nil,                           // 74: tarn.raft.v1.UpdateShare.SetMetadataEntry
-	nil,                           // 75: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	nil,                           // 76: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	nil,                           // 77: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	(*timestamppb.Timestamp)(nil), // 78: google.protobuf.Timestamp
-	(*v1.ShareType)(nil),          // 79: tarn.v1.ShareType
-	(*v1.Share)(nil),              // 80: tarn.v1.Share
-	(*v1.Replica)(nil),            // 81: tarn.v1.Replica
-	(*v1.Snapshot)(nil),           // 82: tarn.v1.Snapshot
-	(*v1.AccessRule)(nil),         // 83: tarn.v1.AccessRule
-	(*v1.QuotaLimits)(nil),        // 84: tarn.v1.QuotaLimits
-	(*v1.Host)(nil),               // 85: tarn.v1.Host
-	(*v1.PurgeOrder)(nil),         // 86: tarn.v1.PurgeOrder
-	(*v1.User)(nil),               // 87: tarn.v1.User
-	(*v1.Lock)(nil),               // 88: tarn.v1.Lock
-	(*v1.QuotaExceeded)(nil),      // 89: tarn.v1.QuotaExceeded
-	(*durationpb.Duration)(nil),   // 90: google.protobuf.Duration
-	(v1.Status)(0),                // 91: tarn.v1.Status
-	(v1.PromotionMode)(0),         // 92: tarn.v1.PromotionMode
-	(*v1.Consent)(nil),            // 93: tarn.v1.Consent
-	(v1.ReplicaState)(0),          // 94: tarn.v1.ReplicaState
-	(*v1.MetadataChange)(nil),     // 95: tarn.v1.MetadataChange
-	(v1.AccessLevel)(0),           // 96: tarn.v1.AccessLevel
-	(v1.LockAction)(0),            // 97: tarn.v1.LockAction
-	(v1.HostAdminState)(0),        // 98: tarn.v1.HostAdminState
-	(*v1.UserMessage)(nil),        // 99: tarn.v1.UserMessage
-	(*v1.ExportLocation)(nil),     // 100: tarn.v1.ExportLocation
-	(*v1.RuleError)(nil),          // 101: tarn.v1.RuleError
-	(*v1.ReplicaError)(nil),       // 102: tarn.v1.ReplicaError
-	(*v1.DivergentCopy)(nil),      // 103: tarn.v1.DivergentCopy
-	(v1.HostState)(0),             // 104: tarn.v1.HostState
-	(*v1.UnknownReplica)(nil),     // 105: tarn.v1.UnknownReplica
-	(v1.FencingProof)(0),          // 106: tarn.v1.FencingProof
-	(*v1.LossReport)(nil),         // 107: tarn.v1.LossReport
-	(*v1.SnapshotInstance)(nil),   // 108: tarn.v1.SnapshotInstance
-	(*v1.AuditRecord)(nil),        // 109: tarn.v1.AuditRecord
-	(*v1.AuditLink)(nil),          // 110: tarn.v1.AuditLink
-	(v1.OnIsolation)(0),           // 111: tarn.v1.OnIsolation
+	(*DeleteNetwork)(nil),         // 74: tarn.raft.v1.DeleteNetwork
+	nil,                           // 75: tarn.raft.v1.UpdateShare.SetMetadataEntry
+	nil,                           // 76: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	nil,                           // 77: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	nil,                           // 78: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	(*timestamppb.Timestamp)(nil), // 79: google.protobuf.Timestamp
+	(*v1.AddressPool)(nil),        // 80: tarn.v1.AddressPool
+	(*v1.ShareNetwork)(nil),       // 81: tarn.v1.ShareNetwork
+	(*v1.ShareType)(nil),          // 82: tarn.v1.ShareType
+	(*v1.Share)(nil),              // 83: tarn.v1.Share
+	(*v1.Replica)(nil),            // 84: tarn.v1.Replica
+	(*v1.Snapshot)(nil),           // 85: tarn.v1.Snapshot
+	(*v1.AccessRule)(nil),         // 86: tarn.v1.AccessRule
+	(*v1.QuotaLimits)(nil),        // 87: tarn.v1.QuotaLimits
+	(*v1.Host)(nil),               // 88: tarn.v1.Host
+	(*v1.PurgeOrder)(nil),         // 89: tarn.v1.PurgeOrder
+	(*v1.User)(nil),               // 90: tarn.v1.User
+	(*v1.Lock)(nil),               // 91: tarn.v1.Lock
+	(*v1.QuotaExceeded)(nil),      // 92: tarn.v1.QuotaExceeded
+	(*durationpb.Duration)(nil),   // 93: google.protobuf.Duration
+	(v1.Status)(0),                // 94: tarn.v1.Status
+	(v1.PromotionMode)(0),         // 95: tarn.v1.PromotionMode
+	(*v1.Consent)(nil),            // 96: tarn.v1.Consent
+	(v1.ReplicaState)(0),          // 97: tarn.v1.ReplicaState
+	(*v1.MetadataChange)(nil),     // 98: tarn.v1.MetadataChange
+	(v1.AccessLevel)(0),           // 99: tarn.v1.AccessLevel
+	(v1.LockAction)(0),            // 100: tarn.v1.LockAction
+	(v1.HostAdminState)(0),        // 101: tarn.v1.HostAdminState
+	(*v1.UserMessage)(nil),        // 102: tarn.v1.UserMessage
+	(*v1.ExportLocation)(nil),     // 103: tarn.v1.ExportLocation
+	(*v1.RuleError)(nil),          // 104: tarn.v1.RuleError
+	(*v1.ReplicaError)(nil),       // 105: tarn.v1.ReplicaError
+	(*v1.DivergentCopy)(nil),      // 106: tarn.v1.DivergentCopy
+	(v1.HostState)(0),             // 107: tarn.v1.HostState
+	(*v1.UnknownReplica)(nil),     // 108: tarn.v1.UnknownReplica
+	(v1.FencingProof)(0),          // 109: tarn.v1.FencingProof
+	(*v1.LossReport)(nil),         // 110: tarn.v1.LossReport
+	(*v1.SnapshotInstance)(nil),   // 111: tarn.v1.SnapshotInstance
+	(*v1.AuditRecord)(nil),        // 112: tarn.v1.AuditRecord
+	(*v1.AuditLink)(nil),          // 113: tarn.v1.AuditLink
+	(v1.OnIsolation)(0),           // 114: tarn.v1.OnIsolation
 }
 var file_tarn_raft_v1_command_proto_depIdxs = []int32{
-	78,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
+	79,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
 	4,   // 1: tarn.raft.v1.Command.audit:type_name -> tarn.raft.v1.AuditNote
 	1,   // 2: tarn.raft.v1.Command.key:type_name -> tarn.raft.v1.RequestKey
 	5,   // 3: tarn.raft.v1.Command.put_share_type:type_name -> tarn.raft.v1.PutShareType
@@ -6825,108 +7011,116 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	34,  // 56: tarn.raft.v1.Command.create_lock:type_name -> tarn.raft.v1.CreateLock
 	35,  // 57: tarn.raft.v1.Command.update_lock:type_name -> tarn.raft.v1.UpdateLock
 	36,  // 58: tarn.raft.v1.Command.delete_lock:type_name -> tarn.raft.v1.DeleteLock
-	78,  // 59: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
-	3,   // 60: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
-	79,  // 61: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
-	80,  // 62: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
-	81,  // 63: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
-	82,  // 64: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
-	83,  // 65: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
-	84,  // 66: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
-	85,  // 67: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
-	86,  // 68: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
-	87,  // 69: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
-	88,  // 70: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
-	89,  // 71: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
-	79,  // 72: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
-	80,  // 73: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
-	81,  // 74: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
-	74,  // 75: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
-	80,  // 76: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
-	90,  // 77: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
-	91,  // 78: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
-	81,  // 79: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
-	75,  // 80: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	76,  // 81: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	92,  // 82: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
-	93,  // 83: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
-	90,  // 84: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
-	91,  // 85: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
-	94,  // 86: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
-	82,  // 87: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
-	77,  // 88: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	95,  // 89: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
-	91,  // 90: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
-	83,  // 91: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
-	88,  // 92: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
-	96,  // 93: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
-	95,  // 94: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
-	88,  // 95: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
-	97,  // 96: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
-	84,  // 97: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
-	85,  // 98: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
-	98,  // 99: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
-	86,  // 100: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
-	78,  // 101: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	78,  // 102: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	87,  // 103: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
-	87,  // 104: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
-	44,  // 105: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
-	52,  // 106: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
-	53,  // 107: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
-	54,  // 108: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
-	57,  // 109: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
-	99,  // 110: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
-	55,  // 111: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
-	56,  // 112: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
-	91,  // 113: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
-	94,  // 114: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
-	100, // 115: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
-	101, // 116: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
-	78,  // 117: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
-	102, // 118: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
-	103, // 119: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	91,  // 120: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
-	78,  // 121: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
-	104, // 122: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
-	104, // 123: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
-	91,  // 124: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
-	58,  // 125: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
-	73,  // 126: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
-	105, // 127: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	78,  // 128: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	78,  // 129: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	106, // 130: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	107, // 131: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	99,  // 132: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
-	90,  // 133: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	78,  // 134: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	90,  // 135: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	79,  // 136: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	80,  // 137: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	81,  // 138: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	82,  // 139: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	108, // 140: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	83,  // 141: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	84,  // 142: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	99,  // 143: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	85,  // 144: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
-	44,  // 145: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	109, // 146: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
-	46,  // 147: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
-	2,   // 148: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
-	71,  // 149: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	86,  // 150: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	88,  // 151: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
-	109, // 152: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	110, // 153: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	86,  // 154: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	111, // 155: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
-	156, // [156:156] is the sub-list for method output_type
-	156, // [156:156] is the sub-list for method input_type
-	156, // [156:156] is the sub-list for extension type_name
-	156, // [156:156] is the sub-list for extension extendee
-	0,   // [0:156] is the sub-list for field type_name
+	80,  // 59: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
+	81,  // 60: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
+	74,  // 61: tarn.raft.v1.Command.delete_address_pool:type_name -> tarn.raft.v1.DeleteNetwork
+	74,  // 62: tarn.raft.v1.Command.delete_share_network:type_name -> tarn.raft.v1.DeleteNetwork
+	79,  // 63: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
+	3,   // 64: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
+	82,  // 65: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
+	83,  // 66: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
+	84,  // 67: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
+	85,  // 68: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
+	86,  // 69: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
+	87,  // 70: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
+	88,  // 71: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
+	89,  // 72: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
+	90,  // 73: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
+	91,  // 74: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
+	80,  // 75: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
+	81,  // 76: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
+	92,  // 77: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
+	82,  // 78: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
+	83,  // 79: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
+	84,  // 80: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
+	75,  // 81: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
+	83,  // 82: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
+	93,  // 83: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
+	94,  // 84: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
+	84,  // 85: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
+	76,  // 86: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	77,  // 87: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	95,  // 88: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
+	96,  // 89: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
+	93,  // 90: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
+	94,  // 91: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
+	97,  // 92: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
+	85,  // 93: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
+	78,  // 94: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	98,  // 95: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
+	94,  // 96: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
+	86,  // 97: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
+	91,  // 98: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
+	99,  // 99: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
+	98,  // 100: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
+	91,  // 101: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
+	100, // 102: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
+	87,  // 103: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
+	88,  // 104: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
+	101, // 105: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
+	89,  // 106: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
+	79,  // 107: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	79,  // 108: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	90,  // 109: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
+	90,  // 110: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
+	44,  // 111: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
+	52,  // 112: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
+	53,  // 113: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
+	54,  // 114: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
+	57,  // 115: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
+	102, // 116: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
+	55,  // 117: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
+	56,  // 118: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
+	94,  // 119: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
+	97,  // 120: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
+	103, // 121: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
+	104, // 122: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
+	79,  // 123: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
+	105, // 124: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
+	106, // 125: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	94,  // 126: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
+	79,  // 127: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
+	107, // 128: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
+	107, // 129: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
+	94,  // 130: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
+	58,  // 131: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
+	73,  // 132: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
+	108, // 133: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
+	79,  // 134: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	79,  // 135: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	109, // 136: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	110, // 137: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	102, // 138: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	93,  // 139: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	79,  // 140: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	93,  // 141: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	82,  // 142: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	83,  // 143: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	84,  // 144: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	85,  // 145: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	111, // 146: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	86,  // 147: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	87,  // 148: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	102, // 149: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	88,  // 150: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	44,  // 151: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
+	112, // 152: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	46,  // 153: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
+	2,   // 154: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
+	71,  // 155: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
+	89,  // 156: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	91,  // 157: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	80,  // 158: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
+	81,  // 159: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
+	112, // 160: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	113, // 161: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	89,  // 162: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	114, // 163: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
+	164, // [164:164] is the sub-list for method output_type
+	164, // [164:164] is the sub-list for method input_type
+	164, // [164:164] is the sub-list for extension type_name
+	164, // [164:164] is the sub-list for extension extendee
+	0,   // [0:164] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }
@@ -6991,6 +7185,10 @@ func file_tarn_raft_v1_command_proto_init() {
 		(*Command_CreateLock)(nil),
 		(*Command_UpdateLock)(nil),
 		(*Command_DeleteLock)(nil),
+		(*Command_PutAddressPool)(nil),
+		(*Command_PutShareNetwork)(nil),
+		(*Command_DeleteAddressPool)(nil),
+		(*Command_DeleteShareNetwork)(nil),
 	}
 	file_tarn_raft_v1_command_proto_msgTypes[2].OneofWrappers = []any{
 		(*KeptOutcome_ShareType)(nil),
@@ -7003,6 +7201,8 @@ func file_tarn_raft_v1_command_proto_init() {
 		(*KeptOutcome_PurgeOrder)(nil),
 		(*KeptOutcome_User)(nil),
 		(*KeptOutcome_Lock)(nil),
+		(*KeptOutcome_AddressPool)(nil),
+		(*KeptOutcome_ShareNetwork)(nil),
 	}
 	file_tarn_raft_v1_command_proto_msgTypes[8].OneofWrappers = []any{}
 	file_tarn_raft_v1_command_proto_msgTypes[27].OneofWrappers = []any{}
@@ -7025,6 +7225,8 @@ func file_tarn_raft_v1_command_proto_init() {
 		(*SnapshotRecord_KeptAudit)(nil),
 		(*SnapshotRecord_Removal)(nil),
 		(*SnapshotRecord_Lock)(nil),
+		(*SnapshotRecord_AddressPool)(nil),
+		(*SnapshotRecord_ShareNetwork)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -7032,7 +7234,7 @@ func file_tarn_raft_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_raft_v1_command_proto_rawDesc), len(file_tarn_raft_v1_command_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   78,
+			NumMessages:   79,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

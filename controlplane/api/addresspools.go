@@ -1,0 +1,93 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"iter"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"tarn/controlplane/gate"
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// addressPools is AddressPoolService.
+type addressPools struct{ *core }
+
+// CreateAddressPool implements tarnv1connect.AddressPoolServiceHandler.
+func (s *addressPools) CreateAddressPool(ctx context.Context, req *tarnv1.AddressPool) (*tarnv1.AddressPool, error) {
+	req.Id, req.Revision = idOr(req.GetId()), 0
+	return s.answer(s.change(ctx, func(*raftfsm.View) (*raftv1.Command, error) {
+		return &raftv1.Command{Verb: &raftv1.Command_PutAddressPool{PutAddressPool: req}}, nil
+	}))
+}
+
+// UpdateAddressPool implements tarnv1connect.AddressPoolServiceHandler.
+func (s *addressPools) UpdateAddressPool(ctx context.Context, req *tarnv1.AddressPool) (*tarnv1.AddressPool, error) {
+	return s.answer(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
+		old, err := addressPool(v, cmp.Or(req.GetId(), req.GetName()))
+		next := proto.CloneOf(req)
+		next.Id, next.Revision = old.GetId(), cmp.Or(req.GetRevision(), old.GetRevision())
+		return &raftv1.Command{Verb: &raftv1.Command_PutAddressPool{PutAddressPool: next}}, err
+	}))
+}
+
+// GetAddressPool implements tarnv1connect.AddressPoolServiceHandler.
+func (s *addressPools) GetAddressPool(ctx context.Context, req *tarnv1.GetRequest) (*tarnv1.AddressPool, error) {
+	v, err := s.read(ctx, req.GetConsistency())
+	if err != nil {
+		return nil, err
+	}
+	return s.answer(addressPool(v, req.GetId()))
+}
+
+// ListAddressPools implements tarnv1connect.AddressPoolServiceHandler.
+func (s *addressPools) ListAddressPools(ctx context.Context, req *tarnv1.ListNetworksRequest) (*tarnv1.ListAddressPoolsResponse, error) {
+	v, err := s.read(ctx, req.GetConsistency())
+	if err != nil {
+		return nil, err
+	}
+	found, next := pageOf(v.AddressPools(), req, v.ProjectAddressPool)
+	return &tarnv1.ListAddressPoolsResponse{AddressPools: found, NextPageToken: next}, nil
+}
+
+// DeleteAddressPool implements tarnv1connect.AddressPoolServiceHandler.
+func (s *addressPools) DeleteAddressPool(ctx context.Context, req *tarnv1.GetRequest) (*tarnv1.Empty, error) {
+	return done(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
+		p, err := addressPool(v, req.GetId())
+		return &raftv1.Command{Verb: &raftv1.Command_DeleteAddressPool{DeleteAddressPool: &raftv1.DeleteNetwork{Id: p.GetId()}}}, err
+	}))
+}
+
+func (s *addressPools) answer(msg proto.Message, err error) (*tarnv1.AddressPool, error) {
+	p, err := record[*tarnv1.AddressPool](msg, err)
+	if err != nil {
+		return nil, err
+	}
+	return s.State.View().ProjectAddressPool(p), nil
+}
+
+func addressPool(v *raftfsm.View, ref string) (*tarnv1.AddressPool, error) {
+	if p, ok := v.AddressPool(ref); ok {
+		return p, nil
+	}
+	return nil, gate.NotFound("address pool", ref)
+}
+
+type dated interface {
+	GetId() string
+	GetCreatedAt() *timestamppb.Timestamp
+}
+
+// pageOf returns one page of records, oldest first and each as show makes it, and the next page's token.
+func pageOf[T dated](all iter.Seq[T], req *tarnv1.ListNetworksRequest, show func(T) T) ([]T, string) {
+	found, next, _ := page(all, func(T) bool { return true }, func(r T) gate.Cursor { return byTime(r.GetCreatedAt(), r.GetId()) },
+		window{limit: req.GetLimit(), token: req.GetPageToken()})
+	for i, r := range found {
+		found[i] = show(r)
+	}
+	return found, next
+}

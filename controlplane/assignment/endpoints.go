@@ -1,0 +1,51 @@
+package assignment
+
+import (
+	"strings"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"tarn/controlplane/schedule"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// shareServer is nil outside of a share network.
+func (f *facts) shareServer(r *tarnv1.Replica) *tarnv1.Endpoint {
+	server := r.GetShareServer()
+	if server == nil {
+		return nil
+	}
+	sub := raftfsm.Subnet(f.network, server.GetSubnetId())
+	return &tarnv1.Endpoint{
+		Id: server.GetId(), Address: within(server.GetAddress(), sub.GetCidr()), Path: "/" + r.GetId(),
+		Tag: sub.GetTag(), Gateway: sub.GetGateway(), Vlan: sub.GetSegmentationId(), Mtu: sub.GetMtu(),
+	}
+}
+
+// service is nil if the share has no service address, or has it in another subnet than r's.
+func (f *facts) service(r *tarnv1.Replica) (e *tarnv1.Endpoint) {
+	a := f.share.GetServiceAddress()
+	switch {
+	case f.pool != nil:
+		e = &tarnv1.Endpoint{
+			Address: f.pool.GetPrefix(), Tag: f.pool.GetTag(), Gateway: f.pool.GetGateway(),
+			Routed: f.pool.GetMode() == tarnv1.AddressMode_ADDRESS_MODE_L3,
+		}
+	case a != nil && a.GetPoolId() == r.GetShareServer().GetSubnetId():
+		e = f.shareServer(r)
+	default:
+		return nil
+	}
+	e.Id, e.Address, e.Path = r.GetId(), within(a.GetAddress(), e.GetAddress()), a.GetPath()
+	if grace := schedule.LockGrace(f.share.GetExtraSpecs()); grace > 0 {
+		e.LockGrace = durationpb.New(grace)
+	}
+	return e
+}
+
+// within gives an address the length of a prefix.
+func within(address, prefix string) string {
+	_, bits, _ := strings.Cut(prefix, "/")
+	return address + "/" + bits
+}

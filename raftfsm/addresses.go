@@ -1,0 +1,113 @@
+package raftfsm
+
+import (
+	"math/big"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+const (
+	maxRanges = 64
+	// manyAddresses is the largest size that is counted.
+	manyAddresses = 1 << 32
+)
+
+// span is a range of addresses, with both ends.
+type span struct{ first, last netip.Addr }
+
+func (s span) overlaps(o span) bool { return !s.last.Less(o.first) && !o.last.Less(s.first) }
+
+// space is what an address pool or a subnet can give out.
+type space struct {
+	prefix  netip.Prefix
+	gateway netip.Addr
+	spans   []span
+}
+
+// parseSpace checks a prefix, which the request has in field, and its gateway and ranges.
+func parseSpace(field, prefix, gateway string, ranges []string) (s space, no *Error) {
+	var err error
+	s.prefix, err = netip.ParsePrefix(prefix)
+	switch a := s.prefix.Addr(); {
+	case err != nil || !a.IsGlobalUnicast() || a.Is4In6() || s.prefix.Bits() < 8:
+		return s, refuse(InvalidArgument, field, "%q is no network of unicast addresses, such as 10.0.5.0/24 or fd00:5::/64", prefix)
+	case s.prefix != s.prefix.Masked():
+		return s, refuse(InvalidArgument, field, "%s has host bits: write %s", prefix, s.prefix.Masked())
+	case len(ranges) > maxRanges:
+		return s, refuse(InvalidArgument, "ranges", "are %d, %d are allowed", len(ranges), maxRanges)
+	}
+	s.gateway, _ = netip.ParseAddr(gateway)
+	linkLocal := s.prefix.Addr().Is6() && netip.MustParsePrefix("fe80::/10").Contains(s.gateway)
+	if gateway != "" && !s.prefix.Contains(s.gateway) && !linkLocal {
+		return s, refuse(InvalidArgument, "gateway", "%q is no address of %s", gateway, s.prefix)
+	}
+	s.spans, no = parseSpans(ranges, hostsOf(s.prefix))
+	return s, no
+}
+
+func parseSpans(ranges []string, all span) (spans []span, _ *Error) {
+	if len(ranges) == 0 {
+		return []span{all}, nil
+	}
+	for _, text := range ranges {
+		ends := strings.SplitN(text, "-", 2)
+		first, _ := netip.ParseAddr(strings.TrimSpace(ends[0]))
+		last, _ := netip.ParseAddr(strings.TrimSpace(ends[len(ends)-1]))
+		if first.Less(all.first) || last.Less(first) || all.last.Less(last) || strings.Contains(text, "%") {
+			return nil, refuse(InvalidArgument, "ranges", "%q is not FIRST-LAST within %s-%s", text, all.first, all.last)
+		}
+		if slices.ContainsFunc(spans, span{first, last}.overlaps) {
+			return nil, refuse(InvalidArgument, "ranges", "%s overlaps another range", text)
+		}
+		spans = append(spans, span{first, last})
+	}
+	return spans, nil
+}
+
+// hostsOf leaves out the first and the last address of a network that has more than two.
+func hostsOf(p netip.Prefix) span {
+	raw := p.Addr().AsSlice()
+	for bit := p.Bits(); bit < len(raw)*8; bit++ {
+		raw[bit/8] |= 0x80 >> (bit % 8)
+	}
+	last, _ := netip.AddrFromSlice(raw)
+	if p.Bits() >= last.BitLen()-1 {
+		return span{p.Addr(), last}
+	}
+	return span{p.Addr().Next(), last.Prev()}
+}
+
+func (s space) has(a netip.Addr) bool {
+	return a != s.gateway && s.prefix.Contains(a) && slices.ContainsFunc(s.spans, span{a, a}.overlaps)
+}
+
+func (s space) overlaps(o space) bool {
+	return slices.ContainsFunc(s.spans, func(x span) bool { return slices.ContainsFunc(o.spans, x.overlaps) })
+}
+
+// free returns the first address that is not used.
+func (s space) free(used map[string]bool) (string, bool) {
+	for _, x := range s.spans {
+		for a := x.first; a.IsValid() && !x.last.Less(a); a = a.Next() {
+			if a != s.gateway && !used[a.String()] {
+				return a.String(), true
+			}
+		}
+	}
+	return "", false
+}
+
+func (s space) size() int64 {
+	n := new(big.Int)
+	for _, x := range s.spans {
+		n.Add(n, new(big.Int).SetBytes(x.last.AsSlice())).Sub(n, new(big.Int).SetBytes(x.first.AsSlice()))
+		if !x.overlaps(span{s.gateway, s.gateway}) {
+			n.Add(n, big.NewInt(1))
+		}
+	}
+	if !n.IsInt64() {
+		return manyAddresses
+	}
+	return min(n.Int64(), manyAddresses)
+}

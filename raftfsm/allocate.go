@@ -1,0 +1,145 @@
+package raftfsm
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"iter"
+	"net/netip"
+	"regexp"
+	"strings"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// An address is used while a share or a replica has it. There is no other record of that.
+
+func addressPoolOf(s *tarnv1.Share) string { return s.GetServiceAddress().GetPoolId() }
+
+func (s *state) sharesAddressedIn(id string) iter.Seq[*tarnv1.Share] {
+	return s.shares.with(shareByAddress, &tarnv1.Share{ServiceAddress: &tarnv1.ServiceAddress{PoolId: id}})
+}
+
+// usedIn returns the addresses that a pool or subnet has given out.
+func (s *state) usedIn(id string) map[string]bool {
+	used := map[string]bool{}
+	for share := range s.sharesAddressedIn(id) {
+		used[share.GetServiceAddress().GetAddress()] = true
+	}
+	for r := range s.ReplicasInSubnet(id) {
+		used[r.GetShareServer().GetAddress()] = true
+	}
+	return used
+}
+
+// connectShare gives a new share its address, and its first replica a share server.
+func (tx *txn) connectShare(share *tarnv1.Share, r *tarnv1.Replica, h *tarnv1.Host) *Error {
+	var sub *tarnv1.Subnet
+	if id := share.GetShareNetworkId(); id != "" {
+		n, ok := tx.s.ShareNetwork(id)
+		if !ok || n.GetProjectId() != share.GetProjectId() {
+			return missing("share_network", "share network", id)
+		}
+		if sub = SubnetIn(n, tx.zoneOf(h, r.GetPool())); sub == nil {
+			return refuse(FailedPrecondition, "pool", "the share network has no subnet there; place again")
+		}
+	}
+	if err := tx.address(share, sub); err != nil {
+		return err
+	}
+	return tx.connectReplica(share, r, h)
+}
+
+// connectReplica checks that clients can reach a new replica, and gives it its share server.
+func (tx *txn) connectReplica(share *tarnv1.Share, r *tarnv1.Replica, h *tarnv1.Host) *Error {
+	zone := tx.zoneOf(h, r.GetPool())
+	if why := tx.s.Unreachable(share); why != nil && why(h, zone) != "" {
+		return refuse(FailedPrecondition, "host_id", "%s: %s", h.GetName(), why(h, zone))
+	}
+	n, ok := tx.s.ShareNetwork(share.GetShareNetworkId())
+	if !ok {
+		return nil
+	}
+	sub := SubnetIn(n, zone)
+	for other := range tx.s.ReplicasInSubnet(sub.GetId()) {
+		if other.GetHostId() == h.GetId() {
+			r.ShareServer = other.GetShareServer()
+			return nil
+		}
+	}
+	used := tx.s.usedIn(sub.GetId())
+	used[share.GetServiceAddress().GetAddress()] = true // a new share is not stored yet
+	address, ok := subnetSpace(sub).free(used)
+	if !ok {
+		return refuse(ResourceExhausted, "share_network", "subnet %s has no free address for a share server", sub.GetCidr())
+	}
+	r.ShareServer = &tarnv1.ReplicaServer{
+		Id: derivedID(sub.GetId() + h.GetId()), ShareNetworkId: n.GetId(), SubnetId: sub.GetId(), Address: address, CreatedAt: tx.now,
+	}
+	return nil
+}
+
+// derivedID is a UUID of version 8.
+func derivedID(of string) string {
+	b := sha256.Sum256([]byte(of))
+	b[6], b[8] = b[6]&0x0f|0x80, b[8]&0x3f|0x80
+	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:16])
+}
+
+// readdress gives next the address that its changed extra specs ask for.
+func (tx *txn) readdress(old, next *tarnv1.Share) *Error {
+	if !specsDiffer(old, next, specAddress, specAddressPool) {
+		return nil
+	}
+	owner, _ := tx.owner(old)
+	n, _ := tx.s.ShareNetwork(old.GetShareNetworkId())
+	if err := tx.address(next, Subnet(n, subnetOf(owner))); err != nil {
+		return err
+	}
+	return tx.checkFollows(next)
+}
+
+// address sets the service address of a share, from sub if that is not nil.
+func (tx *txn) address(share *tarnv1.Share, sub *tarnv1.Subnet) *Error {
+	p, err := tx.s.WantedPool(share)
+	switch {
+	case err != nil:
+		return err
+	case sub != nil:
+		return tx.allocate(share, sub.GetId(), "subnet "+sub.GetCidr(), subnetSpace(sub))
+	case p != nil:
+		return tx.allocate(share, p.GetId(), "address pool "+p.GetName(), poolSpace(p))
+	}
+	share.ServiceAddress = nil
+	return nil
+}
+
+// allocate leaves a share the address that it has, if that is as it is asked for.
+func (tx *txn) allocate(share *tarnv1.Share, id, name string, from space) *Error {
+	has, used := share.GetServiceAddress(), tx.s.usedIn(id)
+	wanted, _ := netip.ParseAddr(share.GetExtraSpecs()[specAddress])
+	address, ok := wanted.String(), true
+	switch {
+	case has.GetPoolId() == id && (!wanted.IsValid() || has.GetAddress() == address):
+		return nil
+	case !wanted.IsValid():
+		address, ok = from.free(used)
+	case !from.has(wanted):
+		return refuse(InvalidArgument, "extra_specs."+specAddress, "%s is not in the ranges of %s", address, name)
+	case used[address]:
+		return refuse(AlreadyExists, "extra_specs."+specAddress, "%s is in use; choose another address", address)
+	}
+	if !ok {
+		return refuse(ResourceExhausted, "", "all %d addresses of %s are in use", len(used), name)
+	}
+	share.ServiceAddress = &tarnv1.ServiceAddress{PoolId: id, Address: address, Path: cmp.Or(has.GetPath(), pathOf(share))}
+	return nil
+}
+
+var notInPath = regexp.MustCompile(`[^A-Za-z0-9._-]+`)
+
+// pathOf makes a path of a share's name that needs no quoting anywhere.
+func pathOf(share *tarnv1.Share) string {
+	name := strings.Trim(notInPath.ReplaceAllString(share.GetName(), "-"), ".-")
+	return "/" + cmp.Or(name[:min(len(name), 64)], share.GetId())
+}

@@ -1,0 +1,113 @@
+package raftfsm
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// Extra specs that ask for a service address.
+const (
+	specAddressPool = "tarn:address_pool"
+	specAddress     = "tarn:address"
+)
+
+// Capabilities of hosts: the tags of the interfaces that work for each purpose.
+const (
+	addressTags = "tarn:address_tags"
+	networkTags = "tarn:network_tags"
+	vlanTags    = "tarn:vlan_tags"
+)
+
+// WantsAddress reports that a share has a service address, or gets one when it is made.
+func WantsAddress(s *tarnv1.Share) bool {
+	return s.GetShareNetworkId() != "" || s.GetExtraSpecs()[specAddressPool] != "" || s.GetExtraSpecs()[specAddress] != ""
+}
+
+// WantedPool returns the address pool that the extra specs of a share ask for; nil for none.
+func (s *state) WantedPool(share *tarnv1.Share) (*tarnv1.AddressPool, *Error) {
+	ref, address := share.GetExtraSpecs()[specAddressPool], share.GetExtraSpecs()[specAddress]
+	switch {
+	case share.GetShareNetworkId() != "" && ref != "":
+		return nil, refuse(InvalidArgument, "extra_specs."+specAddressPool, "a share of a share network gets its address from the subnet")
+	case share.GetShareNetworkId() != "" || !WantsAddress(share):
+		return nil, nil
+	case ref != "":
+		if p, ok := s.AddressPool(ref); ok {
+			return p, nil
+		}
+		return nil, refuse(NotFound, "extra_specs."+specAddressPool, "there is no address pool %q: see `tarn address-pool list`", ref)
+	}
+	a, _ := netip.ParseAddr(address)
+	for p := range s.addressPools.all() {
+		if poolSpace(p).has(a) {
+			return p, nil
+		}
+	}
+	return nil, refuse(NotFound, "extra_specs."+specAddress, "no address pool has %s: see `tarn address-pool list`", address)
+}
+
+// Unreachable returns what says why the share's clients could not reach a new replica on a host
+// in a zone, or "". It is nil for a share that they reach everywhere.
+func (s *state) Unreachable(share *tarnv1.Share) func(h *tarnv1.Host, zone string) string {
+	if n, ok := s.ShareNetwork(share.GetShareNetworkId()); ok {
+		return func(h *tarnv1.Host, zone string) string {
+			if sub := SubnetIn(n, zone); sub != nil {
+				return lacksSubnet(h, sub)
+			}
+			return fmt.Sprintf("the share network has no subnet in zone %q", zone)
+		}
+	}
+	p, _ := s.WantedPool(share)
+	if p == nil {
+		return nil
+	}
+	return func(h *tarnv1.Host, zone string) string {
+		if zones := p.GetAvailabilityZones(); len(zones) > 0 && !slices.Contains(zones, zone) {
+			return fmt.Sprintf("address pool %s is not reachable in zone %q", p.GetName(), zone)
+		}
+		return lacksTag(h, addressTags, p.GetTag(), "service addresses")
+	}
+}
+
+// ReplicaUnreachable says why clients could not reach a replica if it were active, or "".
+func (s *state) ReplicaUnreachable(share *tarnv1.Share, r *tarnv1.Replica) string {
+	if !WantsAddress(share) {
+		return ""
+	}
+	h, _ := s.Host(r.GetHostId())
+	if n, ok := s.ShareNetwork(share.GetShareNetworkId()); ok {
+		return lacksSubnet(h, Subnet(n, subnetOf(r)))
+	}
+	if why := s.Unreachable(share); why != nil {
+		return why(h, r.GetAvailabilityZone())
+	}
+	return ""
+}
+
+func lacksSubnet(h *tarnv1.Host, sub *tarnv1.Subnet) string {
+	if sub.GetSegmentationId() != 0 {
+		return lacksTag(h, vlanTags, sub.GetTag(), "share servers on VLANs")
+	}
+	return lacksTag(h, networkTags, sub.GetTag(), "share servers")
+}
+
+func lacksTag(h *tarnv1.Host, capability, tag, purpose string) string {
+	if slices.Contains(strings.Split(h.GetCapabilities()[capability], ","), tag) {
+		return ""
+	}
+	return fmt.Sprintf("its host has no working [[interface]] with tag %q for %s (`tarn host show` says what is missing)", tag, purpose)
+}
+
+// checkFollows requires that the address of a share can follow to each of its replicas.
+func (tx *txn) checkFollows(share *tarnv1.Share) *Error {
+	for r := range tx.s.replicasOf(share.GetId()) {
+		if why := tx.s.ReplicaUnreachable(share, r); why != "" && !leaving(r.GetStatus()) {
+			return refuse(FailedPrecondition, "", "the address of share %s could not follow to replica %s: %s", share.GetId(), r.GetId(), why)
+		}
+	}
+	return nil
+}
