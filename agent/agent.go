@@ -126,7 +126,7 @@ func (a *Agent) join(cfg Config, peers *peers, held *heldSettings, counters *met
 	a.workers.factory, err = newWorkerFactory(cfg, a.storage, a.exports, a.lease, a.pools, a.streams, a.nfs, reports, counters)
 	host := &registration{
 		cfg: cfg, control: a.control, storage: a.storage, lease: a.lease, pools: a.pools, peers: peers, ring: a.ring, held: held,
-		able: counters.StorageCapability, exports: exportFeatures(cfg.Export.Server),
+		able: counters.StorageCapability, exports: exportFeatures(cfg.Export.Server), server: a.exports,
 	}
 	a.follower = &follower{
 		control: a.control, host: host, held: held, lease: a.lease, reports: reports, workers: a.workers, purges: a.pools.purges, live: a.liveness, log: cfg.Logger,

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"tarn/agent/endpoint"
 	"tarn/internal/config"
 	"tarn/internal/machine"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -55,6 +56,7 @@ type Config struct {
 	Log    config.Log    `toml:"log"`
 
 	Encryption EncryptionConfig `toml:"encryption"`
+	Interfaces []Interface      `toml:"interface"`
 	Helper     HelperConfig     `toml:"helper"`
 
 	// What a file cannot hold. All may be zero.
@@ -78,6 +80,9 @@ type Config struct {
 	// AdminSocket is used instead of opening Admin.Listen. Run closes it.
 	AdminSocket net.Listener `toml:"-"`
 }
+
+// Interface is one on which the host may have service addresses.
+type Interface = endpoint.Interface
 
 // PoolConfig is one pool of the host.
 type PoolConfig struct {
@@ -121,6 +126,8 @@ type ExportConfig struct {
 	Bus string `toml:"bus"`
 	// AnyPort admits clients from ports of 1024 and above.
 	AnyPort bool `toml:"any_port"`
+	// Threads of the kernel's server at each service address and share server. Default 8.
+	Threads int `toml:"threads"`
 }
 
 // EncryptionConfig says where the keys of encrypted shares are. Storage "zfs" only.

@@ -55,6 +55,7 @@ func (c Config) Validate() []error {
 	c.Fence.validate(v, c.Lease.Margin)
 	c.Log.Validate(v)
 	c.pools(v)
+	c.interfaces(v)
 	return v.All
 }
 
@@ -132,6 +133,7 @@ func (e ExportConfig) validate(v *config.Problems) {
 	default:
 		v.Check(false, "export.server is %q, none, embedded, kernel and ganesha are allowed", e.Server)
 	}
+	v.Check(e.Threads >= 0 && e.Threads <= 1024, "export.threads is %d, 1 to 1024 are allowed", e.Threads)
 	v.Check(e.ExportsDir == "" || filepath.IsAbs(e.ExportsDir), "export.exports_dir is %q, an absolute path is needed", e.ExportsDir)
 }
 

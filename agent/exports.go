@@ -8,8 +8,11 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"time"
 
+	"tarn/agent/endpoint"
 	"tarn/agent/export"
+	"tarn/agent/lease"
 	"tarn/agent/privsep"
 	"tarn/agent/replicate"
 )
@@ -28,12 +31,9 @@ type Exporter interface {
 	replicate.Exporter
 	Run(ctx context.Context) error
 	List(ctx context.Context) ([]export.Export, error)
-}
-
-// recordedExporter leaves word for the dead-man.
-type recordedExporter interface {
-	Exporter
-	export.Recorder
+	// Renew and Features are those of endpoint.Host.
+	Renew(ctx context.Context, ends map[string]time.Duration) (broken []string, err error)
+	Features(ctx context.Context) (map[string]string, error)
 }
 
 // newExporter returns what serves shares here: the helper, if there is one.
@@ -44,9 +44,47 @@ func newExporter(cfg Config, l *hostLease) (Exporter, error) {
 	return openExports(cfg, l.mayServe, cfg.Logger)
 }
 
-// openExports makes the exporter that cfg names. Each kind has its own table, so
+// openExports makes the host's own server, and what adds endpoints to it.
+func openExports(cfg Config, serving func(string, bool) bool, log *slog.Logger) (*endpoint.Host, error) {
+	own, err := openServer(cfg, serving, log)
+	if err != nil {
+		return nil, err
+	}
+	return endpoint.NewHost(own, endpoint.Config{
+		Dir: endpoint.DirOf(cfg.DataDir), Interfaces: cfg.Interfaces, FenceServers: cfg.Fence.Class == classKernel, Clock: lease.BootTime, Logger: log,
+		Open: func(p endpoint.Place) (endpoint.Server, error) {
+			return openServerAt(p, cfg, serving, log.With("address", p.Address))
+		},
+	})
+}
+
+// openServerAt makes a server of the host's kind for an endpoint.
+func openServerAt(p endpoint.Place, cfg Config, serving func(string, bool) bool, log *slog.Logger) (endpoint.Server, error) {
+	e, host := cfg.Export, p.Address.String()
+	table := filepath.Join(p.Dir, "exports-"+e.Server+".json")
+	listen := netip.AddrPortFrom(netip.PrefixFrom(p.Address, 0).Masked().Addr(), 2049)
+	switch e.Server {
+	case exportEmbedded:
+		return export.NewEmbedded(export.EmbeddedConfig{
+			Table: table, Key: filepath.Join(cfg.DataDir, "nfs.key"), Host: host, Listen: listen.String(), Namespace: p.Namespace,
+			Serving: serving, AnyPort: e.AnyPort, Logger: log,
+		})
+	case exportKernel:
+		return export.NewNfsd(export.NfsdConfig{
+			Table: table, Dir: p.Dir, Host: host, Namespace: p.Namespace, Threads: cmp.Or(e.Threads, 8), Grace: p.Grace, AnyPort: e.AnyPort, Logger: log,
+		})
+	case exportGanesha:
+		return export.NewGanesha(export.GaneshaConfig{
+			Table: table, Dir: filepath.Join(p.Dir, "ganesha"), Host: host, Listen: listen, Namespace: p.Namespace,
+			AnyPort: e.AnyPort, Mounts: cfg.Storage == StorageZFS, Logger: log,
+		})
+	}
+	return nil, fmt.Errorf("export server %q serves no address", e.Server)
+}
+
+// openServer makes the exporter that cfg names. Each kind has its own table, so
 // that none takes another's exports for its own.
-func openExports(cfg Config, serving func(string, bool) bool, log *slog.Logger) (recordedExporter, error) {
+func openServer(cfg Config, serving func(string, bool) bool, log *slog.Logger) (endpoint.Server, error) {
 	e := cfg.Export
 	table := filepath.Join(cfg.DataDir, "exports-"+e.Server+".json")
 	switch e.Server {

@@ -5,10 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"path"
 	"time"
 
-	"tarn/agent/export"
+	"tarn/agent/endpoint"
 	"tarn/agent/lease"
 	"tarn/zfs"
 	"tarn/zfs/dirzfs"
@@ -27,14 +26,14 @@ const (
 // starts: it fences datasets at the end of their lease when the agent, stopped or
 // dead, cannot. dir is the agent's data directory, the last argument of the command.
 func RunDeadman(dir string, log *slog.Logger) error {
-	clients := export.NewSeverer(dir)
+	clients := endpoint.NewSeverer(dir)
 	return lease.DeadmanMain(dir, func(t lease.Target) error { return fence(clients, t) }, log)
 }
 
 // fence takes a dataset out of everybody's reach, with nothing but what is on disk
 // and what the kernel says: what serves it to clients, and the file system itself.
 // One that fails does not keep the other from being done.
-func fence(clients *export.Severer, t lease.Target) error {
+func fence(clients *endpoint.Severer, t lease.Target) error {
 	severed := sever(clients, t.Dataset)
 	switch t.Engine {
 	case "":
@@ -49,11 +48,8 @@ func fence(clients *export.Severer, t lease.Target) error {
 }
 
 // sever takes clients off every mountpoint under which a replica was exported.
-func sever(clients *export.Severer, dataset string) error {
+func sever(clients *endpoint.Severer, dataset string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), severTimeout)
 	defer cancel()
-	return clients.Sever(ctx, func(e export.Export) bool {
-		// A share that was taken over is mounted where it was before.
-		return path.Base(e.Mountpoint) == path.Base(dataset) || e.Source == dataset
-	})
+	return clients.Sever(ctx, dataset)
 }

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"tarn/agent/endpoint"
 	"tarn/agent/export"
 	"tarn/agent/lease"
 	"tarn/agent/privsep"
@@ -70,7 +71,7 @@ func RunHelper(ctx context.Context, cfg Config, o HelperOptions) error {
 		if err != nil {
 			return err
 		}
-		serve.Exporter = exporter
+		serve.Exporter, serve.Addresses = exporter, exporter
 		if serve.Policy.Adopted, err = privsep.OpenAdopted(cfg.Helper.DataDir, cfg.Helper.Adopt); err != nil {
 			return err
 		}
@@ -158,7 +159,7 @@ func CheckHelperFile(file string) error {
 // RunDeadmanWithin is RunDeadman for a helper, which does not trust who gives the orders:
 // only datasets of ZFS at or below those named are fenced.
 func RunDeadmanWithin(dir string, within []string, log *slog.Logger) error {
-	clients := export.NewSeverer(dir)
+	clients := endpoint.NewSeverer(dir)
 	return lease.DeadmanMain(dir, func(t lease.Target) error {
 		for _, root := range within {
 			if t.Engine == StorageZFS && (t.Dataset == root || strings.HasPrefix(t.Dataset, root+"/")) {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"tarn/agent/endpoint"
 	"tarn/agent/export"
 	"tarn/agent/pools"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -32,6 +33,8 @@ type registration struct {
 	held    *heldSettings
 	able    *prometheus.GaugeVec // what the storage can do
 	exports map[string]string    // what its exports could do before it registered
+	server  Exporter
+	network map[string]string // what it has registered of its interfaces
 }
 
 // describe is what the control plane is told about this host.
@@ -42,6 +45,8 @@ func (r *registration) describe(ctx context.Context) *tarnv1.Host {
 		Backend: r.cfg.Backend, Version: r.cfg.Version, FenceClass: r.lease.class(), SessionId: r.control.session,
 		Capabilities: r.storage.features(ctx, r.cfg), GossipAddress: r.ring.address(ctx), Machine: r.cfg.Machine,
 	}
+	r.network = r.networkFeatures(ctx)
+	maps.Copy(host.Capabilities, r.network)
 	if r.held.waits != nil {
 		host.HeldSettings = append(host.HeldSettings, r.held.waits)
 	}
@@ -122,6 +127,17 @@ func exportFeatures(server string) map[string]string {
 	return map[string]string{openFilesFeature: "false"}
 }
 
+// networkFeatures stay as they were while the helper does not answer.
+func (r *registration) networkFeatures(ctx context.Context) map[string]string {
+	if len(r.cfg.Interfaces) == 0 {
+		return endpoint.Lacking(endpoint.NoInterface)
+	}
+	if now, err := r.server.Features(ctx); err == nil {
+		return now
+	}
+	return r.network
+}
+
 // capabilityHash changes when any of the capabilities does.
 func capabilityHash(features map[string]string) uint64 {
 	hash := fnv.New64a()
@@ -144,7 +160,7 @@ func (r *registration) Run(ctx context.Context) error {
 			return nil
 		case <-ticker.C:
 			now := exportFeatures(r.cfg.Export.Server)
-			if maps.Equal(now, known) {
+			if maps.Equal(now, known) && maps.Equal(r.networkFeatures(ctx), r.network) {
 				continue
 			}
 			known = now

@@ -43,10 +43,12 @@ var arrows = map[string][]string{
 	"raftfsm":               {"proto/tarn/v1", "proto/tarn/raft/v1"},
 	"raftfsm/fsmtest":       {"raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
 	"internal":              {}, // what every package may use: it knows nothing of tarn
-	"agent": {"agent/assigned", "agent/cadence", "agent/export", "controlplane/gossip", "agent/keys", "agent/lease", "agent/pools", "agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "controlplane/client",
+	"agent": {"agent/assigned", "agent/cadence", "agent/endpoint", "agent/export", "controlplane/gossip", "agent/keys", "agent/lease", "agent/pools", "agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "controlplane/client",
 		"controlplane/identity", "metrics", "zfs", "zfs/dirzfs", "proto/tarn/v1"},
 	"agent/assigned":              {"proto/tarn/v1"},
-	"agent/export":                {"agent/export", "agent/export/nfs3", "proto/tarn/v1"},
+	"agent/export":                {"agent/export", "agent/export/nfs3", "agent/netns", "proto/tarn/v1"},
+	"agent/endpoint":              {"agent/export", "agent/netns", "proto/tarn/v1"},
+	"agent/netns":                 {},
 	"agent/export/nfs3":           {},
 	"controlplane/gossip":         {"proto/tarn/v1"}, // agents are in the ring, too
 	"controlplane/gossip/control": {"controlplane/gossip", "controlplane/consensus", "controlplane/observe", "raftfsm", "proto/tarn/v1"},
@@ -78,7 +80,7 @@ var modules = map[string][]string{
 	// Record marking and credentials of RPC are a library's; its NFS messages know ASCII names only.
 	"agent/export/nfs3": {"github.com/buildbarn/go-xdr", "golang.org/x/sync", "golang.org/x/sys"},
 	// Ganesha is told what to serve over D-Bus; an fsid is a UUID.
-	"agent/export":          {"google.golang.org/protobuf", "golang.org/x/sys", "github.com/godbus/dbus/v5", "github.com/google/uuid"},
+	"agent/export":          {"google.golang.org/protobuf", "golang.org/x/sync", "golang.org/x/sys", "github.com/godbus/dbus/v5", "github.com/google/uuid"},
 	"controlplane/identity": {"github.com/google/uuid"},
 	"controlplane/manila":   {"connectrpc.com/connect", "google.golang.org/protobuf"},
 }

@@ -10,11 +10,14 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"strconv"
 	"sync"
 
 	"github.com/google/uuid"
+	"golang.org/x/sync/errgroup"
 
 	"tarn/agent/export/nfs3"
+	"tarn/agent/netns"
 	"tarn/internal/durable"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -33,6 +36,8 @@ type EmbeddedConfig struct {
 	Listen string
 	// Socket is used instead of opening Listen. Run closes it.
 	Socket net.Listener
+	// Namespace, if set, is where Listen is opened, and a port mapper beside it.
+	Namespace netns.Namespace
 	// Serving tells whether a mountpoint may be served at this moment, for writing
 	// if readOnly is false. It is asked before and after each request, so that an
 	// agent that was stopped and goes on answers nothing that it has no lease for.
@@ -48,6 +53,7 @@ type EmbeddedConfig struct {
 type Embedded struct {
 	config EmbeddedConfig
 	server *nfs3.Server
+	open   chan struct{} // closed when the ports of a Namespace are
 
 	mu    sync.Mutex
 	table *table
@@ -71,7 +77,7 @@ func NewEmbedded(config EmbeddedConfig) (*Embedded, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Embedded{config: config, server: server, table: table}, nil
+	return &Embedded{config: config, server: server, table: table, open: make(chan struct{})}, nil
 }
 
 const handleKeyBytes = 32
@@ -98,17 +104,34 @@ func (e *Embedded) Run(ctx context.Context) error {
 	ln := e.config.Socket
 	if ln == nil {
 		var err error
-		if ln, err = net.Listen("tcp", e.config.Listen); err != nil {
+		if ln, err = listen(e.config.Namespace, e.config.Listen); err != nil {
 			return fmt.Errorf("listen for NFS clients: %w", err)
 		}
 	}
-	return e.server.Serve(ctx, ln)
+	if e.config.Namespace == netns.Host {
+		return e.server.Serve(ctx, ln)
+	}
+	mapper, err := listen(e.config.Namespace, ":"+strconv.Itoa(nfs3.PortMapper))
+	if err != nil {
+		return errors.Join(err, ln.Close())
+	}
+	close(e.open)
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error { return nfs3.Locator{}.Serve(ctx, mapper) })
+	group.Go(func() error { return e.server.Serve(ctx, ln) })
+	return group.Wait()
 }
 
 // Apply puts the whole rule set of a mountpoint in force, for the next request of
 // every client, and returns where clients find it.
 func (e *Embedded) Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
-	if err := ctx.Err(); err != nil {
+	if e.config.Namespace != netns.Host {
+		select {
+		case <-e.open:
+		case <-ctx.Done():
+		}
+	}
+	if err := context.Cause(ctx); err != nil {
 		return nil, nil, err
 	}
 	export, refused, err := plan(mountpoint, want, readOnly, anyPrefix)
@@ -120,7 +143,7 @@ func (e *Embedded) Apply(ctx context.Context, mountpoint string, want *tarnv1.Ex
 	if err := e.apply(export); err != nil {
 		return nil, nil, fmt.Errorf("export %s: %w", mountpoint, err)
 	}
-	return reported(e.config.Host, mountpoint, new(embeddedMount(e.port()))), refused, nil
+	return reported(e.config.Host, export.path(), new(embeddedMount(e.port()))), refused, nil
 }
 
 // port is where clients find the server, which tells no port mapper.
@@ -147,7 +170,7 @@ func (e *Embedded) apply(export Export) error {
 	_, below := mountedAt(export.Mountpoint)
 	squash := map[Squash]nfs3.Squash{SquashNone: nfs3.SquashNone, SquashRoot: nfs3.SquashRoot, SquashAll: nfs3.SquashAll}
 	return e.server.Export(nfs3.Export{
-		Path: export.Mountpoint, FSID: nfs3.FSID(id), Squash: squash[export.Squash], Mount: below == nil,
+		Path: export.Mountpoint, Name: export.Name, FSID: nfs3.FSID(id), Squash: squash[export.Squash], Mount: below == nil,
 		Access: func(addr netip.Addr) (bool, bool) {
 			client, ok := access(export.Clients, addr)
 			return client.ReadOnly, ok

@@ -16,6 +16,7 @@ import (
 	"sync"
 	"time"
 
+	"tarn/agent/netns"
 	"tarn/internal/durable"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -39,6 +40,8 @@ type GaneshaConfig struct {
 	Dir string
 	// Listen is where that one serves NFSv4.
 	Listen netip.AddrPort
+	// Namespace is where it runs; optional.
+	Namespace netns.Namespace
 	// Command is ganesha.nfsd and BusCommand dbus-daemon, with their first arguments.
 	Command, BusCommand []string
 
@@ -187,6 +190,9 @@ func (g *Ganesha) withdraw(ctx context.Context, mountpoints []string) error {
 // find it, after Ganesha itself says so.
 func (g *Ganesha) Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
 	export, refused, err := plan(mountpoint, want, readOnly, ganeshaPrefix)
+	if err == nil && g.config.Namespace != netns.Host { // which is started for its first export
+		err = g.runner.await(ctx)
+	}
 	if err != nil {
 		return nil, nil, err
 	}
@@ -195,7 +201,7 @@ func (g *Ganesha) Apply(ctx context.Context, mountpoint string, want *tarnv1.Exp
 	if err := g.apply(ctx, export); err != nil {
 		return nil, nil, fmt.Errorf("export %s: %w", mountpoint, err)
 	}
-	return reported(g.config.Host, mountpoint, new(ganeshaMount(g.config.Listen))), refused, nil
+	return reported(g.config.Host, export.path(), new(ganeshaMount(g.config.Listen))), refused, nil
 }
 
 func (g *Ganesha) apply(ctx context.Context, export Export) error {
@@ -308,7 +314,8 @@ func (g *Ganesha) number(export Export, inUse map[uint16]string) (uint16, error)
 func (p ganeshaPlace) enforce(ctx context.Context, b *bus, export Export, clients []ganeshaClient) error {
 	file := p.file(export.Mountpoint)
 	text := []byte(ganeshaText(export, clients))
-	if old, err := os.ReadFile(file); err != nil || !bytes.Equal(old, text) {
+	old, _ := os.ReadFile(file) // what cannot be read is written
+	if !bytes.Equal(old, text) {
 		if err := p.write(file, text); err != nil {
 			return err
 		}
@@ -320,7 +327,7 @@ func (p ganeshaPlace) enforce(ctx context.Context, b *bus, export Export, client
 	case err != nil:
 	case info.path != export.Mountpoint:
 		err = fmt.Errorf("export id %d is that of %s", export.ID, info.path)
-	case info.confirms(export, clients) == nil:
+	case info.confirms(export, clients) == nil && bytes.Equal(old, text):
 		return nil
 	default:
 		err = b.update(ctx, file, export.ID)
@@ -363,7 +370,7 @@ func (p ganeshaPlace) clean() error {
 
 // confirms reports what differs from what Ganesha was told.
 func (i ganeshaExportInfo) confirms(export Export, clients []ganeshaClient) error {
-	if i.path != export.Mountpoint || i.pseudo != export.Mountpoint {
+	if i.path != export.Mountpoint || i.pseudo != export.path() && i.pseudo != i.path { // 4.3 reports one of them twice
 		return fmt.Errorf("NFS-Ganesha serves %s at %s, want %s", i.path, i.pseudo, export.Mountpoint)
 	}
 	if !slices.Equal(i.clients, clients) || len(i.foreign) > 0 {

@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"tarn/agent/netns"
 	"tarn/internal/durable"
 )
 
@@ -33,6 +34,7 @@ type ganeshaRunner struct {
 	busConf string
 	log     *slog.Logger
 	listen  string
+	in      netns.Namespace
 	// every is how often the server is asked whether it answers.
 	every time.Duration
 	// retract takes away what is not to be served by now.
@@ -61,10 +63,10 @@ func newGaneshaRunner(layout ganeshaLayout, config GaneshaConfig, retract func(c
 		bus = []string{"dbus-daemon"}
 	}
 	return &ganeshaRunner{
-		layout: layout, log: config.Logger, retract: retract, listen: config.Listen.String(), every: askEvery,
+		layout: layout, log: config.Logger, retract: retract, listen: config.Listen.String(), every: askEvery, in: config.Namespace,
 		server: append(slices.Clone(server), "-F", "-f", layout.config(), "-p", layout.pidFile(), "-L", layout.log()),
 		bus:    append(slices.Clone(bus), "--nofork", "--nosyslog", "--config-file="+layout.busConfig()),
-		config: ganeshaConfig(layout, config.Listen), busConf: ganeshaBus(layout, os.Getuid()),
+		config: ganeshaConfig(layout, config), busConf: ganeshaBus(layout, os.Getuid()),
 	}
 }
 
@@ -96,7 +98,9 @@ func (r *ganeshaRunner) keep(ctx context.Context) error {
 	defer cancel()
 	deaf := make(chan error, 1)
 	go func() {
-		deaf <- untilDeaf(ctx, r.every, func(ctx context.Context) error { return Ask(ctx, r.listen, 4) })
+		deaf <- untilDeaf(ctx, r.every, func(ctx context.Context) error {
+			return r.in.Do(func() error { return Ask(ctx, r.listen, 4) })
+		})
 	}()
 	ticker := time.Tick(ganeshaLook)
 	for {
@@ -207,7 +211,7 @@ func (r *ganeshaRunner) spawn(command, env []string, pidFile string) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	begin, err := cmd.StdinPipe()
 	if err == nil {
-		err = cmd.Start()
+		err = r.in.Do(cmd.Start)
 	}
 	if err != nil {
 		return fmt.Errorf("start %s: %w", command[0], err)
@@ -241,6 +245,13 @@ func (r *ganeshaRunner) allowFiles(pid int) {
 	if err != nil {
 		r.log.Warn("NFS-Ganesha may not open more files than usual, and will not start with that many exports", "limit", have.Cur, "err", err)
 	}
+}
+
+// await returns when the server takes exports.
+func (r *ganeshaRunner) await(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, ganeshaStart)
+	defer cancel()
+	return r.until(ctx, r.answers)
 }
 
 // until asks again and again, until it gets nil or ctx ends.
@@ -280,10 +291,14 @@ func (r *ganeshaRunner) answers(ctx context.Context) error {
 
 // stop ends the server, then its bus, in order if they let it.
 func (r *ganeshaRunner) stop() {
+	finish := end
+	if r.in != netns.Host { // its clients wait for the next host
+		finish = kill
+	}
 	for _, alive := range []func() int{
 		func() int { return ganeshaPID(r.layout) }, func() int { return busPID(r.layout) },
 	} {
-		if err := end(alive); err != nil {
+		if err := finish(alive); err != nil {
 			r.log.Error("NFS-Ganesha could not be stopped", "err", err)
 		}
 	}

@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"github.com/google/uuid"
+
+	"tarn/agent/netns"
 )
 
 // Bits of Ganesha's export options, as DisplayExport reports them for a client
@@ -80,7 +82,10 @@ func ganeshaText(export Export, clients []ganeshaClient) string {
 	fmt.Fprintf(&b, "# Written by the tarn agent, which owns this file: changes are lost.\nEXPORT {\n"+
 		"\tExport_Id = %d;\n\tPath = \"%s\";\n\tPseudo = \"%s\";\n\tFilesystem_Id = %d.%d;\n"+
 		"\tAccess_Type = None;\n\tProtocols = 4;\n\tTransports = TCP;\n\tSecType = sys;\n\tFSAL { Name = VFS; }\n",
-		export.ID, export.Mountpoint, export.Mountpoint, major, minor)
+		export.ID, export.Mountpoint, export.path(), major, minor)
+	if export.Twice {
+		b.WriteString("\tAttr_Expiration_Time = 0;\n") // its cache would hide what the other server writes
+	}
 	for _, c := range clients {
 		fmt.Fprintf(&b, "\tCLIENT { Clients = %s; Access_Type = %s; Squash = %s; Anonymous_Uid = %d; Anonymous_Gid = %d; PrivilegedPort = %t; Protocols = 4; }\n",
 			clientName(c.Prefix), ganeshaAccess(c.Bits), ganeshaSquash(c.Bits), c.UID, c.GID, c.Bits&ganeshaPrivileged != 0)
@@ -149,12 +154,17 @@ func (l ganeshaLayout) busAddress() string {
 
 // ganeshaConfig is the main configuration of a Ganesha that the agent runs:
 // NFSv4 on one port, no rpcbind, nothing exported but the files of exports.d.
-func ganeshaConfig(l ganeshaLayout, listen netip.AddrPort) string {
+func ganeshaConfig(l ganeshaLayout, c GaneshaConfig) string {
+	bind, owner := "\tBind_addr = "+c.Listen.Addr().String()+";\n", ""
+	if c.Namespace != netns.Host {
+		// Ganesha reads no Bind_addr where there is no address yet. For its name see Nfsd.start.
+		bind, owner = "", fmt.Sprintf("\tServer_Owner = %q;\n\tServer_Scope = %[1]q;\n", serverName(c.Host))
+	}
 	return "# Written by the tarn agent, which owns this file: changes are lost.\n" +
-		"NFS_CORE_PARAM {\n\tProtocols = 4;\n\tNFS_Port = " + strconv.Itoa(int(listen.Port())) + ";\n" +
-		"\tBind_addr = " + listen.Addr().String() + ";\n\tEnable_UDP = false;\n\tEnable_NLM = false;\n\tEnable_RQUOTA = false;\n" +
-		"\tmount_path_pseudo = true;\n}\n" +
-		"NFSV4 {\n\tGraceless = true;\n\tRecoveryBackend = fs;\n\tRecoveryRoot = \"" + l.recovery() + "\";\n" +
+		"NFS_CORE_PARAM {\n\tProtocols = 4;\n\tNFS_Port = " + strconv.Itoa(int(c.Listen.Port())) + ";\n" +
+		bind + "\tEnable_UDP = false;\n\tEnable_NLM = false;\n\tEnable_RQUOTA = false;\n" +
+		"\tmount_path_pseudo = " + strconv.FormatBool(c.Namespace == netns.Host) + ";\n}\n" + // with it, Pseudo is reported as the path
+		"NFSV4 {\n" + owner + "\tGraceless = true;\n\tRecoveryBackend = fs;\n\tRecoveryRoot = \"" + l.recovery() + "\";\n" +
 		"\tMinor_Versions = 0,1,2;\n\tOnly_Numeric_Owners = true;\n}\n" +
 		"EXPORT_DEFAULTS {\n\tAccess_Type = None;\n\tSecType = sys;\n\tProtocols = 4;\n\tTransports = TCP;\n}\n" +
 		"LOG {\n\tDefault_Log_Level = EVENT;\n}\n" +

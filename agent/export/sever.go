@@ -22,6 +22,7 @@ type record struct {
 	Table   string        `json:"table"`
 	Kernel  *KernelConfig `json:"kernel,omitempty"`
 	Ganesha *ganeshaPlace `json:"ganesha,omitempty"`
+	Nfsd    *nfsdPlace    `json:"nfsd,omitempty"`
 }
 
 // Names of servers in a record.
@@ -30,6 +31,7 @@ const (
 	serverEmbedded  = "embedded"
 	serverKernel    = "kernel"
 	serverGanesha   = "ganesha"
+	serverNfsd      = "nfsd"
 )
 
 // Recorder is any exporter of this package.
@@ -47,6 +49,10 @@ func (k *Kernel) record() record {
 
 func (g *Ganesha) record() record {
 	return record{Server: serverGanesha, Table: g.config.Table, Ganesha: &g.where}
+}
+
+func (n *Nfsd) record() record {
+	return record{Server: serverNfsd, Table: n.config.Table, Nfsd: &n.where}
 }
 
 const recordFile = "exporter.json"
@@ -79,6 +85,15 @@ func Succeed(ctx context.Context, dir string, e Recorder) error {
 	return Remember(dir, e)
 }
 
+// Retire ends the exporter that Remember has recorded in dir, with all its exports and mounts.
+func Retire(ctx context.Context, dir string) error {
+	r, err := readRecord(dir)
+	if err != nil || r.Server == "" {
+		return err
+	}
+	return r.retire(ctx, dir)
+}
+
 // retire takes everything away that a record's table has, and the table.
 func (r record) retire(ctx context.Context, dir string) error {
 	t, err := openTable(r.Table)
@@ -92,6 +107,9 @@ func (r record) retire(ctx context.Context, dir string) error {
 	if r.Ganesha != nil && r.Ganesha.Dir != "" {
 		layout := ganeshaLayout{r.Ganesha.Dir}
 		problems = append(problems, end(func() int { return ganeshaPID(layout) }), end(func() int { return busPID(layout) }))
+	}
+	if r.Nfsd != nil && errors.Join(problems...) == nil {
+		problems = append(problems, r.Nfsd.dismantle())
 	}
 	if err := errors.Join(problems...); err != nil {
 		return err
@@ -142,6 +160,9 @@ func (r record) sever(ctx context.Context, mountpoints []string) error {
 		failed := k.sever(ctx, mountpoints...)
 		k.settleEach(ctx, severPatience, mountpoints, func(string) {})
 		return errors.Join(slices.Collect(maps.Values(failed))...)
+	case serverNfsd:
+		all, err := r.exports()
+		return errors.Join(err, r.Nfsd.sever(ctx, slices.DeleteFunc(all, func(e Export) bool { return !slices.Contains(mountpoints, e.Mountpoint) })))
 	case serverGanesha:
 		return r.Ganesha.severOrKill(ctx, mountpoints...)
 	}
@@ -175,7 +196,7 @@ func decodeRecord(data []byte) (record, error) {
 	if err := json.Unmarshal(data, &r); err != nil {
 		return record{}, fmt.Errorf("decode who exports: %w", err)
 	}
-	if r.Server == serverKernel && r.Kernel == nil || r.Server == serverGanesha && r.Ganesha == nil {
+	if r.Server == serverKernel && r.Kernel == nil || r.Server == serverGanesha && r.Ganesha == nil || r.Server == serverNfsd && r.Nfsd == nil {
 		return record{}, fmt.Errorf("decode who exports: nothing is said about server %q", r.Server)
 	}
 	return r, nil

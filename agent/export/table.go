@@ -12,6 +12,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -36,7 +37,15 @@ type Export struct {
 	// Source is what was mounted there when it was exported, of ZFS a dataset's name; "" if
 	// nothing was, or nobody looked.
 	Source string `json:"source,omitempty"`
+	// Name is the path that clients mount, if that is not Mountpoint.
+	Name string `json:"name,omitempty"`
+	// Twice says that another server exports it, too.
+	Twice bool `json:"twice,omitempty"`
 }
+
+func (e Export) path() string { return cmp.Or(e.Name, e.Mountpoint) }
+
+var namePattern = regexp.MustCompile(`^(/\w[\w.-]{0,63})?$`)
 
 // Squash says which users of a client become nobody.
 type Squash string
@@ -66,6 +75,9 @@ func plan(mountpoint string, want *tarnv1.Exports, readOnly bool, accepts func(n
 	if err := checkMountpoint(mountpoint); err != nil {
 		return Export{}, nil, err
 	}
+	if !namePattern.MatchString(want.GetPath()) {
+		return Export{}, nil, fmt.Errorf("export %s: path %q is not one plain name below /", mountpoint, want.GetPath())
+	}
 	squash, err := squashOf(want.GetSquash())
 	if err != nil {
 		return Export{}, nil, fmt.Errorf("export %s: %w", mountpoint, err)
@@ -73,7 +85,7 @@ func plan(mountpoint string, want *tarnv1.Exports, readOnly bool, accepts func(n
 	clients, refused := clientsOf(want.GetRules(), readOnly, accepts)
 	return Export{
 		Mountpoint: mountpoint, Revision: want.GetRevision(), FSID: want.GetFsid(), ReadOnly: readOnly,
-		Squash: squash, Clients: clients,
+		Squash: squash, Clients: clients, Name: want.GetPath(), Twice: want.GetService() != nil,
 	}, refused, nil
 }
 

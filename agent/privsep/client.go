@@ -73,6 +73,8 @@ func (a answer) err(verb, object string) error {
 	switch {
 	case a.Refused != "":
 		return &zfs.Error{Op: verb, Object: object, Class: zfs.ErrPermission, Text: a.Refused, Next: "the helper's configuration says what it may do"}
+	case a.Failed != "" && a.Class == "" && verb == verbApply: // ZFS has no part in it
+		return errors.New(a.Failed)
 	case a.Failed != "":
 		class, ok := classes[a.Class]
 		if !ok {

@@ -32,6 +32,8 @@ type Config struct {
 	UID uint32
 	// Exporter; nil: there is none.
 	Exporter Exporter
+	// Addresses that Exporter has set; nil: there are none.
+	Addresses Addresses
 	// Deadman is the command that guards leases; nil: it is not started for anybody.
 	Deadman []string
 	// DeadmanOnly serves that verb and no other.
@@ -319,6 +321,9 @@ func (s *Server) service(ctx context.Context, asked call) (a answer, changes boo
 			return a, false, fmt.Errorf("%w: %w", ErrRefused, err)
 		}
 		a.Holders, err = export.KernelClients(export.KernelConfig{}, asked.Args[0])
+		return a, false, err
+	case verbRenew, verbFeatures:
+		a, err = s.addresses(ctx, asked)
 		return a, false, err
 	case verbApply, verbRemove, verbExported:
 		if s.config.Exporter == nil {

@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"syscall"
+	"time"
 
 	"tarn/zfs"
 )
@@ -32,6 +33,8 @@ const (
 	verbApply    = "apply"    // args: mountpoint, ro or rw; exports
 	verbRemove   = "remove"   // args: mountpoint
 	verbExported = "exported" // no args
+	verbRenew    = "renew"    // ends
+	verbFeatures = "features" // no args
 )
 
 // classes are the failures that an agent has to tell apart.
@@ -54,6 +57,8 @@ type call struct {
 	// Exports is a tarn.v1.Exports.
 	Exports []byte `json:"exports,omitempty"`
 	Kill    bool   `json:"kill,omitempty"`
+	// Ends of leases by replica.
+	Ends map[string]time.Duration `json:"ends,omitempty"`
 }
 
 // answer is what became of it.
@@ -70,9 +75,11 @@ type answer struct {
 
 	Holders []string `json:"holders,omitempty"`
 	// Reported are tarn.v1.ReportedExport, Rules tarn.v1.RuleError.
-	Reported [][]byte        `json:"reported,omitempty"`
-	Rules    [][]byte        `json:"rules,omitempty"`
-	Exported json.RawMessage `json:"exported,omitempty"`
+	Reported [][]byte          `json:"reported,omitempty"`
+	Rules    [][]byte          `json:"rules,omitempty"`
+	Exported json.RawMessage   `json:"exported,omitempty"`
+	Broken   []string          `json:"broken,omitempty"`
+	Features map[string]string `json:"features,omitempty"`
 }
 
 const (

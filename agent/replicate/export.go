@@ -7,6 +7,9 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
+// HasEndpoint reports that a replica is served at a service address or by a share server.
+func HasEndpoint(e *tarnv1.Exports) bool { return e.GetService() != nil || e.GetShareServer() != nil }
+
 // expose changes what clients reach. Until the exporter has answered, it is unknown.
 func (w *Worker) expose(ctx context.Context, a action) error {
 	mountpoint := w.shown // of a dataset that is not there any more

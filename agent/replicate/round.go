@@ -84,6 +84,10 @@ func (w *Worker) adopt() {
 	w.mu.Lock()
 	a := w.assigned
 	w.stale, w.changed = w.stale || w.changed, false
+	if w.lapsed && w.s.exposed() {
+		w.s.export = nil
+	}
+	w.lapsed = false
 	w.mu.Unlock()
 	old := w.s.a
 	if a == nil || a == old {

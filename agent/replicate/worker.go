@@ -113,6 +113,7 @@ type Worker struct {
 	assigned *tarnv1.Assignment
 	view     view
 	changed  bool // the storage was, by somebody else
+	lapsed   bool // the export has
 
 	// The rest belongs to Run.
 	s        state
@@ -209,6 +210,14 @@ func (w *Worker) Look() {
 	w.poke()
 }
 
+// Reexport has the worker apply its export again, because clients may not reach it.
+func (w *Worker) Reexport() {
+	w.mu.Lock()
+	w.lapsed = true
+	w.mu.Unlock()
+	w.poke()
+}
+
 func (w *Worker) poke() {
 	select {
 	case w.wake <- struct{}{}:
@@ -284,6 +293,9 @@ func (w *Worker) failed(k kind, err error) {
 		w.failures[k] = f
 	}
 	f.add(err, time.Now())
+	if latest := f.last.Add(lookAgain); k == doExport && HasEndpoint(w.s.a.GetExports()) && f.until.After(latest) {
+		f.until = latest // clients wait, and nobody says when the network is repaired
+	}
 	code, sentence := explain(k, err)
 	w.hooks.Error(code)
 	if f.normal() {

@@ -21,7 +21,7 @@ func TestInstall(t *testing.T) {
 	}
 	needs(t, "zfs-fuse", "zpool", "ganesha.nfsd", "nfs-cp")
 	g, deb := readGuide(t), debs(t, "1.0")[0]
-	stories := map[string]func(s *site, s1, s2 *server){"deaths": deaths, "wrong words": wrongWords, "witness": witness, "second day": secondDay}
+	stories := map[string]func(s *site, s1, s2 *server){"deaths": deaths, "wrong words": wrongWords, "witness": witness, "second day": secondDay, "address": oneAddress}
 	told := make(chan bool, len(stories))
 	t.Cleanup(func() {
 		for command, ran := range g.ran {
@@ -158,6 +158,36 @@ func witness(s *site, s1, s2 *server) {
 	s.says(s2.sh("tarn message list -o json"), "by itself")
 	s2.refuses("tarn host remove s1", "tarn host replace s1")
 	s2.sh("tarn host remove s1 --yes")
+}
+
+// oneAddress has the share served at a service address, by the helper within its unit.
+func oneAddress(s *site, s1, s2 *server) {
+	s1.refuses("tarn setup --interface eht0 --tag front", "there is no interface")
+	for _, v := range []*server{s1, s2, s2} {
+		v.types("tarn setup --interface eth0 --tag front")
+	}
+	s1.types("tarn address-pool create front --prefix 192.0.2.0/24 --range 192.0.2.200-192.0.2.219")
+	s1.types("tarn share set home --address-pool front")
+	written := func() {
+		s.t.Helper()
+		s.client.eventually("the service address takes writes", "sh", "-c", (&server{address: "192.0.2.200"}).writeTo("/home"))
+	}
+	written()
+	s1.upgrade()
+	written()
+	s1.off()
+	s2.types("tarn takeover --s1-is-off")
+	written()
+	s1.on()
+	s1.isBack()
+	s1.types("tarn replica promote home/s1 --wait")
+	written()
+	s2.sh("! ip link | grep tarn")
+
+	s1.sh("tarn share set home -e tarn:on_isolation=stop")
+	s1.until("tarn share show home -o json >/tmp/share && ! grep -E 'ON_ISOLATION_(SERVE|ENDING)' /tmp/share")
+	s1.sh("systemctl kill --kill-who=main -s STOP tarn-agent")
+	s1.until("journalctl -u tarn-deadman | grep 'dead-man fenced' && ! ip link show up | grep tarn")
 }
 
 func (v *server) upgrade() {

@@ -8,14 +8,16 @@ import (
 )
 
 // mountProcedures is the table of the MOUNT protocol, version 3.
-func mountProcedures() []procedure {
+func mountProcedures() []procedure { return mountTable(mountTree, listPaths((*call).visible)) }
+
+func mountTable(mount, list func(*call) func() error) []procedure {
 	return []procedure{
 		{"MOUNT NULL", 0, nothing},
-		{"MOUNT MNT", 0, mountTree},
+		{"MOUNT MNT", 0, mount},
 		{"MOUNT DUMP", 0, nobodyMounts},
 		{"MOUNT UMNT", 0, unmount},
 		{"MOUNT UMNTALL", 0, nothing},
-		{"MOUNT EXPORT", 0, listTrees},
+		{"MOUNT EXPORT", 0, list},
 	}
 }
 
@@ -40,12 +42,16 @@ func mountTree(c *call) func() error {
 			if err := f.directory(); err != nil {
 				return err
 			}
-			c.out.bytes(c.seal.handle(e.FSID, nodeOf(&st)))
-			c.out.u32(1)
-			c.out.u32(authSys)
+			c.mounted(c.seal.handle(e.FSID, nodeOf(&st)))
 			return nil
 		}))
 	}
+}
+
+func (c *call) mounted(handle []byte) {
+	c.out.bytes(handle)
+	c.out.u32(1)
+	c.out.u32(authSys)
 }
 
 // nobodyMounts: a server without state does not know who has mounted what.
@@ -62,17 +68,19 @@ func unmount(c *call) func() error {
 	return nil
 }
 
-// listTrees tells a client what it may reach.
-func listTrees(c *call) func() error {
-	return func() error {
-		c.out.b = c.out.b[:0]
-		for _, path := range c.visible() {
-			c.out.flag(true)
-			c.out.text(path)
-			c.out.flag(false) // who else may is not its business
+// listPaths tells a client what it may reach.
+func listPaths(visible func(*call) []string) func(*call) func() error {
+	return func(c *call) func() error {
+		return func() error {
+			c.out.b = c.out.b[:0]
+			for _, path := range visible(c) {
+				c.out.flag(true)
+				c.out.text(path)
+				c.out.flag(false) // who else may is not its business
+			}
+			c.out.flag(false)
+			return nil
 		}
-		c.out.flag(false)
-		return nil
 	}
 }
 
@@ -80,9 +88,9 @@ func (c *call) visible() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var paths []string
-	for path, t := range c.trees {
+	for _, t := range c.trees {
 		if _, ok := t.export().Access(c.peer); ok {
-			paths = append(paths, path)
+			paths = append(paths, t.export().Name)
 		}
 	}
 	slices.SortFunc(paths, strings.Compare)

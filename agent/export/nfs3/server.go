@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/buildbarn/go-xdr/pkg/rpcserver"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -37,14 +38,16 @@ type Config struct {
 
 	// sync puts one open file on disk; tests watch.
 	sync func(*os.File) error
+	// programs that are served on a connection.
+	programs func(*session) map[uint32]rpcserver.Service
 }
 
 // Export is one tree and who may reach it.
 type Export struct {
-	// Path is absolute; clients mount it under the same name.
-	Path   string
-	FSID   FSID
-	Squash Squash
+	// Path is absolute; clients mount it under Name, by default under the same name.
+	Path, Name string
+	FSID       FSID
+	Squash     Squash
 	// Mount says that a file system is mounted at Path: without it nothing is served.
 	Mount bool
 	// Access tells what a client may do.
@@ -79,6 +82,9 @@ func New(config Config) (*Server, error) {
 	if config.Logger == nil {
 		config.Logger = slog.New(slog.DiscardHandler)
 	}
+	if config.programs == nil {
+		config.programs = (*session).programs
+	}
 	if config.sync == nil {
 		config.sync = (*os.File).Sync
 	}
@@ -95,6 +101,7 @@ func (s *Server) Export(e Export) error {
 	if !filepath.IsAbs(e.Path) || filepath.Clean(e.Path) != e.Path || e.Access == nil {
 		return fmt.Errorf("export %q: want a clean absolute path and rules", e.Path)
 	}
+	e.Name = cmp.Or(e.Name, e.Path)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, t := range s.trees {
@@ -156,15 +163,16 @@ func (s *Server) byPath(path string) (*tree, string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var best *tree
+	longest := ""
 	for _, t := range s.trees {
-		if (path == t.path || strings.HasPrefix(path, t.path+"/")) && (best == nil || len(t.path) > len(best.path)) {
-			best = t
+		if name := t.export().Name; (path == name || strings.HasPrefix(path, name+"/")) && len(name) > len(longest) {
+			best, longest = t, name
 		}
 	}
 	if best == nil {
 		return nil, ""
 	}
-	return best, strings.TrimPrefix(strings.TrimPrefix(path, best.path), "/")
+	return best, strings.TrimPrefix(strings.TrimPrefix(path, longest), "/")
 }
 
 // Serve accepts connections on ln until ctx ends, then closes ln and all

@@ -40,13 +40,15 @@ func (s *Server) serve(ctx context.Context, conn net.Conn, peer netip.AddrPort) 
 	client := &clientConn{Conn: conn, idle: s.config.IdleTimeout}
 	client.taken.L = &client.mu
 	c := &session{Server: s, peer: peer.Addr(), from: peer, ctx: ctx, conn: client}
-	rpc := rpcserver.NewServer(map[uint32]rpcserver.Service{
-		programNFS: c.program(3, nfsProcedures()), programMount: c.program(3, mountProcedures()),
-	}, authenticator{&client.calls})
+	rpc := rpcserver.NewServer(s.config.programs(c), authenticator{&client.calls})
 	err := rpc.HandleConnection(client, client)
 	if err != nil && ctx.Err() == nil && !errors.Is(err, io.EOF) {
 		s.config.Logger.Debug("NFS connection ended", "client", peer, "err", err)
 	}
+}
+
+func (s *session) programs() map[uint32]rpcserver.Service {
+	return map[uint32]rpcserver.Service{programNFS: s.program(3, nfsProcedures()), programMount: s.program(3, mountProcedures())}
 }
 
 // clientConn gives a connection time as long as something happens on it. An error in

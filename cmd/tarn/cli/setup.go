@@ -14,19 +14,22 @@ import (
 )
 
 type setupCmd struct {
-	Pool      []string `xor:"storage" help:"ZFS pool for shares and copies; repeatable." placeholder:"POOL"`
-	Witness   bool     `xor:"storage" help:"With --join: a control-plane node without storage."`
-	Join      string   `xor:"mode" help:"Join the cluster that printed this token; - reads it from standard input." placeholder:"TOKEN"`
-	Rejoin    string   `xor:"mode" help:"Come back after a long time off, a new installation, or a restore elsewhere." placeholder:"TOKEN"`
-	Invite    bool     `xor:"mode" help:"Print the command for the next machine."`
-	Returning string   `help:"With --invite: the host that comes back." placeholder:"HOST"`
-	Lost      string   `help:"With --invite, after a takeover: this server will never run again as it is." placeholder:"NAME"`
-	Name      string   `help:"Name of this server; its host name if left out."`
-	Address   string   `help:"Address under which others reach it; found if left out. On a machine that is set up: change it."`
-	Zone      string   `help:"Its availability zone; its name if left out."`
-	NFS       string   `name:"nfs" help:"NFS server: kernel, ganesha or none; what is installed if left out." enum:"kernel,ganesha,none," default:""`
-	Cluster   string   `help:"Name of a new cluster." default:"tarn"`
-	DryRun    bool     `help:"Check the machine and print what would be done."`
+	Pool          []string `xor:"storage" help:"ZFS pool for shares and copies; repeatable." placeholder:"POOL"`
+	Witness       bool     `xor:"storage" help:"With --join: a control-plane node without storage."`
+	Join          string   `xor:"mode" help:"Join the cluster that printed this token; - reads it from standard input." placeholder:"TOKEN"`
+	Rejoin        string   `xor:"mode" help:"Come back after a long time off, a new installation, or a restore elsewhere." placeholder:"TOKEN"`
+	Invite        bool     `xor:"mode" help:"Print the command for the next machine."`
+	Returning     string   `help:"With --invite: the host that comes back." placeholder:"HOST"`
+	Lost          string   `help:"With --invite, after a takeover: this server will never run again as it is." placeholder:"NAME"`
+	Name          string   `help:"Name of this server; its host name if left out."`
+	Address       string   `help:"Address under which others reach it; found if left out. On a machine that is set up: change it."`
+	Zone          string   `help:"Its availability zone; its name if left out."`
+	NFS           string   `name:"nfs" help:"NFS server: kernel, ganesha or none; what is installed if left out." enum:"kernel,ganesha,none," default:""`
+	Cluster       string   `help:"Name of a new cluster." default:"tarn"`
+	Interface     string   `xor:"mode" help:"On a server that is set up: allow service addresses on this network interface." placeholder:"NAME"`
+	Tag           []string `help:"With --interface: the name of an address pool, or a subnet's tag; repeatable."`
+	ShareNetworks bool     `help:"With --interface: allow share servers, too, on any VLAN."`
+	DryRun        bool     `help:"Check the machine and print what would be done."`
 }
 
 // step is one change of this machine.
@@ -48,6 +51,8 @@ func (c *setupCmd) Run(ctx context.Context, a *app) error {
 	}
 	a.Config = install.ClientFile
 	switch {
+	case c.Interface != "" || len(c.Tag) > 0 || c.ShareNetworks:
+		return c.addInterface(ctx, a)
 	case !install.IsSetUp():
 		return c.install(ctx, a, invitation)
 	case c.Rejoin != "":

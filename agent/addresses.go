@@ -1,0 +1,93 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"tarn/agent/replicate"
+	"tarn/internal/config"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// end returns that of a replica's right to write, 0 if it has no end, and whether it is held.
+func (l *hostLease) end(replicaID string) (time.Duration, bool) {
+	r, ok := l.Right(replicaID)
+	if r.Standing {
+		r.Until = 0
+	}
+	return r.Until, ok && l.Held(r.ShareID, r.ReplicaID, r.Epoch)
+}
+
+// leasedExports tells the exporter how long the addresses of one replica may last.
+type leasedExports struct {
+	replicate.Exporter
+	lease     *hostLease
+	replicaID string
+}
+
+// Apply implements replicate.Exporter.
+func (e leasedExports) Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
+	if !readOnly && replicate.HasEndpoint(want) {
+		end, held := e.lease.end(e.replicaID)
+		if !held {
+			return nil, nil, errors.New("the lease has ended")
+		}
+		want = proto.CloneOf(want)
+		want.LeaseEnd = int64(end)
+	}
+	return e.Exporter.Apply(ctx, mountpoint, want, readOnly)
+}
+
+// renewAddresses passes the ends of leases on, and has workers repair their endpoints, until ctx ends.
+func (a *Agent) renewAddresses(ctx context.Context) error {
+	for failing := false; len(a.cfg.Interfaces) > 0 && wait(ctx, a.cfg.Lease.Renew/2) == nil; {
+		broken, err := a.exports.Renew(ctx, a.lease.ends())
+		if err != nil && !failing && ctx.Err() == nil {
+			a.cfg.Logger.Error("service addresses expire unless they can be renewed", "err", err)
+		}
+		failing = err != nil
+		for _, id := range broken {
+			if worker := a.workers.worker(id); worker != nil {
+				worker.Reexport()
+			}
+		}
+	}
+	return nil
+}
+
+// ends returns those of the replicas that are written at an endpoint.
+func (l *hostLease) ends() map[string]time.Duration {
+	ends := map[string]time.Duration{}
+	for _, as := range l.workers.assignments() {
+		if end, held := l.end(as.GetReplicaId()); held && replicate.HasEndpoint(as.GetExports()) {
+			ends[as.GetReplicaId()] = end
+		}
+	}
+	return ends
+}
+
+// maxTags of a host fit into one capability.
+const maxTags = 30
+
+func (c Config) interfaces(v *config.Problems) {
+	var tags []string
+	for i, link := range c.Interfaces {
+		key := fmt.Sprintf("interface[%d].", i)
+		v.Check(link.Name != "" && len(link.Name) < 128, "%sname is %q, one that `ip link` shows is needed", key, link.Name)
+		v.Check(len(link.Tags) > 0, "%stags: at least one is needed, such as the name of an address pool", key)
+		for _, tag := range link.Tags {
+			v.Check(config.IsTag(tag), "%stags: %q must have %s", key, tag, config.TagRule)
+			v.Check(!slices.Contains(tags, tag), "%stags: %q is given twice", key, tag)
+			tags = append(tags, tag)
+		}
+	}
+	v.Check(len(tags) <= maxTags, "interface: there are %d tags, %d are allowed", len(tags), maxTags)
+	v.Check(len(c.Interfaces) == 0 || c.Export.Server != exportNone, "interface: addresses need an NFS server: set export.server")
+	v.Check(len(c.Interfaces) == 0 || c.Lease.Duration-2*c.Lease.Renew >= 2*time.Second,
+		"interface: addresses expire in whole seconds: lease.duration must be 2s longer than twice lease.renew")
+}

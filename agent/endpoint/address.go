@@ -1,0 +1,116 @@
+package endpoint
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"tarn/agent/export"
+	"tarn/agent/netns"
+)
+
+var errLease = errors.New("the lease has ended")
+
+// life is how long the address may last from now on.
+func (e *endpoint) life(s state) time.Duration {
+	var last time.Duration
+	for _, m := range s.Members {
+		last = max(last, m.End)
+	}
+	if last == 0 || !e.isService() && !e.config.FenceServers {
+		return netns.Forever
+	}
+	return last - e.config.Clock()
+}
+
+// set calls a method of the attachment with the life of the address. A process may be stopped
+// on its way there, so the lease is looked at afterwards, too.
+func (e *endpoint) set(s state, method func(time.Duration) error) (err error) {
+	if life := e.life(s); life > 0 {
+		err = method(life)
+	}
+	if e.life(s) <= 0 {
+		return errors.Join(errLease, s.Namespace.Disconnect())
+	}
+	return err
+}
+
+// take makes sure that the endpoint has its address, and that nobody else has it.
+func (e *endpoint) take(ctx context.Context) error {
+	fresh, err := e.connect()
+	if err == nil && !fresh && e.suspect.Load() {
+		err = e.check(ctx)
+	}
+	if err == nil && (e.suspect.Swap(false) || fresh) {
+		select {
+		case e.taken <- struct{}{}:
+		default:
+		}
+	}
+	return err
+}
+
+func (e *endpoint) connect() (fresh bool, err error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	s := e.state()
+	if err := e.set(s, s.Renew); err == nil || errors.Is(err, errLease) {
+		return false, err
+	}
+	if err := s.Connect(); err != nil {
+		return false, err
+	}
+	if err := s.Probe(); err != nil {
+		return false, err
+	}
+	if err := e.set(s, s.Take); err != nil {
+		return false, errors.Join(err, s.Namespace.Disconnect())
+	}
+	return true, nil
+}
+
+// renew reports whether all is well. It passes over an endpoint that is being changed.
+func (e *endpoint) renew(ends map[string]time.Duration) bool {
+	if !e.mu.TryLock() {
+		return true
+	}
+	defer e.mu.Unlock()
+	s := e.state()
+	for at, m := range s.Members {
+		if end, ok := ends[m.Replica]; ok {
+			s.Members[at] = member{m.Replica, end}
+		}
+	}
+	e.known.Store(&s)
+	// An end that was read from the file may be old: the kernel has a later one.
+	return len(s.Members) == 0 || e.life(s) > 0 && e.set(s, s.Renew) == nil && !e.suspect.Load() && e.server != nil && e.server.life.Err() == nil
+}
+
+// watch announces an address that was just taken, with pauses that grow. From then on it checks
+// and announces it regularly, since neighbours and switches may miss or forget that.
+func (e *endpoint) watch(ctx context.Context) {
+	for pause := e.config.Check; ; pause = min(max(3*pause, 50*time.Millisecond), e.config.Check) {
+		select {
+		case <-ctx.Done():
+			return
+		case <-e.taken:
+			pause = 0
+		case <-time.After(pause - rand.N(pause/4+1)):
+		}
+		if pause == e.config.Check && e.check(ctx) != nil {
+			e.suspect.Store(true) // take reports it
+			continue
+		}
+		_ = e.state().Announce() // renew notices an address that is gone
+	}
+}
+
+// check asks the neighbours for the address, and the server as a client would.
+func (e *endpoint) check(ctx context.Context) error {
+	s := e.state()
+	if err := s.Probe(); err != nil {
+		return err
+	}
+	return s.Namespace.Do(func() error { return export.Ask(ctx, "127.0.0.1:2049", 4) })
+}

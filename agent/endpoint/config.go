@@ -1,0 +1,121 @@
+// Package endpoint serves shares at service addresses and in share networks.
+//
+// An endpoint is an address in a network namespace, with an NFS server of its own. A service
+// address has one replica, a share server those of one subnet. An endpoint is made for its first
+// export and goes with its last. A service address is set after its export, is taken away before
+// it, and expires with the lease.
+//
+// All state is below /run: a host that boots has no endpoint. docs/design/0009-endpoints.md has
+// the reasons.
+package endpoint
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/google/uuid"
+
+	"tarn/agent/export"
+	"tarn/agent/netns"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// Server is an exporter of package export.
+type Server interface {
+	export.Recorder
+	Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error)
+	Remove(ctx context.Context, mountpoint string) error
+	List(ctx context.Context) ([]export.Export, error)
+	Run(ctx context.Context) error
+}
+
+// Interface is one of the host on which it may have endpoints: [[interface]] in agent.toml.
+type Interface struct {
+	Name string `toml:"name"`
+	// Tags by which address pools and subnets ask for it.
+	Tags []string `toml:"tags"`
+	// Prefixes limit the addresses that are taken outside of VLANs. Default: no limit.
+	Prefixes []netip.Prefix `toml:"prefixes"`
+	// ShareNetworks allows share servers, on any VLAN.
+	ShareNetworks bool `toml:"share_networks"`
+}
+
+// Place is what the server of an endpoint is made for.
+type Place struct {
+	Dir       string
+	Namespace netns.Namespace
+	Address   netip.Addr
+	Grace     time.Duration
+}
+
+// Config of a Host.
+type Config struct {
+	// Dir is from DirOf.
+	Dir        string
+	Interfaces []Interface
+	// Open makes the server of an endpoint.
+	Open func(Place) (Server, error)
+	// FenceServers lets the address of a share server expire with the last lease of its shares.
+	FenceServers bool
+	// Clock is that of the ends of leases.
+	Clock func() time.Duration
+	// Check is the time between two looks at an endpoint. Default 10 s.
+	Check  time.Duration
+	Logger *slog.Logger
+}
+
+// Root has the directories of all agents of a machine. Shares are mounted below it, so it must
+// not be one that a package or a service manager empties.
+const Root = "/run/tarn-endpoints"
+
+// DirOf returns where the endpoints of the agent or helper with a data directory are.
+func DirOf(dataDir string) string {
+	return fmt.Sprintf("%s/%.4x", Root, sha256.Sum256([]byte(filepath.Clean(dataDir))))
+}
+
+// Below Dir each endpoint has a directory in one of these, named by its replica or by its server.
+const addresses, servers = "addresses", "servers"
+
+func namespaceIn(dir string) netns.Namespace { return netns.Namespace(dir + "/net") }
+
+// attachment checks an endpoint of want, which an agent without privileges may have made up.
+func (c Config) attachment(kind string, e *tarnv1.Endpoint, want *tarnv1.Exports) (a netns.Attachment, err error) {
+	a = netns.Attachment{
+		Namespace: namespaceIn(filepath.Join(c.Dir, kind, e.GetId())), Isolated: want.GetShareServer() != nil,
+		Routed: e.GetRouted(), VLAN: int(e.GetVlan()), MTU: int(e.GetMtu()),
+	}
+	a.Gateway, _ = netip.ParseAddr(e.GetGateway())
+	a.Address, _ = netip.ParsePrefix(e.GetAddress())
+	id, _ := uuid.Parse(e.GetId())
+	if id.String() != e.GetId() || !a.Address.Addr().IsGlobalUnicast() || e.GetPath() == "" || a.Routed && a.Isolated || e.GetVlan() != want.GetShareServer().GetVlan() {
+		return a, errors.New("its description is not valid")
+	}
+	if a.Interface, err = c.allowed(e.GetTag(), a); kind == addresses && a.VLAN != 0 {
+		a.Parent, a.Interface, a.VLAN = namespaceIn(filepath.Join(c.Dir, servers, want.GetShareServer().GetId())), netns.Uplink, 0
+	}
+	return a, err
+}
+
+// allowed returns the name of the interface with a tag, if the attachment may use it.
+func (c Config) allowed(tag string, a netns.Attachment) (string, error) {
+	for _, i := range c.Interfaces {
+		within := slices.ContainsFunc(i.Prefixes, func(p netip.Prefix) bool { return p.Contains(a.Address.Addr()) })
+		switch {
+		case !slices.Contains(i.Tags, tag):
+		case a.Isolated && !i.ShareNetworks:
+			return "", fmt.Errorf("[[interface]] %s in agent.toml needs share_networks = true", i.Name)
+		case a.VLAN == 0 && len(i.Prefixes) > 0 && !within:
+			return "", fmt.Errorf("it is outside of the prefixes of [[interface]] %s in agent.toml", i.Name)
+		default:
+			return i.Name, nil
+		}
+	}
+	return "", fmt.Errorf("agent.toml has no [[interface]] with tag %q: add one, and restart the agent", tag)
+}

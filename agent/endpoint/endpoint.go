@@ -1,0 +1,163 @@
+package endpoint
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"tarn/agent/export"
+	"tarn/agent/netns"
+	"tarn/internal/durable"
+)
+
+var errClosed = errors.New("it is being removed; this is tried again")
+
+// stateFile is written before anything else of an endpoint is made.
+const stateFile = "endpoint.json"
+
+type state struct {
+	netns.Attachment
+	Grace   time.Duration
+	Members map[string]member // by mountpoint
+}
+
+// member is a replica that an endpoint serves.
+type member struct {
+	Replica string
+	// End of its lease; 0 for none.
+	End time.Duration
+}
+
+type endpoint struct {
+	config *Config
+	dir    string
+	taken  chan struct{} // the address is to be announced
+
+	// These are read without mu.
+	known   atomic.Pointer[state]
+	closed  atomic.Bool
+	suspect atomic.Bool // the last check has failed
+
+	mu     sync.Mutex
+	server *running // nil: none was started
+}
+
+// state returns a copy.
+func (e *endpoint) state() state {
+	s := state{Members: map[string]member{}}
+	if known := e.known.Load(); known != nil {
+		s.Attachment, s.Grace = known.Attachment, known.Grace
+		maps.Copy(s.Members, known.Members)
+	}
+	return s
+}
+
+func (e *endpoint) isService() bool { return filepath.Base(filepath.Dir(e.dir)) == addresses }
+
+func (e *endpoint) load() error {
+	var s state
+	text, err := os.ReadFile(filepath.Join(e.dir, stateFile))
+	if err == nil {
+		err = json.Unmarshal(text, &s)
+	}
+	if err != nil {
+		return fmt.Errorf("read endpoint %s: %w", e.dir, err)
+	}
+	e.known.Store(&s)
+	return nil
+}
+
+func (e *endpoint) save(s state) error {
+	text, err := json.Marshal(s)
+	if err = errors.Join(err, os.MkdirAll(e.dir, 0o700)); err == nil {
+		err = durable.Replace(filepath.Join(e.dir, stateFile), text)
+	}
+	if err != nil {
+		return fmt.Errorf("record endpoint: %w", err)
+	}
+	e.known.Store(&s)
+	return nil
+}
+
+// join notes a member, and returns the server that is to export it.
+func (e *endpoint) join(ctx context.Context, a netns.Attachment, grace time.Duration, mountpoint string, m member) (*running, error) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.closed.Load() {
+		return nil, errClosed
+	}
+	s := e.state()
+	if s.Attachment != a {
+		if err := a.Namespace.Disconnect(); err != nil {
+			return nil, err
+		}
+	}
+	s.Attachment, s.Grace, s.Members[mountpoint] = a, grace, m
+	if err := e.save(s); err != nil {
+		return nil, err
+	}
+	err := e.start(ctx)
+	return e.server, err
+}
+
+// resume serves what an earlier process has left.
+func (e *endpoint) resume(ctx context.Context) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.closed.Load() || len(e.state().Members) == 0 {
+		return nil
+	}
+	return e.start(ctx)
+}
+
+// leave takes a member away, and the whole endpoint with the last one.
+func (e *endpoint) leave(ctx context.Context, mountpoint string) error {
+	if e.isService() {
+		if err := namespaceIn(e.dir).Disconnect(); err != nil {
+			return fmt.Errorf("drop service address: %w", err)
+		}
+	}
+	if err := e.unexport(ctx, mountpoint); err != nil {
+		return err
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	s := e.state()
+	if delete(s.Members, mountpoint); len(s.Members) > 0 {
+		return e.save(s)
+	}
+	e.server.stop()
+	// Retire fails while a share is mounted below the directory.
+	if err := export.Retire(ctx, e.dir); err != nil {
+		return err
+	}
+	if err := s.Namespace.Destroy(); err != nil {
+		return err
+	}
+	defer e.closed.Store(true)
+	return os.RemoveAll(e.dir)
+}
+
+// unexport may wait for a file system, for which no other member is to wait.
+func (e *endpoint) unexport(ctx context.Context, mountpoint string) error {
+	e.mu.Lock()
+	server := e.server
+	e.mu.Unlock()
+	if server == nil {
+		return export.Sever(ctx, e.dir, mountpoint)
+	}
+	return server.Remove(ctx, mountpoint)
+}
+
+func (e *endpoint) close() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.server.stop()
+}

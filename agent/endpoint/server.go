@@ -1,0 +1,57 @@
+package endpoint
+
+import (
+	"context"
+	"sync"
+
+	"tarn/agent/export"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// running is the server of an endpoint, with the goroutines that keep and check it.
+type running struct {
+	Server
+	life context.Context // its cause says why it has ended
+	end  context.CancelCauseFunc
+	done sync.WaitGroup
+}
+
+// start makes the namespace and its server, unless that runs.
+func (e *endpoint) start(ctx context.Context) error {
+	if e.server != nil && e.server.life.Err() == nil {
+		return nil
+	}
+	e.server.stop()
+	s := e.state()
+	if err := s.Namespace.Make(); err != nil {
+		return err
+	}
+	server, err := e.config.Open(Place{Dir: e.dir, Namespace: s.Namespace, Address: s.Address.Addr(), Grace: s.Grace})
+	if err != nil {
+		return err
+	}
+	if err := export.Succeed(ctx, e.dir, server); err != nil {
+		return err
+	}
+	r := &running{Server: server}
+	r.life, r.end = context.WithCancelCause(context.WithoutCancel(ctx))
+	r.done.Go(func() { r.end(server.Run(r.life)) })
+	r.done.Go(func() { e.watch(r.life) })
+	e.server = r
+	return nil
+}
+
+func (r *running) stop() {
+	if r != nil {
+		r.end(errClosed)
+		r.done.Wait()
+	}
+}
+
+// apply does not wait for a server that has ended.
+func (r *running) apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(r.life, func() { cancel(context.Cause(r.life)) })()
+	return r.Apply(ctx, mountpoint, want, readOnly)
+}

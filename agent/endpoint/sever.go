@@ -1,0 +1,49 @@
+package endpoint
+
+import (
+	"context"
+	"errors"
+	"path"
+	"path/filepath"
+	"sync"
+
+	"tarn/agent/export"
+)
+
+// Severer takes replicas from their clients for a dead-man, with nothing but what is on disk.
+// Safe for concurrent use.
+type Severer struct {
+	dataDir string
+	shared  sync.Map // *export.Severer of the host's server and of each share server, by directory
+}
+
+// NewSeverer is for the agent or helper with a data directory. It starts nothing.
+func NewSeverer(dataDir string) *Severer { return &Severer{dataDir: dataDir} }
+
+// Sever drops the service address of a dataset, and then has every server let go of it.
+func (s *Severer) Sever(ctx context.Context, dataset string) error {
+	service := filepath.Join(DirOf(s.dataDir), addresses, path.Base(dataset))
+	err := namespaceIn(service).Disconnect()
+	var all []*export.Severer
+	if namespaceIn(service).Exists() {
+		all = append(all, export.NewSeverer(service))
+	}
+	dirs, _ := filepath.Glob(filepath.Join(DirOf(s.dataDir), servers, "*")) // the pattern is valid
+	for _, dir := range append(dirs, s.dataDir) {
+		server, _ := s.shared.LoadOrStore(dir, export.NewSeverer(dir))
+		all = append(all, server.(*export.Severer))
+	}
+	results := make(chan error, len(all))
+	for _, server := range all {
+		go func() {
+			results <- server.Sever(ctx, func(e export.Export) bool {
+				// A share that was taken over is mounted where it was before.
+				return path.Base(e.Mountpoint) == path.Base(dataset) || e.Source == dataset
+			})
+		}()
+	}
+	for range all {
+		err = errors.Join(err, <-results)
+	}
+	return err
+}

@@ -1,0 +1,192 @@
+package export
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+	"net/netip"
+	"os"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+)
+
+// The kernel asks who may reach what through these caches: see nfsd(7). An answer repeats the
+// question and adds when it expires and, unless it is a refusal, what was asked for. The name of
+// a client is its address.
+const (
+	cacheClients = "auth.unix.ip" // nfsd ADDRESS: the client's name
+	cacheHandles = "nfsd.fh"      // CLIENT TYPE FSID: the path
+	cacheExports = "nfsd.export"  // CLIENT PATH: the options
+)
+
+// Options of an export, from linux/nfsd/export.h.
+const (
+	optionReadOnly   = 0x1
+	optionAnyPort    = 0x2
+	optionSquashRoot = 0x4
+	optionSquashAll  = 0x8
+	optionNoSubtree  = 0x400
+	optionFSID       = 0x2000
+	optionV4Root     = 0x10000
+)
+
+// fsidUUID is the type of an fsid that is 16 bytes of UUID.
+const fsidUUID = 6
+
+// grantLife is long, so that clients are served while nobody answers. Each change flushes.
+const grantLife, refusalLife = 30 * 24 * time.Hour, time.Minute
+
+func cacheFile(cache, name string) string { return "/proc/thread-self/net/rpc/" + cache + "/" + name }
+
+// answerCaches adds a reader of each cache to the group.
+func (n *Nfsd) answerCaches(ctx context.Context, group *errgroup.Group) error {
+	return n.config.Namespace.Do(func() error {
+		for _, cache := range []string{cacheClients, cacheHandles, cacheExports} {
+			channel, err := os.OpenFile(cacheFile(cache, "channel"), os.O_RDWR, 0)
+			if err != nil {
+				return err
+			}
+			group.Go(func() error {
+				return eachUpcall(ctx, channel, func(question []byte) {
+					n.mu.Lock()
+					defer n.mu.Unlock()
+					if _, err := channel.WriteString(n.answer(cache, string(question), time.Now())); err != nil {
+						n.config.Logger.Warn("the kernel's NFS server refuses an answer", "question", string(question), "err", err)
+					}
+				})
+			})
+		}
+		close(n.ready)
+		return nil
+	})
+}
+
+// eachUpcall reads the kernel's messages until ctx ends, and closes the file.
+func eachUpcall(ctx context.Context, file *os.File, handle func([]byte)) error {
+	defer file.Close()
+	defer context.AfterFunc(ctx, func() { _ = file.SetReadDeadline(time.Unix(1, 0)) })()
+	raw, err := file.SyscallConn()
+	for message := make([]byte, 4096); err == nil; {
+		var n int
+		if ended := raw.Read(func(fd uintptr) bool { n, err = unix.Read(int(fd), message); return n != 0 }); ended != nil {
+			err = ended
+		} else if err == nil {
+			handle(message[:n])
+		}
+	}
+	if ctx.Err() != nil {
+		return nil
+	}
+	return fmt.Errorf("read %s: %w", file.Name(), err)
+}
+
+func (n *Nfsd) answer(cache, question string, now time.Time) string {
+	words, found := strings.Fields(question), ""
+	switch {
+	case cache == cacheClients && len(words) == 2 && len(n.reachedBy(words[1])) > 0:
+		found = words[1]
+	case cache == cacheHandles && len(words) == 3:
+		found = n.pathOf(words[0], words[1]+" "+words[2])
+	case cache == cacheExports && len(words) == 2:
+		found = n.optionsOf(words[0], words[1])
+	}
+	life := grantLife
+	if found == "" {
+		life = refusalLife
+	}
+	return fmt.Sprintf("%s %d %s\n", strings.Join(words, " "), now.Add(life).Unix(), found)
+}
+
+// reachedBy returns the exports that admit a client, with ReadOnly as it is for that client.
+func (n *Nfsd) reachedBy(client string) (all []Export) {
+	address, _ := netip.ParseAddr(client)
+	for _, e := range n.table.list() {
+		if rule, ok := access(e.Clients, address); ok && n.where.offered(e) {
+			e.ReadOnly = rule.ReadOnly
+			all = append(all, e)
+		}
+	}
+	return all
+}
+
+func fsidHex(e Export) string { return strings.ReplaceAll(e.FSID, "-", "") }
+
+func (n *Nfsd) pathOf(client, fsid string) string {
+	if fsid == `1 \x00000000` {
+		return n.where.root()
+	}
+	for _, e := range n.reachedBy(client) {
+		if fsid == fmt.Sprintf(`%d \x%s`, fsidUUID, fsidHex(e)) {
+			return n.where.root() + e.Name
+		}
+	}
+	return ""
+}
+
+func (n *Nfsd) optionsOf(client, path string) string {
+	const format = "%d 65534 65534 0 secinfo 1 1 %[1]d" // who nobody is; AUTH_SYS alone
+	options := optionNoSubtree
+	if n.config.AnyPort {
+		options |= optionAnyPort
+	}
+	if path == n.where.root() {
+		return fmt.Sprintf(format, options|optionReadOnly|optionSquashRoot|optionFSID|optionV4Root)
+	}
+	for _, e := range n.reachedBy(client) {
+		if path != n.where.root()+e.Name {
+			continue
+		}
+		options |= map[Squash]int{SquashRoot: optionSquashRoot, SquashAll: optionSquashRoot | optionSquashAll}[e.Squash]
+		if e.ReadOnly {
+			options |= optionReadOnly
+		}
+		return fmt.Sprintf(format, options) + ` uuid \x` + fsidHex(e)
+	}
+	return ""
+}
+
+// mountable is reachedBy for the MOUNT protocol.
+func (n *Nfsd) mountable(client netip.Addr) []Export {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.reachedBy(client.String())
+}
+
+func (n *Nfsd) paths(client netip.Addr) (all []string) {
+	for _, e := range n.mountable(client) {
+		all = append(all, e.Name)
+	}
+	return all
+}
+
+// handle is the kernel's for a share or a directory in it, as fs/nfsd/nfsfh.h lays it out.
+func (n *Nfsd) handle(dir string, client netip.Addr) []byte {
+	for _, e := range n.mountable(client) {
+		fsid, _ := hex.DecodeString(fsidHex(e)) // checked when it was exported
+		handle := append([]byte{1, 0, fsidUUID, 0}, fsid...)
+		if dir == e.Name {
+			return handle
+		}
+		if below, ok := strings.CutPrefix(dir, e.Name+"/"); ok {
+			return withDirectory(handle, n.where.root()+e.Name, below)
+		}
+	}
+	return nil
+}
+
+func withDirectory(handle []byte, root, below string) []byte {
+	dir, err := os.OpenInRoot(root, below+"/.") // nothing else is opened
+	if err != nil {
+		return nil
+	}
+	defer dir.Close()
+	id, _, err := unix.NameToHandleAt(int(dir.Fd()), "", unix.AT_EMPTY_PATH)
+	if err != nil {
+		return nil
+	}
+	handle[3] = byte(id.Type())
+	return append(handle, id.Bytes()...)
+}

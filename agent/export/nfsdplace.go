@@ -1,0 +1,165 @@
+package export
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"tarn/agent/netns"
+)
+
+// nfsdPlace is how any process reaches an Nfsd. Dir has:
+//
+//	nfsd, rpc_pipefs   the kernel's control file systems for the namespace
+//	tmpfs/NAME         the server's root, with a bind mount of each share
+//	offered/NAME       a file for each share that may be served; the dead-man removes it
+type nfsdPlace struct {
+	Dir       string          `json:"dir"`
+	Namespace netns.Namespace `json:"namespace"`
+}
+
+// nfsdMounts are types of file systems, and their options.
+var nfsdMounts = map[string]string{"nfsd": "", "rpc_pipefs": "", "tmpfs": "mode=0755,size=64k"}
+
+func (p nfsdPlace) root() string           { return p.Dir + "/tmpfs" }
+func (p nfsdPlace) marker(e Export) string { return p.Dir + "/offered" + e.Name }
+
+// kernel is for what works as with the machine's own server.
+func (p nfsdPlace) kernel() *Kernel {
+	return &Kernel{config: KernelConfig{Proc: p.Dir + "/nfsd"}.defaults()}
+}
+
+func (p nfsdPlace) mount() error {
+	return p.Namespace.Do(func() error {
+		for kind, options := range nfsdMounts {
+			if err := mountOnce(kind, filepath.Join(p.Dir, kind), kind, 0, options); err != nil {
+				return err
+			}
+		}
+		return os.MkdirAll(p.marker(Export{}), 0o700)
+	})
+}
+
+func mountOnce(source, at, kind string, flags uintptr, options string) error {
+	if mounted(at) == nil {
+		return nil
+	}
+	if err := os.MkdirAll(at, 0o700); err != nil {
+		return err
+	}
+	if err := unix.Mount(source, at, kind, flags, options); err != nil {
+		return fmt.Errorf("mount %s at %s: %w", source, at, err)
+	}
+	return nil
+}
+
+// unmount also removes the directory, which proves that nothing is mounted there.
+func unmount(at string, flags int) error {
+	if err := unix.Unmount(at, flags); err != nil && err != unix.EINVAL && err != unix.ENOENT {
+		return fmt.Errorf("unmount %s: %w", at, err)
+	}
+	return unlessGone(os.Remove(at))
+}
+
+// dismantle is the reverse of mount, for a server without exports.
+func (p nfsdPlace) dismantle() (err error) {
+	for kind := range nfsdMounts {
+		err = errors.Join(err, unmount(filepath.Join(p.Dir, kind), unix.MNT_DETACH))
+	}
+	return err
+}
+
+// control writes to the server's files from a root directory without the socket of the machine's
+// rpcbind. The kernel would use that, and remove the entries of the machine's own server.
+func (p nfsdPlace) control(hostname string, settings ...[2]string) error {
+	return p.Namespace.Do(func() error {
+		if err := unix.Unshare(unix.CLONE_FS | unix.CLONE_NEWUTS); err != nil {
+			return fmt.Errorf("make a UTS namespace: %w", err)
+		}
+		err := errors.Join(unix.Sethostname([]byte(hostname)), unix.Chroot(p.Dir+"/nfsd"))
+		for _, s := range settings {
+			if err == nil {
+				err = os.WriteFile("/"+s[0], []byte(s[1]+"\n"), 0)
+			}
+		}
+		return err
+	})
+}
+
+// stop ends threads, connections and the state of all clients.
+func (p nfsdPlace) stop() error {
+	return p.Namespace.Do(func() error { return os.WriteFile(p.Dir+"/nfsd/threads", []byte("0\n"), 0) })
+}
+
+// flush makes the kernel ask again who may reach what.
+func (p nfsdPlace) flush() error {
+	return p.Namespace.Do(func() (err error) {
+		for _, cache := range []string{cacheClients, cacheHandles, cacheExports} {
+			err = errors.Join(err, os.WriteFile(cacheFile(cache, "flush"), strconv.AppendInt(nil, time.Now().Unix(), 10), 0))
+		}
+		return err
+	})
+}
+
+func (p nfsdPlace) offer(e Export) error {
+	if err := mountOnce(e.Mountpoint, p.root()+e.Name, "", unix.MS_BIND, ""); err != nil {
+		return err
+	}
+	return os.WriteFile(p.marker(e), nil, 0o600)
+}
+
+func (p nfsdPlace) offered(e Export) bool {
+	_, err := os.Stat(p.marker(e))
+	return err == nil
+}
+
+// withdraw takes exports from all clients.
+func (p nfsdPlace) withdraw(exports ...Export) error {
+	for _, e := range exports {
+		if err := unlessGone(os.Remove(p.marker(e))); err != nil {
+			return err
+		}
+	}
+	if p.kernel().serving() != nil {
+		return nil
+	}
+	if others, err := os.ReadDir(p.marker(Export{})); err == nil && len(others) == 0 {
+		return p.stop()
+	}
+	return p.flush()
+}
+
+// release unmounts what was withdrawn, as soon as the kernel lets go of it: see Kernel.settle.
+func (p nfsdPlace) release(ctx context.Context, e Export) error {
+	ctx, cancel := context.WithTimeout(ctx, settlePatience)
+	defer cancel()
+	at := p.root() + e.Name
+	for ticker := time.Tick(settleLook / 2); ; {
+		err := errors.Join(p.kernel().unlock(at), unmount(at, 0))
+		if !errors.Is(err, unix.EBUSY) || ctx.Err() != nil {
+			return err
+		}
+		_ = p.Namespace.Do(func() error { // what fails shows when it stays busy
+			if p.kernel().flushable() {
+				return p.flush()
+			}
+			return nil
+		})
+		<-ticker
+	}
+}
+
+// sever is Nfsd.Remove for another process.
+func (p nfsdPlace) sever(ctx context.Context, exports []Export) error {
+	err := p.withdraw(exports...)
+	for _, e := range exports {
+		err = errors.Join(err, p.release(ctx, e))
+	}
+	return err
+}

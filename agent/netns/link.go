@@ -1,0 +1,180 @@
+package netns
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// Links in a namespace.
+const (
+	// Uplink leads to the network of the clients.
+	Uplink = "uplink"
+	// hostLink leads to the host, which cannot reach the children of its own interfaces.
+	hostLink = "host"
+	// newLink becomes Uplink. The kernel refuses a new name that the parent's namespace has.
+	newLink = "tarn-new"
+)
+
+// Attachment says how a namespace is connected.
+type Attachment struct {
+	Namespace Namespace
+	Address   netip.Prefix
+	// Interface is the name of a link in Parent.
+	Parent    Namespace
+	Interface string
+	// Routed: the host forwards the packets, and Interface only says which address is the host's.
+	Routed bool
+	// Isolated: there is no way to the host.
+	Isolated bool
+	// Gateway, VLAN and MTU may be zero.
+	Gateway   netip.Addr
+	VLAN, MTU int
+}
+
+// Working returns why an interface of the calling thread's namespace cannot be used, or nil.
+func Working(name string) error {
+	_, err := working(name)
+	return err
+}
+
+func working(name string) (netlink.Link, error) {
+	link, err := netlink.LinkByName(name)
+	switch {
+	case absent(err):
+		return nil, fmt.Errorf("there is no interface %s: compare `ip link` with [[interface]] in agent.toml", name)
+	case err != nil:
+		return nil, fmt.Errorf("find interface %s: %w", name, err)
+	case link.Attrs().RawFlags&unix.IFF_UP == 0:
+		return nil, fmt.Errorf("interface %s is down: ip link set %[1]s up", name)
+	case link.Attrs().RawFlags&unix.IFF_LOWER_UP == 0:
+		return nil, fmt.Errorf("interface %s has no carrier: check its cable and its switch", name)
+	}
+	return link, nil
+}
+
+// Connect replaces the links of the namespace. They have no address yet.
+func (a Attachment) Connect() error {
+	if err := errors.Join(a.Namespace.eachLink(netlink.LinkDel), a.forwarding()); err != nil {
+		return err
+	}
+	inside, err := os.Open(string(a.Namespace))
+	if err != nil {
+		return err
+	}
+	defer inside.Close()
+	err = a.Parent.Do(func() error {
+		parent, err := working(a.Interface)
+		if err == nil && !a.Routed {
+			err = a.addUplink(parent, netlink.NsFd(inside.Fd()))
+		}
+		if err == nil && !a.Isolated {
+			err = a.addHostLink(parent, netlink.NsFd(inside.Fd()))
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return a.Namespace.eachLink(func(link netlink.Link) (err error) {
+		if link.Attrs().Name == newLink {
+			err = netlink.LinkSetName(link, Uplink)
+		}
+		return errors.Join(err, netlink.LinkSetUp(link))
+	})
+}
+
+func (a Attachment) forwarding() error {
+	key := "net.ipv4.ip_forward"
+	if a.Address.Addr().Is6() {
+		key = "net.ipv6.conf.all.forwarding"
+	}
+	if on, _ := os.ReadFile("/proc/sys/" + strings.ReplaceAll(key, ".", "/")); a.Routed && string(on) == "0\n" {
+		return fmt.Errorf("mode l3 needs a host that forwards packets: sysctl -w %s=1", key)
+	}
+	return nil
+}
+
+// addUplink prefers ipvlan to macvlan: hypervisors and switches often admit one MAC address only.
+func (a Attachment) addUplink(parent netlink.Link, inside any) (err error) {
+	attrs := netlink.LinkAttrs{Name: newLink, ParentIndex: parent.Attrs().Index, Namespace: inside, MTU: a.MTU, TxQLen: -1}
+	switch {
+	case a.MTU > parent.Attrs().MTU:
+		return fmt.Errorf("the subnet's MTU is larger than that of %s: ip link set %[1]s mtu %d", a.Interface, a.MTU)
+	case a.VLAN != 0:
+		err = netlink.LinkAdd(&netlink.Vlan{LinkAttrs: attrs, VlanId: a.VLAN})
+	case parent.Type() == "macvlan" || netlink.LinkAdd(&netlink.IPVlan{LinkAttrs: attrs, Mode: netlink.IPVLAN_MODE_L2}) != nil:
+		err = netlink.LinkAdd(&netlink.Macvlan{LinkAttrs: attrs, Mode: netlink.MACVLAN_MODE_BRIDGE})
+	}
+	switch {
+	case errors.Is(err, unix.EBUSY):
+		return fmt.Errorf("%s is a port of a bridge or bond: name that in [[interface]]", a.Interface)
+	case errors.Is(err, unix.EEXIST):
+		return fmt.Errorf("VLAN %d is in use on %s: see `ip -d link show type vlan`", a.VLAN, a.Interface)
+	case err != nil:
+		return fmt.Errorf("add a link to %s: %w", a.Interface, err)
+	}
+	return nil
+}
+
+// addHostLink gives both ends one MAC address, so that they need no neighbour discovery.
+func (a Attachment) addHostLink(parent netlink.Link, inside any) error {
+	mac := net.HardwareAddr{0xfe, 't', 'a', 'r', 'n', 0}
+	link := &netlink.Veth{
+		LinkAttrs: netlink.LinkAttrs{Name: a.Namespace.outside(), HardwareAddr: mac, TxQLen: -1, NumTxQueues: 1, NumRxQueues: 1},
+		PeerName:  hostLink, PeerHardwareAddr: mac, PeerNamespace: inside, PeerTxQLen: -1,
+	}
+	if parent.Attrs().Flags&net.FlagLoopback == 0 {
+		link.MTU = parent.Attrs().MTU
+	}
+	if err := netlink.LinkAdd(link); err != nil {
+		return fmt.Errorf("add a link to the host: %w", err)
+	}
+	return errors.Join(netlink.LinkSetARPOff(link), netlink.LinkSetUp(link),
+		a.Namespace.Do(func() error { return netlink.LinkSetARPOff(named(hostLink)) }))
+}
+
+// outside is the name of the host's end of hostLink.
+func (n Namespace) outside() string {
+	var st unix.Stat_t
+	_ = unix.Stat(string(n), &st) // without the namespace no link has the name
+	return fmt.Sprintf("tarn%08x", uint32(st.Ino))
+}
+
+// Disconnect makes sure that no packet passes, and that the host has no route to the address.
+// Only Connect takes that back. A namespace that does not exist is no error.
+func (n Namespace) Disconnect() error {
+	if !n.Exists() {
+		return nil
+	}
+	link, err := netlink.LinkByName(n.outside())
+	if err == nil {
+		err = netlink.LinkSetDown(link)
+	}
+	if absent(err) {
+		err = nil
+	}
+	return errors.Join(err, n.eachLink(netlink.LinkSetDown))
+}
+
+// Supported tries, apart from all networks, what attachments need without and with a VLAN.
+func Supported() (plain, vlan error) {
+	try := func(a Attachment) error {
+		return inNew(func() error {
+			parent := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: a.Interface}, PeerName: hostLink}
+			if err := netlink.LinkAdd(parent); err != nil {
+				return fmt.Errorf("add a veth link: %w", err)
+			}
+			return a.addUplink(parent, nil)
+		})
+	}
+	plain = try(Attachment{Interface: "trial"})
+	return plain, cmp.Or(plain, try(Attachment{Interface: "trial", VLAN: 1}))
+}

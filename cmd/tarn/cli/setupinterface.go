@@ -1,0 +1,50 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+
+	"tarn/agent"
+	"tarn/cmd/tarn/install"
+)
+
+// addInterface adds an [[interface]] for the tags that are new, and gives the helpers the rights for it.
+func (c *setupCmd) addInterface(ctx context.Context, a *app) error {
+	d, err := readDaemons()
+	switch {
+	case err != nil:
+		return err
+	case d.agent == nil:
+		return fail(exitRefused, "this machine is no storage host yet").next("`tarn setup --pool POOL` comes first")
+	case c.Interface == "" || len(c.Tag) == 0:
+		return usage("--interface and --tag go together").next("tarn setup --interface eth0 --tag front")
+	}
+	if _, err := net.InterfaceByName(c.Interface); err != nil {
+		return fail(exitRefused, "there is no interface %q", c.Interface).next("`ip -brief address` lists them")
+	}
+	steps, err := c.interfaceSteps(*d.agent)
+	if err != nil {
+		return fail(exitRefused, "%w", err).next("correct the flags, or edit %s", install.AgentFile)
+	}
+	return c.carryOut(ctx, a, append(steps, step{"let the helper and the dead-man change the network", install.AllowEndpoints}, a.startAgent()))
+}
+
+func (c *setupCmd) interfaceSteps(cfg agent.Config) ([]step, error) {
+	tags := slices.DeleteFunc(slices.Clone(c.Tag), func(tag string) bool {
+		return slices.ContainsFunc(cfg.Interfaces, func(i agent.Interface) bool {
+			return i.Name == c.Interface && slices.Contains(i.Tags, tag) && (i.ShareNetworks || !c.ShareNetworks)
+		})
+	})
+	if len(tags) == 0 {
+		return nil, nil
+	}
+	cfg.Interfaces = append(cfg.Interfaces, agent.Interface{Name: c.Interface, Tags: tags})
+	table := fmt.Sprintf("\n[[interface]]\nname = %q\ntags = %s\nshare_networks = %t\n", c.Interface, install.List(tags), c.ShareNetworks)
+	text, err := os.ReadFile(install.AgentFile)
+	write := func(context.Context) error { return install.Write(install.AgentFile, string(text)+table, 0o644) }
+	return []step{{"add to " + install.AgentFile + table, write}}, errors.Join(append(cfg.Validate(), err)...)
+}

@@ -1,0 +1,27 @@
+package install
+
+import (
+	"cmp"
+	"context"
+)
+
+// endpointsDropIn has what network namespaces with NFS servers in them need beyond the units.
+const endpointsDropIn = `# Service addresses and share servers, written by tarn setup --interface.
+[Service]
+CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW CAP_NET_BIND_SERVICE CAP_SYS_CHROOT
+RestrictAddressFamilies=AF_PACKET
+RestrictNamespaces=net uts
+ProtectHostname=no
+SystemCallFilter=sethostname
+IPAddressAllow=any
+`
+
+// AllowEndpoints gives the helper and the dead-man the rights for an [[interface]]. The agent has
+// to be started anew afterwards.
+func AllowEndpoints(ctx context.Context) error {
+	return cmp.Or(
+		Write("/etc/systemd/system/tarn-helper.service.d/endpoints.conf", endpointsDropIn, 0o644),
+		Write("/etc/systemd/system/tarn-deadman.service.d/endpoints.conf", endpointsDropIn, 0o644),
+		Systemctl(ctx, "daemon-reload"),
+		Systemctl(ctx, "try-restart", "tarn-deadman.service"))
+}
