@@ -68,6 +68,7 @@ func newArenaOn(t *testing.T, o dev.Options, disk int) *arena {
 	}
 	a := &arena{Cluster: cluster, t: t, boots: map[string]int{}, cuts: map[int]func(string, string) fabric.Link{}}
 	a.connect()
+	a.routeServices()
 	a.giveDisks(disk)
 	a.Enter(a.enter)
 	t.Cleanup(a.end)

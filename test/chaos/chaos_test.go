@@ -14,6 +14,7 @@ import (
 
 	"tarn/cmd/tarn/dev"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/test/chaos/fabric"
 )
 
 const (
@@ -103,9 +104,15 @@ func (r *run) createShares() {
 		Name: "gold",
 		ExtraSpecs: map[string]string{
 			"driver_handles_share_servers": "false", "replication_type": "readable", "tarn:rpo": "10s", "tarn:squash": "none",
-			"snapshot_support": "true",
+			"snapshot_support": "true", "tarn:address_pool": "front",
 		},
 	})
+	if err == nil {
+		err = eventually(ctx, patience, func(ctx context.Context) error { // the log has to reach its version
+			_, err := r.api.Addresses.CreateAddressPool(ctx, &tarnv1.AddressPool{Name: "front", Prefix: fabric.Services.String(), Mode: tarnv1.AddressMode_ADDRESS_MODE_L3})
+			return err
+		})
+	}
 	for i := range shares {
 		var s *tarnv1.Share
 		if err == nil {

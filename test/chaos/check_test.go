@@ -67,6 +67,9 @@ func (r *run) shareIsWell(id string) error {
 
 // check holds what happened against what may happen. Clients rest meanwhile.
 func (r *run) check(n int) {
+	if err := r.checkAddresses(); err != nil {
+		r.report(err)
+	}
 	r.oracle.pause()
 	defer r.oracle.resume()
 	var errs []error

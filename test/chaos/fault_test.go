@@ -137,7 +137,7 @@ func (r *run) reboot(ctx context.Context, node string) (undo, error) {
 	r.mu.Lock()
 	r.boots[node]++
 	r.mu.Unlock()
-	return again, nil
+	return again, r.loseEndpoints(node)
 }
 
 // stop freezes a node, with its whole host if wanted.

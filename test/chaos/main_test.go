@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"tarn/agent/endpoint"
 )
 
 // settings of a run.
@@ -130,6 +132,8 @@ func firstProcess() (int, error) {
 		func() error { return unix.Mount("none", "/", "", unix.MS_REC|unix.MS_PRIVATE, "") },
 		func() error { return unix.Mount("proc", "/proc", "proc", 0, "") },
 		func() error { return unix.Mount("tmpfs", os.Getenv("TARN_CHAOS_DIR"), "tmpfs", 0, "mode=0755") },
+		func() error { return os.MkdirAll(endpoint.Root, 0o700) },
+		func() error { return unix.Mount("tmpfs", endpoint.Root, "tmpfs", 0, "") },
 	} {
 		if err := step(); err != nil {
 			return 0, fmt.Errorf("prepare namespaces: %w", err)

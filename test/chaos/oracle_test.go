@@ -46,6 +46,8 @@ type place struct{ address, path string }
 func (o *oracle) run(ctx context.Context, shares map[string][]string) {
 	var all sync.WaitGroup
 	for share, replicas := range shares {
+		all.Go(func() { o.prober(ctx, share) })
+		all.Go(func() { o.follower(ctx, share, rand.New(rand.NewPCG(suite.seed, 0))) })
 		for i, replica := range replicas {
 			all.Go(func() { o.client(ctx, share, replica, rand.New(rand.NewPCG(suite.seed, uint64(i)))) })
 		}
@@ -185,9 +187,9 @@ func (o *oracle) whereIs(replica string) place {
 
 func placeOf(r *tarnv1.Replica, a *arena) place {
 	for _, l := range r.GetExportLocations() {
-		_, path, ok := strings.Cut(l.GetPath(), ":/")
+		host, path, ok := strings.Cut(l.GetPath(), ":/")
 		n, err := a.Node(hostOf(r))
-		if ok && err == nil {
+		if ok && err == nil && host == n.IP {
 			return place{address: net.JoinHostPort(n.IP, strconv.Itoa(n.NFS)), path: "/" + path}
 		}
 	}

@@ -46,9 +46,10 @@ type host struct {
 
 // Fabric carries packets between its hosts while Run runs. Safe for concurrent use.
 type Fabric struct {
-	names []string
-	hosts map[string]*host
-	byIP  map[[4]byte]*host
+	services services
+	names    []string
+	hosts    map[string]*host
+	byIP     map[[4]byte]*host
 	// links by sender and receiver.
 	links  [][]atomic.Pointer[link]
 	counts struct{ passed, cut, lost, delayed, congested atomic.Int64 }
@@ -62,6 +63,7 @@ const Home = "home"
 // be one that is used for nothing else. Close ends it.
 func New(addresses map[string]netip.Addr) (*Fabric, error) {
 	f := &Fabric{hosts: map[string]*host{}, byIP: map[[4]byte]*host{}}
+	f.services.last, f.services.refused = map[netip.Addr]string{}, map[string]string{}
 	for name, address := range addresses {
 		d, err := newDevice(address, name == Home)
 		if err != nil {
@@ -158,7 +160,10 @@ func (f *Fabric) carry(from *host) error {
 			return err
 		}
 		if to := f.receiver(buffer[:n]); to != nil && to != from {
+			f.services.note(f.names[from.index], buffer[:n])
 			f.pass(from, to, buffer[:n])
+		} else if f.names[from.index] == Home && isService(buffer[:n], destination) {
+			f.flood(from, buffer[:n])
 		}
 	}
 }
