@@ -89,6 +89,11 @@ test-install: ## Every command of docs/install.md, on machines that boot systemd
 	@test/install test
 	TARN_E2E=1 go test -count=1 -timeout 30m -parallel 4 -v -run '^TestInstall$$' ./test/deploy $(GOTESTFLAGS)
 
+.PHONY: test-addresses
+test-addresses: ## Service addresses and share networks, on hosts that are network namespaces, as root.
+	@test/install test && test/install chaos
+	TARN_E2E=1 go test -count=1 -timeout 30m -parallel 4 -v -skip '^TestKernel' ./test/addresses $(GOTESTFLAGS)
+
 .PHONY: chaos
 chaos: build ## Real processes in network namespaces, and every fault at random, as root: CHAOS_TIME=10m SEED=n.
 	@test/install chaos || true

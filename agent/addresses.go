@@ -23,11 +23,12 @@ func (l *hostLease) end(replicaID string) (time.Duration, bool) {
 	return r.Until, ok && l.Held(r.ShareID, r.ReplicaID, r.Epoch)
 }
 
-// leasedExports tells the exporter how long the addresses of one replica may last.
+// leasedExports tells the exporter how long the addresses of one replica may last, and who waits for them.
 type leasedExports struct {
 	replicate.Exporter
-	lease     *hostLease
-	replicaID string
+	lease              *hostLease
+	clients            *connections
+	shareID, replicaID string
 }
 
 // Apply implements replicate.Exporter.
@@ -38,7 +39,7 @@ func (e leasedExports) Apply(ctx context.Context, mountpoint string, want *tarnv
 			return nil, nil, errors.New("the lease has ended")
 		}
 		want = proto.CloneOf(want)
-		want.LeaseEnd = int64(end)
+		want.LeaseEnd, want.FormerClients = int64(end), e.clients.of(e.shareID)
 	}
 	return e.Exporter.Apply(ctx, mountpoint, want, readOnly)
 }
@@ -46,14 +47,18 @@ func (e leasedExports) Apply(ctx context.Context, mountpoint string, want *tarnv
 // renewAddresses passes the ends of leases on, and has workers repair their endpoints, until ctx ends.
 func (a *Agent) renewAddresses(ctx context.Context) error {
 	for failing := false; len(a.cfg.Interfaces) > 0 && wait(ctx, a.cfg.Lease.Renew/2) == nil; {
-		broken, err := a.exports.Renew(ctx, a.lease.ends())
+		found, err := a.exports.Renew(ctx, a.lease.ends())
 		if err != nil && !failing && ctx.Err() == nil {
 			a.cfg.Logger.Error("service addresses expire unless they can be renewed", "err", err)
 		}
 		failing = err != nil
-		for _, id := range broken {
-			if worker := a.workers.worker(id); worker != nil {
+		for _, status := range found {
+			as, worker := a.workers.find(status.Replica)
+			if worker != nil && status.Broken {
 				worker.Reexport()
+			}
+			if len(status.Clients) > 0 {
+				a.nfs.clients.note(&tarnv1.Connections{ShareId: as.GetShareId(), Clients: status.Clients})
 			}
 		}
 	}

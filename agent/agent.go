@@ -122,6 +122,7 @@ func (a *Agent) join(cfg Config, peers *peers, held *heldSettings, counters *met
 	reports, inquiries := newReports(a.nfs, news), newInquiries((&examiner{cfg, a.storage, a.workers}).answer, news)
 	a.reporter = &reporter{
 		cfg: cfg, control: a.control, lease: a.lease, pools: a.pools, peers: peers, ring: a.ring, inquiries: inquiries, reports: reports, live: a.liveness,
+		clients: &a.nfs.clients,
 	}
 	a.workers.factory, err = newWorkerFactory(cfg, a.storage, a.exports, a.lease, a.pools, a.streams, a.nfs, reports, counters)
 	host := &registration{

@@ -32,7 +32,7 @@ type Exporter interface {
 	Run(ctx context.Context) error
 	List(ctx context.Context) ([]export.Export, error)
 	// Renew and Features are those of endpoint.Host.
-	Renew(ctx context.Context, ends map[string]time.Duration) (broken []string, err error)
+	Renew(ctx context.Context, ends map[string]time.Duration) ([]endpoint.Status, error)
 	Features(ctx context.Context) (map[string]string, error)
 }
 

@@ -59,7 +59,7 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (*replicate.Worker, error) {
 	c := f.common
 	c.ReplicaID, c.ShareID, c.Pool = as.GetReplicaId(), as.GetShareId(), as.GetPool()
 	c.Cadence, c.Survey, c.Lease = cadence, f.surveys[as.GetPool()], ownLease{f.lease.Keeper, as.GetReplicaId()}
-	c.Exports = leasedExports{c.Exports, f.lease, as.GetReplicaId()}
+	c.Exports = leasedExports{c.Exports, f.lease, &f.nfs.clients, as.GetShareId(), as.GetReplicaId()}
 	c.Lacks, c.Can = replicate.LacksOf(*able), able.StreamFlags()
 	return replicate.NewWorker(c)
 }

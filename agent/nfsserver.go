@@ -24,6 +24,7 @@ type nfsServer struct {
 	workers *workers
 	news    signal // for the next report
 	log     *slog.Logger
+	clients connections
 
 	mu    sync.Mutex
 	err   error

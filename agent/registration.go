@@ -135,6 +135,9 @@ func (r *registration) networkFeatures(ctx context.Context) map[string]string {
 	if now, err := r.server.Features(ctx); err == nil {
 		return now
 	}
+	if r.network == nil {
+		return endpoint.Lacking("the helper does not answer")
+	}
 	return r.network
 }
 

@@ -25,6 +25,7 @@ type reporter struct {
 	inquiries *inquiries
 	reports   *reports
 	live      *liveness
+	clients   *connections
 }
 
 // Run reports, and answers the leader's questions, until ctx ends.
@@ -83,6 +84,7 @@ func (r *reporter) once(ctx context.Context, full bool) (want bool, err error) {
 	r.lease.saved.tellEnded(req.GetReplicas())
 	if full {
 		req.Pools = poolReports(r.pools.Status())
+		req.Connections = r.clients.report(r.lease.workers.assignments())
 	}
 	req.Answers, req.Purges = r.inquiries.take(), r.pools.purges.Reports()
 	r.pools.orphans.Tell(req)
@@ -96,6 +98,7 @@ func (r *reporter) once(ctx context.Context, full bool) (want bool, err error) {
 		r.inquiries.sent(req.GetAnswers())
 		r.inquiries.ask(resp.GetInquiries())
 		r.ring.follow(resp.GetGossip())
+		r.clients.note(resp.GetConnections()...)
 	}
 	return resp.GetWantFull(), err
 }

@@ -23,6 +23,8 @@ type space struct {
 	prefix  netip.Prefix
 	gateway netip.Addr
 	spans   []span
+	// last was given out last; it may be zero.
+	last netip.Addr
 }
 
 // parseSpace checks a prefix, which the request has in field, and its gateway and ranges.
@@ -86,9 +88,14 @@ func (s space) overlaps(o space) bool {
 	return slices.ContainsFunc(s.spans, func(x span) bool { return slices.ContainsFunc(o.spans, x.overlaps) })
 }
 
-// free returns the first address that is not used.
+// free returns the next address after the last one that is not used. So a released address rests
+// as long as possible: a host that is cut off may still have it.
 func (s space) free(used map[string]bool) (string, bool) {
-	for _, x := range s.spans {
+	order := s.spans
+	if i := slices.IndexFunc(order, span{s.last, s.last}.overlaps); i >= 0 {
+		order = slices.Concat([]span{{s.last.Next(), order[i].last}}, order[i+1:], order[:i+1])
+	}
+	for _, x := range order {
 		for a := x.first; a.IsValid() && !x.last.Less(a); a = a.Next() {
 			if a != s.gateway && !used[a.String()] {
 				return a.String(), true
@@ -98,7 +105,7 @@ func (s space) free(used map[string]bool) (string, bool) {
 	return "", false
 }
 
-func (s space) size() int64 {
+func (s space) size() uint64 {
 	n := new(big.Int)
 	for _, x := range s.spans {
 		n.Add(n, new(big.Int).SetBytes(x.last.AsSlice())).Sub(n, new(big.Int).SetBytes(x.first.AsSlice()))
@@ -106,8 +113,8 @@ func (s space) size() int64 {
 			n.Add(n, big.NewInt(1))
 		}
 	}
-	if !n.IsInt64() {
+	if !n.IsUint64() {
 		return manyAddresses
 	}
-	return min(n.Int64(), manyAddresses)
+	return min(n.Uint64(), manyAddresses)
 }

@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"strings"
 
+	"google.golang.org/protobuf/proto"
+
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -134,6 +136,15 @@ func (tx *txn) allocate(share *tarnv1.Share, id, name string, from space) *Error
 	}
 	share.ServiceAddress = &tarnv1.ServiceAddress{PoolId: id, Address: address, Path: cmp.Or(has.GetPath(), pathOf(share))}
 	return nil
+}
+
+// noteAddress tells its pool of the address that a share has got in place of another, or of none.
+func (tx *txn) noteAddress(old, next *tarnv1.ServiceAddress) {
+	if p, ok := tx.s.AddressPool(next.GetPoolId()); ok && old.GetAddress() != next.GetAddress() {
+		p = proto.CloneOf(p)
+		p.LastAddress = next.GetAddress()
+		mutable(tx.own, &tx.s.addressPools).put(p)
+	}
 }
 
 var notInPath = regexp.MustCompile(`[^A-Za-z0-9._-]+`)

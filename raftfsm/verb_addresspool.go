@@ -27,12 +27,13 @@ func (v *View) AddressPools() iter.Seq[*tarnv1.AddressPool] { return v.addressPo
 // ProjectAddressPool returns a clone with size and use.
 func (v *View) ProjectAddressPool(p *tarnv1.AddressPool) *tarnv1.AddressPool {
 	out := proto.CloneOf(p)
-	out.Size, out.Used = poolSpace(p).size(), int64(len(v.usedIn(p.GetId())))
+	out.Size, out.Used = poolSpace(p).size(), uint64(len(v.usedIn(p.GetId())))
 	return out
 }
 
 func poolSpace(p *tarnv1.AddressPool) space {
 	s, _ := parseSpace("", p.GetPrefix(), p.GetGateway(), p.GetRanges()) // checked when it was stored
+	s.last, _ = netip.ParseAddr(p.GetLastAddress())
 	return s
 }
 
@@ -41,6 +42,7 @@ func (tx *txn) putAddressPool(p *tarnv1.AddressPool) (*tarnv1.AddressPool, *Erro
 	expected := p.GetRevision()
 	p.Mode, p.Tag = cmp.Or(p.GetMode(), tarnv1.AddressMode_ADDRESS_MODE_L2), cmp.Or(p.GetTag(), p.GetName())
 	p.CreatedAt, p.Revision, p.Size, p.Used = cmp.Or(old.GetCreatedAt(), tx.now), old.GetRevision(), 0, 0
+	p.LastAddress = old.GetLastAddress()
 	switch {
 	case proto.Equal(old, p):
 		return old, nil
@@ -58,7 +60,7 @@ func (tx *txn) putAddressPool(p *tarnv1.AddressPool) (*tarnv1.AddressPool, *Erro
 	}
 	p.Revision = tx.s.index
 	mutable(tx.own, &tx.s.addressPools).put(p)
-	return p, tx.followPool(p)
+	return p, tx.followPool(old, p)
 }
 
 func (tx *txn) checkAddressPool(p *tarnv1.AddressPool) *Error {
@@ -94,13 +96,14 @@ func (tx *txn) checkUntagged(id string, s space) *Error {
 }
 
 // followPool has the hosts apply a changed pool, unless a share would lose its address.
-func (tx *txn) followPool(p *tarnv1.AddressPool) *Error {
+func (tx *txn) followPool(old, p *tarnv1.AddressPool) *Error {
 	all := poolSpace(p)
+	moved := old.GetTag() != p.GetTag() || !slices.Equal(old.GetAvailabilityZones(), p.GetAvailabilityZones())
 	for _, s := range slices.Collect(tx.s.sharesAddressedIn(p.GetId())) {
 		if a, _ := netip.ParseAddr(s.GetServiceAddress().GetAddress()); !all.has(a) {
 			return refuse(FailedPrecondition, "ranges", "share %s has %s, which the pool must keep", s.GetId(), a)
 		}
-		if err := tx.checkFollows(s); err != nil {
+		if err := tx.checkFollows(s); err != nil && moved {
 			return err
 		}
 		next := changeShare(s)

@@ -117,9 +117,9 @@ func (tx *txn) checkNewSubnet(n *tarnv1.ShareNetwork, sub *tarnv1.Subnet) *Error
 		return tx.checkUntagged(sub.GetId(), s)
 	}
 	for owner, other := range tx.s.subnets {
-		same := other.GetTag() == sub.GetTag() && other.GetSegmentationId() == sub.GetSegmentationId()
+		same := other.GetSegmentationId() == sub.GetSegmentationId() // two tags may be one wire
 		// One host cannot have a VLAN twice, and hosts of any zone may be in the default subnet.
-		if same && (owner.GetId() != n.GetId() || other.GetAvailabilityZone() == "" || subnetSpace(other).overlaps(s)) {
+		if same && (owner.GetId() != n.GetId() || zone == "" || other.GetAvailabilityZone() == "" || subnetSpace(other).overlaps(s)) {
 			return refuse(AlreadyExists, "segmentation_id", "VLAN %d is that of subnet %s of share network %s", sub.GetSegmentationId(), other.GetId(), owner.GetId())
 		}
 	}

@@ -50,6 +50,7 @@ func (tx *txn) createShare(c *raftv1.CreateShare) (*tarnv1.Share, *Error) {
 	if err := tx.connectShare(share, replica, host); err != nil {
 		return nil, err
 	}
+	tx.noteAddress(nil, share.GetServiceAddress())
 	tx.storeNewShare(share, replica, host)
 	return share, nil
 }

@@ -55,7 +55,7 @@ var arrows = map[string][]string{
 	"agent/keys":                  {}, // names of files, for the storage to read: nobody is to see their content
 	"agent/lease":                 {"proto/tarn/v1"},
 	"agent/pools":                 {"agent/replicate", "zfs", "proto/tarn/v1"},
-	"agent/privsep":               {"agent/export", "zfs", "proto/tarn/v1"}, // the helper serves exports and starts zfs; nothing decides there
+	"agent/privsep":               {"agent/endpoint", "agent/export", "zfs", "proto/tarn/v1"}, // the helper serves exports and starts zfs; nothing decides there
 	"agent/cadence":               {"agent/naming", "agent/stream", "zfs"},
 	"agent/naming":                {"zfs"},
 	"agent/replicate":             {"agent/cadence", "agent/naming", "agent/retention", "agent/stream", "zfs", "proto/tarn/v1"},

@@ -3,12 +3,15 @@ package endpoint
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"time"
 
 	"tarn/agent/export"
 	"tarn/agent/netns"
 )
+
+const nfsPort = 2049
 
 var errLease = errors.New("the lease has ended")
 
@@ -37,14 +40,14 @@ func (e *endpoint) set(s state, method func(time.Duration) error) (err error) {
 }
 
 // take makes sure that the endpoint has its address, and that nobody else has it.
-func (e *endpoint) take(ctx context.Context) error {
+func (e *endpoint) take(ctx context.Context, waiting []string) error {
 	fresh, err := e.connect()
 	if err == nil && !fresh && e.suspect.Load() {
 		err = e.check(ctx)
 	}
 	if err == nil && (e.suspect.Swap(false) || fresh) {
 		select {
-		case e.taken <- struct{}{}:
+		case e.taken <- waiting:
 		default:
 		}
 	}
@@ -76,25 +79,30 @@ func (e *endpoint) renew(ends map[string]time.Duration) bool {
 		return true
 	}
 	defer e.mu.Unlock()
-	s := e.state()
+	s, changed := e.state(), false
+	if len(s.Members) == 0 || e.closed.Load() {
+		return true
+	}
 	for at, m := range s.Members {
-		if end, ok := ends[m.Replica]; ok {
-			s.Members[at] = member{m.Replica, end}
+		if end, ok := ends[m.Replica]; ok && end != m.End {
+			s.Members[at], changed = member{m.Replica, m.Path, end}, true
 		}
 	}
-	e.known.Store(&s)
-	// An end that was read from the file may be old: the kernel has a later one.
-	return len(s.Members) == 0 || e.life(s) > 0 && e.set(s, s.Renew) == nil && !e.suspect.Load() && e.server != nil && e.server.life.Err() == nil
+	if changed && e.save(s) != nil { // the file is for the next process
+		e.known.Store(&s)
+	}
+	return e.set(s, s.Renew) == nil && !e.suspect.Load() && e.server != nil && e.server.life.Err() == nil
 }
 
 // watch announces an address that was just taken, with pauses that grow. From then on it checks
 // and announces it regularly, since neighbours and switches may miss or forget that.
 func (e *endpoint) watch(ctx context.Context) {
+	var waiting []string
 	for pause := e.config.Check; ; pause = min(max(3*pause, 50*time.Millisecond), e.config.Check) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-e.taken:
+		case waiting = <-e.taken:
 			pause = 0
 		case <-time.After(pause - rand.N(pause/4+1)):
 		}
@@ -102,7 +110,13 @@ func (e *endpoint) watch(ctx context.Context) {
 			e.suspect.Store(true) // take reports it
 			continue
 		}
-		_ = e.state().Announce() // renew notices an address that is gone
+		switch s := e.state(); {
+		case s.Announce() != nil, !e.isService(): // renew notices an address that is gone
+		case pause < time.Second:
+			s.Tickle(nfsPort, waiting)
+		default:
+			e.clients.Store(s.Clients(nfsPort))
+		}
 	}
 }
 
@@ -112,5 +126,5 @@ func (e *endpoint) check(ctx context.Context) error {
 	if err := s.Probe(); err != nil {
 		return err
 	}
-	return s.Namespace.Do(func() error { return export.Ask(ctx, "127.0.0.1:2049", 4) })
+	return s.Namespace.Do(func() error { return export.Ask(ctx, fmt.Sprint("127.0.0.1:", nfsPort), 4) })
 }

@@ -93,14 +93,20 @@ func (c Config) attachment(kind string, e *tarnv1.Endpoint, want *tarnv1.Exports
 	}
 	a.Gateway, _ = netip.ParseAddr(e.GetGateway())
 	a.Address, _ = netip.ParsePrefix(e.GetAddress())
-	id, _ := uuid.Parse(e.GetId())
-	if id.String() != e.GetId() || !a.Address.Addr().IsGlobalUnicast() || e.GetPath() == "" || a.Routed && a.Isolated || e.GetVlan() != want.GetShareServer().GetVlan() {
+	server := want.GetShareServer()
+	if !isID(e.GetId()) || !a.Address.Addr().IsGlobalUnicast() || e.GetPath() == "" || e.GetVlan() != server.GetVlan() ||
+		a.Isolated && (a.Routed || !isID(server.GetId())) {
 		return a, errors.New("its description is not valid")
 	}
 	if a.Interface, err = c.allowed(e.GetTag(), a); kind == addresses && a.VLAN != 0 {
-		a.Parent, a.Interface, a.VLAN = namespaceIn(filepath.Join(c.Dir, servers, want.GetShareServer().GetId())), netns.Uplink, 0
+		a.Parent, a.Interface, a.VLAN = namespaceIn(filepath.Join(c.Dir, servers, server.GetId())), netns.Uplink, 0
 	}
 	return a, err
+}
+
+func isID(text string) bool {
+	id, _ := uuid.Parse(text)
+	return id.String() == text
 }
 
 // allowed returns the name of the interface with a tag, if the attachment may use it.

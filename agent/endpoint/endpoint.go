@@ -30,7 +30,7 @@ type state struct {
 
 // member is a replica that an endpoint serves.
 type member struct {
-	Replica string
+	Replica, Path string
 	// End of its lease; 0 for none.
 	End time.Duration
 }
@@ -38,12 +38,13 @@ type member struct {
 type endpoint struct {
 	config *Config
 	dir    string
-	taken  chan struct{} // the address is to be announced
+	taken  chan []string // the address is to be announced, and these clients woken
 
 	// These are read without mu.
 	known   atomic.Pointer[state]
 	closed  atomic.Bool
-	suspect atomic.Bool // the last check has failed
+	suspect atomic.Bool  // the last check has failed
+	clients atomic.Value // Status.Clients
 
 	mu     sync.Mutex
 	server *running // nil: none was started

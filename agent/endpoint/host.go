@@ -69,7 +69,7 @@ func (h *Host) at(dir string) *endpoint {
 		return nil
 	}
 	if e := h.endpoints[dir]; e == nil || e.closed.Load() {
-		h.endpoints[dir] = &endpoint{config: &h.config, dir: dir, taken: make(chan struct{}, 1)}
+		h.endpoints[dir] = &endpoint{config: &h.config, dir: dir, taken: make(chan []string, 1)}
 	}
 	return h.endpoints[dir]
 }
@@ -93,12 +93,13 @@ func (h *Host) Apply(ctx context.Context, mountpoint string, want *tarnv1.Export
 	} else if all, refused, err = h.serve(ctx, servers, server, mountpoint, want, readOnly); err != nil {
 		err = fmt.Errorf("share server %s: %w", server.GetAddress(), err)
 	}
-	if err != nil || service == nil {
+	if service == nil {
 		return all, refused, err
 	}
-	first, _, err := h.serve(ctx, addresses, service, mountpoint, want, readOnly)
-	if err != nil {
-		return nil, nil, fmt.Errorf("service address %s: %w", path.Dir(service.GetAddress()), err)
+	// Also after a failure: clients must not keep the former rules there.
+	first, _, failed := h.serve(ctx, addresses, service, mountpoint, want, readOnly)
+	if err != nil || failed != nil {
+		return nil, nil, cmp.Or(err, fmt.Errorf("service address %s: %w", path.Dir(service.GetAddress()), failed))
 	}
 	for _, other := range all {
 		other.Preferred = false
@@ -122,7 +123,7 @@ func (h *Host) serve(ctx context.Context, kind string, at *tarnv1.Endpoint, moun
 	if e == nil {
 		return nil, nil, errClosed
 	}
-	m := member{Replica: cmp.Or(want.GetService().GetId(), path.Base(at.GetPath())), End: time.Duration(want.GetLeaseEnd())}
+	m := member{Replica: cmp.Or(want.GetService().GetId(), path.Base(at.GetPath())), Path: at.GetPath(), End: time.Duration(want.GetLeaseEnd())}
 	server, err := e.join(ctx, attachment, at.GetLockGrace().AsDuration(), mountpoint, m)
 	if err != nil {
 		return nil, nil, err
@@ -131,7 +132,7 @@ func (h *Host) serve(ctx context.Context, kind string, at *tarnv1.Endpoint, moun
 	if err != nil {
 		return nil, nil, err
 	}
-	return locations, refused, e.take(ctx)
+	return locations, refused, e.take(ctx, want.GetFormerClients())
 }
 
 // Remove takes the service address of a mountpoint away, and then its exports.
@@ -144,25 +145,41 @@ func (h *Host) Remove(ctx context.Context, mountpoint string) error {
 func (h *Host) leave(ctx context.Context, mountpoint string, but ...*tarnv1.Endpoint) (err error) {
 	for _, e := range h.all() {
 		now := e.state()
-		stays := slices.ContainsFunc(but, func(at *tarnv1.Endpoint) bool {
-			return at.GetId() == filepath.Base(e.dir) && path.Dir(at.GetAddress()) == now.Address.Addr().String()
-		})
-		if _, in := now.Members[mountpoint]; in && !stays {
+		m, in := now.Members[mountpoint]
+		stays := func(at *tarnv1.Endpoint) bool {
+			return at.GetId() == filepath.Base(e.dir) && at.GetPath() == m.Path && path.Dir(at.GetAddress()) == now.Address.Addr().String()
+		}
+		if in && !slices.ContainsFunc(but, stays) {
 			err = cmp.Or(err, e.leave(ctx, mountpoint))
 		}
 	}
 	return err
 }
 
-// Renew lets addresses last until the ends of the leases of their replicas; 0 is no end. It returns
-// the replicas for which Apply has something to repair or to report.
-func (h *Host) Renew(_ context.Context, ends map[string]time.Duration) (broken []string, _ error) {
+// Status is that of a replica at one endpoint.
+type Status struct {
+	Replica string
+	// Broken says that Apply has something to repair or to report.
+	Broken bool `json:",omitempty"`
+	// Clients were connected to its service address at the last check: IP:port of each.
+	Clients []string `json:",omitempty"`
+}
+
+// maxClients bounds those of an answer. Further ones find the next owner by themselves, later.
+const maxClients = 10_000
+
+// Renew lets addresses last until the ends of the leases of their replicas; 0 is no end.
+func (h *Host) Renew(_ context.Context, ends map[string]time.Duration) (all []Status, _ error) {
+	room := maxClients
 	for _, e := range h.all() {
-		if !e.renew(ends) {
+		broken := !e.renew(ends)
+		clients, _ := e.clients.Load().([]string)
+		clients = clients[:min(len(clients), room)]
+		if room -= len(clients); broken || len(clients) > 0 {
 			for _, m := range e.state().Members {
-				broken = append(broken, m.Replica)
+				all = append(all, Status{m.Replica, broken, clients})
 			}
 		}
 	}
-	return broken, nil
+	return all, nil
 }

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -72,8 +73,12 @@ func (n *Nfsd) Run(ctx context.Context) error {
 }
 
 func listen(in netns.Namespace, address string) (ln net.Listener, err error) {
+	network := "tcp"
+	if in != netns.Host && strings.HasPrefix(address, "0.0.0.0:") {
+		network = "tcp4" // connections are looked for in the family of the address
+	}
 	err = in.Do(func() (err error) {
-		ln, err = net.Listen("tcp", address)
+		ln, err = net.Listen(network, address)
 		return err
 	})
 	return ln, err
@@ -155,7 +160,7 @@ func (n *Nfsd) Remove(ctx context.Context, mountpoint string) error {
 		return nil
 	}
 	n.changing.Lock()
-	err := n.where.withdraw(export)
+	err := errors.Join(n.where.withdraw(export), n.where.stopIfIdle())
 	n.changing.Unlock()
 	if err == nil {
 		err = n.where.release(ctx, export)

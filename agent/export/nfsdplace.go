@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -68,7 +69,8 @@ func unmount(at string, flags int) error {
 }
 
 // dismantle is the reverse of mount, for a server without exports.
-func (p nfsdPlace) dismantle() (err error) {
+func (p nfsdPlace) dismantle() error {
+	err := p.stopIfIdle()
 	for kind := range nfsdMounts {
 		err = errors.Join(err, unmount(filepath.Join(p.Dir, kind), unix.MNT_DETACH))
 	}
@@ -111,7 +113,8 @@ func (p nfsdPlace) offer(e Export) error {
 	if err := mountOnce(e.Mountpoint, p.root()+e.Name, "", unix.MS_BIND, ""); err != nil {
 		return err
 	}
-	return os.WriteFile(p.marker(e), nil, 0o600)
+	// Snapshots that ZFS mounts in the share are not to be mounted here, too.
+	return errors.Join(unix.Mount("", p.root()+e.Name, "", unix.MS_PRIVATE, ""), os.WriteFile(p.marker(e), nil, 0o600))
 }
 
 func (p nfsdPlace) offered(e Export) bool {
@@ -126,13 +129,15 @@ func (p nfsdPlace) withdraw(exports ...Export) error {
 			return err
 		}
 	}
-	if p.kernel().serving() != nil {
+	return unlessGone(p.flush()) // the namespace may be
+}
+
+// stopIfIdle stops a server that offers nothing.
+func (p nfsdPlace) stopIfIdle() error {
+	if others, _ := os.ReadDir(p.marker(Export{})); len(others) > 0 || p.kernel().serving() != nil {
 		return nil
 	}
-	if others, err := os.ReadDir(p.marker(Export{})); err == nil && len(others) == 0 {
-		return p.stop()
-	}
-	return p.flush()
+	return p.stop()
 }
 
 // release unmounts what was withdrawn, as soon as the kernel lets go of it: see Kernel.settle.
@@ -145,6 +150,7 @@ func (p nfsdPlace) release(ctx context.Context, e Export) error {
 		if !errors.Is(err, unix.EBUSY) || ctx.Err() != nil {
 			return err
 		}
+		unmountBelow(at)
 		_ = p.Namespace.Do(func() error { // what fails shows when it stays busy
 			if p.kernel().flushable() {
 				return p.flush()
@@ -155,11 +161,31 @@ func (p nfsdPlace) release(ctx context.Context, e Export) error {
 	}
 }
 
-// sever is Nfsd.Remove for another process.
+// unmountBelow is for snapshots that clients have looked into. One that stays keeps dir busy.
+func unmountBelow(dir string) {
+	text, _ := os.ReadFile("/proc/self/mountinfo")
+	for line := range strings.Lines(string(text)) {
+		if fields := strings.Fields(line); len(fields) > 4 && strings.HasPrefix(fields[4], dir+"/.zfs/") {
+			_ = unix.Unmount(unescape(fields[4]), unix.UMOUNT_NOFOLLOW)
+		}
+	}
+}
+
+// sever is Nfsd.Remove for another process. It leaves the server running, and returns with ctx: to
+// stop, or to end a client, the kernel waits for answers of Nfsd.Run.
 func (p nfsdPlace) sever(ctx context.Context, exports []Export) error {
 	err := p.withdraw(exports...)
+	released := make(chan error, len(exports))
 	for _, e := range exports {
-		err = errors.Join(err, p.release(ctx, e))
+		go func() { released <- p.release(ctx, e) }()
+	}
+	for range exports {
+		select {
+		case failed := <-released:
+			err = errors.Join(err, failed)
+		case <-ctx.Done():
+			return errors.Join(err, ctx.Err())
+		}
 	}
 	return err
 }

@@ -178,6 +178,9 @@ func (t *table) removeSince(mountpoint string, puts uint64) error {
 // server can tell apart.
 func (t *table) taken(e Export) error {
 	for _, other := range t.rows {
+		if e.Name != "" && other.Name == e.Name && other.Mountpoint != e.Mountpoint {
+			return fmt.Errorf("path %s is already that of %s", e.Name, other.Mountpoint)
+		}
 		if other.FSID == e.FSID && other.Mountpoint != e.Mountpoint {
 			return fmt.Errorf("fsid %s is already that of %s: unexport that first", e.FSID, other.Mountpoint)
 		}

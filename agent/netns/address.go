@@ -49,7 +49,10 @@ func (a Attachment) Renew(life time.Duration) error {
 		if err != nil {
 			return err
 		}
-		return netlink.AddrReplace(link, a.inside(life))
+		if a.VLAN != 0 { // which goes down with its parent, and loses its routes
+			err = a.routeOut(netip.Addr{}, a.Gateway)
+		}
+		return errors.Join(err, netlink.AddrReplace(link, a.inside(life)))
 	})
 	if err != nil || !a.Routed {
 		return err

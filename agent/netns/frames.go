@@ -58,11 +58,16 @@ func arpRequest(mac, sender, target []byte) []byte {
 
 // icmpFrame sends a message to a multicast group, and sets its checksum.
 func icmpFrame(mac, from, group, message []byte) []byte {
-	sum := len(message) + icmp6
-	for i, b := range slices.Concat(from, group, message) {
-		sum += int(b) << (8 - 8*(i%2))
-	}
-	binary.BigEndian.PutUint16(message[2:], ^uint16(sum%0xffff))
+	binary.BigEndian.PutUint16(message[2:], checksum(icmp6, from, group, message))
 	header := []byte{0x86, 0xdd, 0x60, 0, 0, 0, 0, byte(len(message)), icmp6, 255}
 	return slices.Concat([]byte{0x33, 0x33}, group[12:], mac, header, from, group, message)
+}
+
+// checksum is that of RFC 1071, with the pseudo header of IPv4 or IPv6.
+func checksum(protocol int, from, to, message []byte) uint16 {
+	sum := len(message) + protocol
+	for i, b := range slices.Concat(from, to, message) {
+		sum += int(b) << (8 - 8*(i%2))
+	}
+	return ^uint16(sum % 0xffff)
 }

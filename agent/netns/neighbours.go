@@ -23,8 +23,8 @@ const (
 
 // Probe returns an error if somebody else has the address. With Routed it looks at this host only.
 func (a Attachment) Probe() error {
-	if !a.Isolated && local(a.Address.Addr()) {
-		return errors.New("it is an address of this host: give the share another one")
+	if a.VLAN == 0 && a.Parent == Host && local(a.Address.Addr()) {
+		return errors.New("it is an address of this host: take it out of the ranges")
 	}
 	if a.Routed {
 		return nil

@@ -4,12 +4,14 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"tarn/agent/endpoint"
 )
 
 // Addresses are the methods of endpoint.Host. There is no verb that sets an address: it comes and
 // goes with an export.
 type Addresses interface {
-	Renew(ctx context.Context, ends map[string]time.Duration) (broken []string, err error)
+	Renew(ctx context.Context, ends map[string]time.Duration) ([]endpoint.Status, error)
 	Features(ctx context.Context) (map[string]string, error)
 }
 
@@ -18,7 +20,7 @@ func (s *Server) addresses(ctx context.Context, asked call) (a answer, err error
 	case s.config.Addresses == nil || len(asked.Args) > 0:
 		err = fmt.Errorf("%w: %s needs an export server, and has no arguments", ErrRefused, asked.Verb)
 	case asked.Verb == verbRenew:
-		a.Broken, err = s.config.Addresses.Renew(ctx, asked.Ends)
+		a.Endpoints, err = s.config.Addresses.Renew(ctx, asked.Ends)
 	default:
 		a.Features, err = s.config.Addresses.Features(ctx)
 	}
@@ -26,9 +28,9 @@ func (s *Server) addresses(ctx context.Context, asked call) (a answer, err error
 }
 
 // Renew implements Addresses.
-func (c Client) Renew(ctx context.Context, ends map[string]time.Duration) ([]string, error) {
+func (c Client) Renew(ctx context.Context, ends map[string]time.Duration) ([]endpoint.Status, error) {
 	a, err := c.do(ctx, call{Verb: verbRenew, Ends: ends})
-	return a.Broken, err
+	return a.Endpoints, err
 }
 
 // Features implements Addresses.

@@ -13,5 +13,5 @@
 // What the helper does not keep from its user: writing and destroying replicas below the
 // base, which is the agent's work. What it does: everything else on the machine.
 //
-// It imports zfs, agent/export for the servers of shares, and the messages of both.
+// It imports zfs, agent/export and agent/endpoint for the servers of shares, and their messages.
 package privsep

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"tarn/agent/endpoint"
 	"tarn/zfs"
 )
 
@@ -75,11 +76,11 @@ type answer struct {
 
 	Holders []string `json:"holders,omitempty"`
 	// Reported are tarn.v1.ReportedExport, Rules tarn.v1.RuleError.
-	Reported [][]byte          `json:"reported,omitempty"`
-	Rules    [][]byte          `json:"rules,omitempty"`
-	Exported json.RawMessage   `json:"exported,omitempty"`
-	Broken   []string          `json:"broken,omitempty"`
-	Features map[string]string `json:"features,omitempty"`
+	Reported  [][]byte          `json:"reported,omitempty"`
+	Rules     [][]byte          `json:"rules,omitempty"`
+	Exported  json.RawMessage   `json:"exported,omitempty"`
+	Endpoints []endpoint.Status `json:"endpoints,omitempty"`
+	Features  map[string]string `json:"features,omitempty"`
 }
 
 const (

@@ -30,6 +30,9 @@ func (w *Worker) expose(ctx context.Context, a action) error {
 	}
 	paths, ruleErrs, err := w.cfg.Exports.Apply(ctx, mountpoint, want, a.readOnly)
 	if err != nil {
+		if HasEndpoint(want) {
+			w.shown, w.s.export = mountpoint, &exportState{active: true, lapsed: true, at: mountpoint}
+		}
 		return fmt.Errorf("apply exports: %w", err)
 	}
 	w.paths, w.ruleErrs, w.shown = paths, ruleErrs, mountpoint

@@ -85,7 +85,7 @@ func (w *Worker) adopt() {
 	a := w.assigned
 	w.stale, w.changed = w.stale || w.changed, false
 	if w.lapsed && w.s.exposed() {
-		w.s.export = nil
+		w.s.export.lapsed = true
 	}
 	w.lapsed = false
 	w.mu.Unlock()

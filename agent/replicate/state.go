@@ -109,6 +109,7 @@ type exportState struct {
 	revision uint64
 	readOnly bool
 	at       string // the mountpoint
+	lapsed   bool   // it is there at least in part, and has to be applied again
 }
 
 // own reports that the dataset carries this replica's local marks.
@@ -161,7 +162,7 @@ func (s *state) junk() bool {
 // exported reports that the wanted rules are in force.
 func (s *state) exported(readOnly bool) bool {
 	e := s.export
-	return e != nil && e.active && e.readOnly == readOnly && e.revision == s.a.GetExports().GetRevision() && !s.elsewhere()
+	return e != nil && e.active && !e.lapsed && e.readOnly == readOnly && e.revision == s.a.GetExports().GetRevision() && !s.elsewhere()
 }
 
 // elsewhere reports that clients reach the path where the dataset was mounted before

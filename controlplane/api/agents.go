@@ -20,6 +20,7 @@ import (
 type agentService struct {
 	*core
 	revocations revocations
+	connections connections
 }
 
 // Register implements tarnv1connect.AgentServiceHandler. It writes to the log only
@@ -145,6 +146,9 @@ func (s *agentService) Report(ctx context.Context, req *tarnv1.ReportRequest) (*
 	full := s.Soft.Report(req, time.Now())
 	out := &tarnv1.ReportResponse{WantFull: full, Inquiries: s.Soft.Inquiries(req.GetHostId())}
 	out.Revocations = s.revocations.unless(v, req.GetRevocationsDigest())
+	if req.GetFull() {
+		out.Connections = s.connections.exchange(v, req)
+	}
 	if req.GetGossip().GetRunning() {
 		out.Gossip = s.Gossip.Orders(req.GetGossip())
 	}

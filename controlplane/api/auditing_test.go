@@ -58,6 +58,7 @@ func destructiveMethods() []string {
 	return []string{
 		"DeleteShare", "DeleteReplica", "DeleteSnapshot", "DeleteShareType", "PurgeDivergentCopy", "PurgeUnknownReplica", "ResetShareStatus", "ResetReplicaStatus",
 		"ResetReplicaState", "ResetSnapshotStatus", "ResetQuota", "PromoteReplica", "RemoveHost", "RemoveRaftServer", "TakeOver", "RemoveProjectAccess",
+		"DeleteAddressPool", "DeleteShareNetwork", "DeleteShareServer", "RemoveSubnet",
 		"UnmanageShare", "UnmanageReplica", "UnmanageSnapshot", "ShrinkShare", "CreateJoinToken", "DenyAccess", "CreateUser", "RevokeUser",
 		"DismissUnknownReplica", "RenewUser", "RevokeJoinToken", "DeleteLock", "SoftDeleteShare", "RevertShare",
 	}

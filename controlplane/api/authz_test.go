@@ -64,7 +64,7 @@ func allowed(m protoreflect.MethodDescriptor) []string {
 		return []string{"operator", "control", "agent"}
 	case name == "AddRaftServer":
 		return []string{"operator", "control"}
-	case service == "OperatorService":
+	case service == "OperatorService", wiring(m):
 		return []string{"operator"}
 	case strings.HasSuffix(name, "UnknownReplica"), strings.HasSuffix(name, "UnknownReplicas"):
 		return []string{"operator"}
@@ -77,6 +77,11 @@ func allowed(m protoreflect.MethodDescriptor) []string {
 		return []string{"operator"}
 	}
 	return []string{"member", "operator"}
+}
+
+// wiring is what concerns the networks of hosts.
+func wiring(m protoreflect.MethodDescriptor) bool {
+	return m.Parent().Name() == "AddressPoolService" || m.Name() == "AddSubnet" || strings.Contains(string(m.Name()), "ShareServer")
 }
 
 func TestRolesMatrix(t *testing.T) {

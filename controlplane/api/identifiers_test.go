@@ -38,6 +38,7 @@ func mayBeEmpty() map[string]string {
 	return map[string]string{
 		"CreateShareType.id": minted, "CreateShare.id": minted, "ManageShare.id": minted, "CreateReplica.id": minted,
 		"CreateSnapshot.id": minted, "ManageSnapshot.id": minted, "AllowAccess.id": minted, "CreateUser.id": minted,
+		"CreateAddressPool.id": minted, "CreateShareNetwork.id": minted, "UpdateAddressPool.id": "the pool of the name",
 		"CreateLock.id": minted, "CreateLock.access_rule_id": "the share itself", "ListLocks.share_id": all,
 		"PromoteReplica.op_id": minted, "ReadBackup.id": minted,
 

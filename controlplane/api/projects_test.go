@@ -68,9 +68,13 @@ func (s *server) projectRecords(op, owner *client.Client) map[string]string {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+	network, err := owner.Networks.CreateShareNetwork(ctx, &tarnv1.CreateShareNetworkRequest{Name: "n"})
+	if err != nil {
+		s.t.Fatal(err)
+	}
 	return map[string]string{
 		"share": share.GetId(), "replica": replica.GetId(), "snapshot": snap.GetId(), "rule": rule.GetId(),
-		"instance": instances.GetSnapshotInstances()[0].GetId(), "message": message,
+		"instance": instances.GetSnapshotInstances()[0].GetId(), "message": message, "network": network.GetId(),
 	}
 }
 
@@ -158,6 +162,11 @@ func idCalls(ctx context.Context, c *client.Client) map[idCall]func(string) erro
 		},
 		{"replica", "ListDivergentCopies"}: func(id string) error {
 			return second(c.Replicas.ListDivergentCopies(ctx, &tarnv1.ListDivergentCopiesRequest{ReplicaId: id}))
+		},
+		{"network", "GetShareNetwork"}:    func(id string) error { return second(c.Networks.GetShareNetwork(ctx, get(id))) },
+		{"network", "DeleteShareNetwork"}: func(id string) error { return second(c.Networks.DeleteShareNetwork(ctx, get(id))) },
+		{"network", "UpdateShareNetwork"}: func(id string) error {
+			return second(c.Networks.UpdateShareNetwork(ctx, &tarnv1.UpdateShareNetworkRequest{Id: id, Name: &name}))
 		},
 		{"rule", "GetAccessRule"}: func(id string) error { return second(c.AccessRules.GetAccessRule(ctx, get(id))) },
 		{"rule", "DenyAccess"}:    func(id string) error { return second(c.AccessRules.DenyAccess(ctx, get(id))) },

@@ -92,7 +92,7 @@ func TestIDsAreUUIDs(t *testing.T) {
 	callers := s.callers(t)
 	for _, m := range methods(t) {
 		service := m.Parent().Name()
-		if service == "ShareTypeService" || service == "HostService" || service == "JoinService" {
+		if service == "ShareTypeService" || service == "HostService" || service == "JoinService" || service == "AddressPoolService" || service == "ShareNetworkService" {
 			continue // names are good there
 		}
 		for _, name := range []protoreflect.Name{"id", "share_id", "snapshot_id", "op_id", "share_type_id", "resource_id", "host_id"} {

@@ -177,7 +177,7 @@ func (f *facts) exports(r *tarnv1.Replica, role tarnv1.Role) *tarnv1.Exports {
 	if role == tarnv1.Role_ROLE_ACTIVE {
 		e.Service = f.service(r)
 	}
-	if f.share.GetIsSoftDeleted() {
+	if f.share.GetIsSoftDeleted() || e.ShareServer != nil && !f.knowsShareServers(r) {
 		return e
 	}
 	readOnly := false

@@ -23,6 +23,12 @@ func (f *facts) shareServer(r *tarnv1.Replica) *tarnv1.Endpoint {
 	}
 }
 
+// knowsShareServers is false for an older agent, which would apply a tenant's rules to the host's network.
+func (f *facts) knowsShareServers(r *tarnv1.Replica) bool {
+	h, _ := f.host(r.GetHostId())
+	return h.GetCapabilities()["share_servers"] != ""
+}
+
 // service is nil if the share has no service address, or has it in another subnet than r's.
 func (f *facts) service(r *tarnv1.Replica) (e *tarnv1.Endpoint) {
 	a := f.share.GetServiceAddress()

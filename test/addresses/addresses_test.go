@@ -1,7 +1,9 @@
 package addresses
 
 import (
+	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"syscall"
@@ -130,10 +132,39 @@ func TestForcedFailoverTakesTheAddress(t *testing.T) {
 			s.sh("", "ip link set agent1-% master br%")
 			s.must(s.Start("agent1"))
 			s.must(s.Signal("agent1", syscall.SIGCONT))
-			s.says("replica show "+s.replica("web", "agent1").GetId(), "in_sync")
+			s.inSync("web", "agent1")
 			s.must(s.heldBy(address, "agent2"))
 			s.promote("web", "agent1")
 			s.must(s.read("", file))
+		})
+	}
+}
+
+// A client that sends nothing would never learn that its connection is gone.
+func TestFormerClientsAreReset(t *testing.T) {
+	s := served(t, "embedded")
+	s.tarn("address-pool create six --tag front --prefix fd%::/64 --range fd%::500")
+	s.share("six", "--address-pool six")
+	for share, at := range map[string]string{"web": address, "six": "[fd%::500]"} {
+		owner := 0
+		s.eventually(func() error { // hosts tell each other of clients after some seconds
+			conn, err := (&net.Dialer{KeepAlive: -1}).Dial("tcp", s.text(at)+":2049")
+			s.must(err)
+			defer conn.Close()
+			waitFor := func() error {
+				_ = conn.SetDeadline(time.Now().Add(5 * time.Second))
+				_, err := conn.Read(make([]byte, 1))
+				return err
+			}
+			if err := waitFor(); !errors.Is(err, os.ErrDeadlineExceeded) {
+				t.Fatalf("before the promotion: %v", err)
+			}
+			owner = 1 - owner
+			s.promote(share, hosts[owner])
+			if err := waitFor(); !errors.Is(err, syscall.ECONNRESET) {
+				return err
+			}
+			return nil
 		})
 	}
 }
@@ -188,6 +219,16 @@ func TestSomebodyElseHasTheAddress(t *testing.T) {
 	s.must(s.heldBy(address, "agent1"))
 	s.sh("other", "ip addr flush dev eth0")
 	s.says("share show web", "Served +yes")
+}
+
+func TestHostKeepsItsOwnAddress(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "embedded")
+	s.tarn("share-network create flat")
+	s.tarn("share-network subnet add flat --tag front --cidr 10.%.0.0/16 --range 10.%.0.20-10.%.0.21")
+	s.tarn("share create web --size 1 --zone az1 --type tenants --share-network flat")
+	s.says("share show web", "it is an address of this host")
+	s.must(s.heldBy("10.%.0.21"))
 }
 
 func TestPoolIsEmpty(t *testing.T) {

@@ -65,9 +65,10 @@ func clientsStayMounted(s *site) {
 	for i := range *clients {
 		name := fmt.Sprint("c", i)
 		s.machine(name, fmt.Sprintf("10.%%.1.%d/16", i+1))
-		p["others#"+name] = s.program(name, "rw", address+":/web", "slow")
+		p["others#"+name] = s.program(name, "rw", address+":/web", "append")
 	}
 	p.judge(s, "at rest", false)
+	s.sh("", "ls "+s.replica("web", "agent1").GetObserved().GetMountpoint()+"/.zfs/snapshot/*/; ls "+s.mount("", "rw", address+":/web")+"/.zfs/snapshot/*/ || true") // which mounts them
 	var pauses []time.Duration
 	for i := range *promotions {
 		s.promote("web", hosts[(i+1)%2])
@@ -80,7 +81,7 @@ func clientsStayMounted(s *site) {
 	p.judge(s, "kill -9", true)
 	s.must(s.heldBy(address, "agent2"))
 	s.must(s.Start("agent1"))
-	s.says("replica show "+s.replica("web", "agent1").GetId(), "in_sync")
+	s.inSync("web", "agent1")
 	if !*cuts {
 		return
 	}
@@ -89,7 +90,7 @@ func clientsStayMounted(s *site) {
 	s.force("web", "agent1")
 	s.sh("", "ip link set agent2-% master br%")
 	p.judge(s, "network cut", true)
-	s.says("replica show "+s.replica("web", "agent2").GetId(), "in_sync")
+	s.inSync("web", "agent2")
 
 	s.sh("", "ip link set agent1-% down")
 	s.killAll("agent1")
@@ -100,7 +101,7 @@ func clientsStayMounted(s *site) {
 // One client has two shares of one host, which leave it one at a time.
 func locks(s *site) {
 	s.tarn("address-pool create six --tag front --prefix fd%::/64 --range fd%::500")
-	s.share("kept", "--address 10.%.6.1 -e tarn:lock_grace=20s")
+	s.share("kept", "--address 10.%.6.1 -e tarn:lock_grace=10s")
 	s.share("lost", "--address-pool six")
 	kept, lost := programs{}, programs{}
 	for _, version := range []string{"4.0", "4.1", "4.2"} {

@@ -23,7 +23,7 @@ const apartVariable = "TARN_ADDRESSES_APART"
 func TestMain(m *testing.M) {
 	switch {
 	case len(os.Args) > 2 && os.Args[1] == "use":
-		use(os.Args[2], os.Args[3:])
+		use(os.Args[2], os.Args[3], os.Args[4:])
 	case len(os.Args) > 1 && !strings.HasPrefix(os.Args[1], "-test."):
 		ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 		defer stop()

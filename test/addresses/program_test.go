@@ -22,13 +22,14 @@ type outcome struct {
 	Lost    int           // records that were confirmed, and are not on the server
 }
 
-// use is a program that writes and syncs records in some ways: append, mmap, lock, or slow, which
-// appends. For each line that it reads it prints their outcomes.
-func use(prefix string, ways []string) {
+// use is a program that writes and syncs records in some ways: append, mmap or lock.
+// For each line that it reads it prints their outcomes.
+func use(prefix, every string, ways []string) {
+	pause, _ := time.ParseDuration(every)
 	all := map[string]*user{}
 	for _, way := range ways {
 		all[way] = &user{path: prefix + way, way: way, asked: make(chan chan outcome)}
-		go all[way].run()
+		go all[way].run(pause)
 	}
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		outcomes, answer := map[string]outcome{}, make(chan outcome)
@@ -53,11 +54,7 @@ type user struct {
 
 const mappedBytes = 256 << 10
 
-func (u *user) run() {
-	pause := 10 * time.Millisecond
-	if u.way == "slow" {
-		pause = 2 * time.Second
-	}
+func (u *user) run(pause time.Duration) {
 	for {
 		select {
 		case <-time.After(pause):
@@ -132,7 +129,7 @@ func (u *user) verify() {
 func (s *site) program(machine, options, location string, ways ...string) func() map[string]outcome {
 	s.t.Helper()
 	dir := s.mount(machine, options, location)
-	cmd := exec.CommandContext(s.t.Context(), "/proc/self/exe", append([]string{"use", dir + "/" + filepath.Base(dir)}, ways...)...)
+	cmd := exec.CommandContext(s.t.Context(), "/proc/self/exe", append([]string{"use", dir + "/" + filepath.Base(dir), every.String()}, ways...)...)
 	in, _ := cmd.StdinPipe()
 	out, _ := cmd.StdoutPipe()
 	cmd.Stderr = os.Stderr

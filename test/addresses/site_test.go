@@ -52,7 +52,7 @@ func newSite(t *testing.T, server string, edit ...func(agent map[string]any)) *s
 	case server == "kernel" && !inVM:
 		t.Skip("needs the kernel's NFS and ZFS: make test-kernel")
 	case server == "kernel":
-		o.Storage, o.Pace = "zfs", 8
+		o.Storage, o.Pace = "zfs", 3
 	case os.Getenv(apartVariable) == "":
 		t.Skip("needs root: make test-addresses")
 	case strings.Contains(t.Name(), "Many"):
@@ -97,6 +97,7 @@ func (s *site) wire(server string, edit []func(map[string]any)) {
 				cfg["export"] = map[string]any{"server": server}
 				s.sh(n.Name, "cd $(mktemp -d); mount -t nfsd nfsd $PWD; cd $PWD; echo -3 >versions; echo tcp 2049 >portlist; echo 1 >threads")
 			}
+			cfg["log"] = map[string]any{"level": "debug"} // with each action of a replica
 			for _, f := range edit {
 				f(cfg)
 			}
@@ -231,14 +232,20 @@ func (s *site) share(name, flags string) {
 		flags += " --type gold"
 	}
 	s.tarn("share create " + name + " --size 1 --zone az1 --wait " + flags)
-	s.tarn("access allow " + name + " 0.0.0.0/0")
-	s.tarn("access allow " + name + " ::/0 --wait")
+	s.tarn("access allow " + name + " ::/0")
+	s.tarn("access allow " + name + " 0.0.0.0/0 --wait")
 	s.tarn("replica create " + name + " --zone az2 --wait")
+}
+
+func (s *site) shareID(name string) string {
+	found, err := s.api.Shares.ListShares(s.t.Context(), &tarnv1.ListSharesRequest{Name: name})
+	s.must(err)
+	return found.GetShares()[0].GetId()
 }
 
 func (s *site) replica(share, host string) (found *tarnv1.Replica) {
 	s.t.Helper()
-	all, err := s.api.Replicas.ListReplicas(s.t.Context(), &tarnv1.ListReplicasRequest{ShareId: s.tarn("share show -q " + share)})
+	all, err := s.api.Replicas.ListReplicas(s.t.Context(), &tarnv1.ListReplicasRequest{ShareId: s.shareID(share)})
 	s.must(err)
 	for _, r := range all.GetReplicas() {
 		if strings.HasPrefix(r.GetHost(), host+"@") {
@@ -250,9 +257,20 @@ func (s *site) replica(share, host string) (found *tarnv1.Replica) {
 
 func (s *site) promote(share, host string) {
 	s.t.Helper()
-	id := s.replica(share, host).GetId()
-	s.says("replica show "+id, "in_sync")
-	s.tarn("replica promote --wait " + id)
+	s.tarn("replica promote --wait " + s.inSync(share, host))
+}
+
+// inSync waits until a replica is, and returns its id.
+func (s *site) inSync(share, host string) (id string) {
+	s.t.Helper()
+	s.eventually(func() error {
+		r := s.replica(share, host)
+		if id = r.GetId(); r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC {
+			return fmt.Errorf("not in sync: %v", r)
+		}
+		return nil
+	})
+	return id
 }
 
 func (s *site) force(share, host string) {

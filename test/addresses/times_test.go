@@ -19,6 +19,7 @@ import (
 var (
 	promotions = flag.Int("promotions", 2, "planned promotions under writing clients")
 	many       = flag.Int("many", 20, "shares that leave one host together")
+	every      = flag.Duration("every", 500*time.Millisecond, "pause of the kernel's clients between two writes")
 	cuts       = flag.Bool("cuts", false, "cut network and power under the kernel's clients, too")
 	clients    = flag.Int("clients", 0, "further machines with the kernel's client")
 )

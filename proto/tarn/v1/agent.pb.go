@@ -1077,7 +1077,9 @@ type Exports struct {
 	// Set by the agent: the end of the lease, in nanoseconds since boot; 0 for no end.
 	LeaseEnd int64 `protobuf:"varint,7,opt,name=lease_end,json=leaseEnd,proto3" json:"lease_end,omitempty"`
 	// Set by the agent: the path that one server shows; empty for the mountpoint.
-	Path          string `protobuf:"bytes,8,opt,name=path,proto3" json:"path,omitempty"`
+	Path string `protobuf:"bytes,8,opt,name=path,proto3" json:"path,omitempty"`
+	// Set by the agent: Connections.clients of the former owner.
+	FormerClients []string `protobuf:"bytes,9,rep,name=former_clients,json=formerClients,proto3" json:"former_clients,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1166,6 +1168,13 @@ func (x *Exports) GetPath() string {
 		return x.Path
 	}
 	return ""
+}
+
+func (x *Exports) GetFormerClients() []string {
+	if x != nil {
+		return x.FormerClients
+	}
+	return nil
 }
 
 type ExportRule struct {
@@ -1313,8 +1322,10 @@ type ReportRequest struct {
 	// By the host's clock; only shown.
 	SentAt            *timestamppb.Timestamp `protobuf:"bytes,240,opt,name=sent_at,json=sentAt,proto3" json:"sent_at,omitempty"`
 	CertificateEndsAt *timestamppb.Timestamp `protobuf:"bytes,241,opt,name=certificate_ends_at,json=certificateEndsAt,proto3" json:"certificate_ends_at,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Of the service addresses of this host, in a full report.
+	Connections   []*Connections `protobuf:"bytes,250,rep,name=connections,proto3" json:"connections,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReportRequest) Reset() {
@@ -1487,6 +1498,13 @@ func (x *ReportRequest) GetCertificateEndsAt() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *ReportRequest) GetConnections() []*Connections {
+	if x != nil {
+		return x.Connections
+	}
+	return nil
+}
+
 type ReportResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Ask for a full report at once (a new leader).
@@ -1497,7 +1515,9 @@ type ReportResponse struct {
 	// What the host lacks to take part in the gossip ring.
 	Gossip *GossipOrders `protobuf:"bytes,60,opt,name=gossip,proto3" json:"gossip,omitempty"`
 	// The whole list, if the host goes by another; unset: it knows it.
-	Revocations   *Revocations `protobuf:"bytes,61,opt,name=revocations,proto3" json:"revocations,omitempty"`
+	Revocations *Revocations `protobuf:"bytes,61,opt,name=revocations,proto3" json:"revocations,omitempty"`
+	// What the owners of this host's secondaries have reported, after a full report.
+	Connections   []*Connections `protobuf:"bytes,250,rep,name=connections,proto3" json:"connections,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1556,6 +1576,13 @@ func (x *ReportResponse) GetGossip() *GossipOrders {
 func (x *ReportResponse) GetRevocations() *Revocations {
 	if x != nil {
 		return x.Revocations
+	}
+	return nil
+}
+
+func (x *ReportResponse) GetConnections() []*Connections {
+	if x != nil {
+		return x.Connections
 	}
 	return nil
 }
@@ -3168,6 +3195,61 @@ func (x *Endpoint) GetLockGrace() *durationpb.Duration {
 	return nil
 }
 
+// Connections are those to the service address of a share. The next owner has these clients
+// connect again at once; by themselves they try at intervals that double.
+type Connections struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	ShareId string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
+	// IP:port of each.
+	Clients       []string `protobuf:"bytes,2,rep,name=clients,proto3" json:"clients,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Connections) Reset() {
+	*x = Connections{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Connections) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Connections) ProtoMessage() {}
+
+func (x *Connections) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Connections.ProtoReflect.Descriptor instead.
+func (*Connections) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *Connections) GetShareId() string {
+	if x != nil {
+		return x.ShareId
+	}
+	return ""
+}
+
+func (x *Connections) GetClients() []string {
+	if x != nil {
+		return x.Clients
+	}
+	return nil
+}
+
 var File_tarn_v1_agent_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_agent_proto_rawDesc = "" +
@@ -3260,7 +3342,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"snapshotId\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\x06R\x04guid\x12!\n" +
 	"\fmanaged_from\x18\x03 \x01(\tR\vmanagedFrom\x12\x18\n" +
-	"\arelease\x18\x04 \x01(\bR\arelease\"\xa1\x02\n" +
+	"\arelease\x18\x04 \x01(\bR\arelease\"\xc8\x02\n" +
 	"\aExports\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12)\n" +
 	"\x05rules\x18\x02 \x03(\v2\x13.tarn.v1.ExportRuleR\x05rules\x12\x12\n" +
@@ -3269,7 +3351,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\aservice\x18\x05 \x01(\v2\x11.tarn.v1.EndpointR\aservice\x124\n" +
 	"\fshare_server\x18\x06 \x01(\v2\x11.tarn.v1.EndpointR\vshareServer\x12\x1b\n" +
 	"\tlease_end\x18\a \x01(\x03R\bleaseEnd\x12\x12\n" +
-	"\x04path\x18\b \x01(\tR\x04path\"\x88\x01\n" +
+	"\x04path\x18\b \x01(\tR\x04path\x12%\n" +
+	"\x0eformer_clients\x18\t \x03(\tR\rformerClients\"\x88\x01\n" +
 	"\n" +
 	"ExportRule\x12$\n" +
 	"\x0eaccess_rule_id\x18\x01 \x01(\tR\faccessRuleId\x12\x1b\n" +
@@ -3277,7 +3360,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\faccess_level\x18\x03 \x01(\x0e2\x14.tarn.v1.AccessLevelR\vaccessLevel\"3\n" +
 	"\x12ReplicationOptions\x12\x1d\n" +
 	"\n" +
-	"rate_limit\x18\x01 \x01(\x03R\trateLimit\"\x9c\a\n" +
+	"rate_limit\x18\x01 \x01(\x03R\trateLimit\"\xd5\a\n" +
 	"\rReportRequest\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x1d\n" +
 	"\n" +
@@ -3300,12 +3383,14 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x12revocations_digest\x18= \x01(\fR\x11revocationsDigest\x12!\n" +
 	"\fanother_life\x18> \x01(\bR\vanotherLife\x124\n" +
 	"\asent_at\x18\xf0\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x06sentAt\x12K\n" +
-	"\x13certificate_ends_at\x18\xf1\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x11certificateEndsAt\"\xc4\x01\n" +
+	"\x13certificate_ends_at\x18\xf1\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x11certificateEndsAt\x127\n" +
+	"\vconnections\x18\xfa\x01 \x03(\v2\x14.tarn.v1.ConnectionsR\vconnections\"\xfd\x01\n" +
 	"\x0eReportResponse\x12\x1b\n" +
 	"\twant_full\x18\x01 \x01(\bR\bwantFull\x12.\n" +
 	"\tinquiries\x18\x14 \x03(\v2\x10.tarn.v1.InquiryR\tinquiries\x12-\n" +
 	"\x06gossip\x18< \x01(\v2\x15.tarn.v1.GossipOrdersR\x06gossip\x126\n" +
-	"\vrevocations\x18= \x01(\v2\x14.tarn.v1.RevocationsR\vrevocations\"\xfd\x01\n" +
+	"\vrevocations\x18= \x01(\v2\x14.tarn.v1.RevocationsR\vrevocations\x127\n" +
+	"\vconnections\x18\xfa\x01 \x03(\v2\x14.tarn.v1.ConnectionsR\vconnections\"\xfd\x01\n" +
 	"\aInquiry\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
 	"\tretention\x18\n" +
@@ -3451,7 +3536,10 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x04vlan\x18\a \x01(\rR\x04vlan\x12\x10\n" +
 	"\x03mtu\x18\b \x01(\rR\x03mtu\x128\n" +
 	"\n" +
-	"lock_grace\x18\t \x01(\v2\x19.google.protobuf.DurationR\tlockGrace*R\n" +
+	"lock_grace\x18\t \x01(\v2\x19.google.protobuf.DurationR\tlockGrace\"B\n" +
+	"\vConnections\x12\x19\n" +
+	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x18\n" +
+	"\aclients\x18\x02 \x03(\tR\aclients*R\n" +
 	"\x06Squash\x12\x16\n" +
 	"\x12SQUASH_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vSQUASH_NONE\x10\x01\x12\x0f\n" +
@@ -3478,7 +3566,7 @@ func file_tarn_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_tarn_v1_agent_proto_goTypes = []any{
 	(Squash)(0),                   // 0: tarn.v1.Squash
 	(*RegisterRequest)(nil),       // 1: tarn.v1.RegisterRequest
@@ -3514,112 +3602,115 @@ var file_tarn_v1_agent_proto_goTypes = []any{
 	(*LeaseShare)(nil),            // 31: tarn.v1.LeaseShare
 	(*RenewLeaseResponse)(nil),    // 32: tarn.v1.RenewLeaseResponse
 	(*Endpoint)(nil),              // 33: tarn.v1.Endpoint
-	(*Host)(nil),                  // 34: tarn.v1.Host
-	(*durationpb.Duration)(nil),   // 35: google.protobuf.Duration
-	(*PurgeOrder)(nil),            // 36: tarn.v1.PurgeOrder
-	(Role)(0),                     // 37: tarn.v1.Role
-	(*LineageEntry)(nil),          // 38: tarn.v1.LineageEntry
-	(ReplicationType)(0),          // 39: tarn.v1.ReplicationType
-	(*KeepPolicy)(nil),            // 40: tarn.v1.KeepPolicy
-	(AccessLevel)(0),              // 41: tarn.v1.AccessLevel
-	(FenceClass)(0),               // 42: tarn.v1.FenceClass
-	(*DivergentCopy)(nil),         // 43: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),        // 44: tarn.v1.UnknownReplica
-	(*GossipState)(nil),           // 45: tarn.v1.GossipState
-	(*timestamppb.Timestamp)(nil), // 46: google.protobuf.Timestamp
-	(*GossipOrders)(nil),          // 47: tarn.v1.GossipOrders
-	(*RetentionPreview)(nil),      // 48: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 49: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 50: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 51: tarn.v1.BaseFinding
-	(*TransferProgress)(nil),      // 52: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 53: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 54: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 55: tarn.v1.KeyState
+	(*Connections)(nil),           // 34: tarn.v1.Connections
+	(*Host)(nil),                  // 35: tarn.v1.Host
+	(*durationpb.Duration)(nil),   // 36: google.protobuf.Duration
+	(*PurgeOrder)(nil),            // 37: tarn.v1.PurgeOrder
+	(Role)(0),                     // 38: tarn.v1.Role
+	(*LineageEntry)(nil),          // 39: tarn.v1.LineageEntry
+	(ReplicationType)(0),          // 40: tarn.v1.ReplicationType
+	(*KeepPolicy)(nil),            // 41: tarn.v1.KeepPolicy
+	(AccessLevel)(0),              // 42: tarn.v1.AccessLevel
+	(FenceClass)(0),               // 43: tarn.v1.FenceClass
+	(*DivergentCopy)(nil),         // 44: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),        // 45: tarn.v1.UnknownReplica
+	(*GossipState)(nil),           // 46: tarn.v1.GossipState
+	(*timestamppb.Timestamp)(nil), // 47: google.protobuf.Timestamp
+	(*GossipOrders)(nil),          // 48: tarn.v1.GossipOrders
+	(*RetentionPreview)(nil),      // 49: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 50: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 51: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 52: tarn.v1.BaseFinding
+	(*TransferProgress)(nil),      // 53: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 54: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 55: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 56: tarn.v1.KeyState
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
-	34, // 0: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
-	34, // 1: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
+	35, // 0: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
+	35, // 1: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
 	3,  // 2: tarn.v1.RegisterResponse.revocations:type_name -> tarn.v1.Revocations
-	35, // 3: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
+	36, // 3: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
 	6,  // 4: tarn.v1.AssignmentsResponse.assignments:type_name -> tarn.v1.Assignment
-	36, // 5: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
-	37, // 6: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
+	37, // 5: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
+	38, // 6: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
 	8,  // 7: tarn.v1.Assignment.source:type_name -> tarn.v1.Source
 	9,  // 8: tarn.v1.Assignment.peers:type_name -> tarn.v1.Peer
 	11, // 9: tarn.v1.Assignment.snapshots:type_name -> tarn.v1.WantedSnapshot
 	11, // 10: tarn.v1.Assignment.removed_snapshots:type_name -> tarn.v1.WantedSnapshot
 	12, // 11: tarn.v1.Assignment.exports:type_name -> tarn.v1.Exports
-	35, // 12: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
-	35, // 13: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
+	36, // 12: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
+	36, // 13: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
 	14, // 14: tarn.v1.Assignment.options:type_name -> tarn.v1.ReplicationOptions
-	38, // 15: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
+	39, // 15: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
 	10, // 16: tarn.v1.Assignment.clone_source:type_name -> tarn.v1.CloneSource
-	39, // 17: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
-	40, // 18: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
+	40, // 17: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
+	41, // 18: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
 	7,  // 19: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
 	8,  // 20: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
 	13, // 21: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
 	0,  // 22: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
 	33, // 23: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
 	33, // 24: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
-	41, // 25: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
+	42, // 25: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
 	25, // 26: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
 	24, // 27: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
-	42, // 28: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
+	43, // 28: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
 	18, // 29: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
-	43, // 30: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
-	44, // 31: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	44, // 30: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
+	45, // 31: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
 	23, // 32: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
-	45, // 33: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
-	46, // 34: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
-	46, // 35: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	17, // 36: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	47, // 37: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
-	3,  // 38: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	19, // 39: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	20, // 40: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	21, // 41: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	22, // 42: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	48, // 43: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	49, // 44: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	50, // 45: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	51, // 46: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	40, // 47: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	37, // 48: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	46, // 49: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	35, // 50: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	52, // 51: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	27, // 52: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	53, // 53: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	28, // 54: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	54, // 55: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	29, // 56: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	29, // 57: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	43, // 58: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	55, // 59: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	26, // 60: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	46, // 61: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	46, // 62: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	31, // 63: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	31, // 64: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	31, // 65: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	35, // 66: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	35, // 67: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	35, // 68: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	1,  // 69: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	4,  // 70: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	15, // 71: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	30, // 72: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	2,  // 73: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	5,  // 74: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	16, // 75: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	32, // 76: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	73, // [73:77] is the sub-list for method output_type
-	69, // [69:73] is the sub-list for method input_type
-	69, // [69:69] is the sub-list for extension type_name
-	69, // [69:69] is the sub-list for extension extendee
-	0,  // [0:69] is the sub-list for field type_name
+	46, // 33: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
+	47, // 34: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
+	47, // 35: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	34, // 36: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
+	17, // 37: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
+	48, // 38: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	3,  // 39: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
+	34, // 40: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
+	19, // 41: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	20, // 42: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	21, // 43: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	22, // 44: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	49, // 45: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	50, // 46: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	51, // 47: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	52, // 48: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	41, // 49: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	38, // 50: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	47, // 51: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	36, // 52: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	53, // 53: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	27, // 54: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	54, // 55: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	28, // 56: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	55, // 57: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	29, // 58: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	29, // 59: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	44, // 60: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	56, // 61: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	26, // 62: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	47, // 63: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	47, // 64: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	31, // 65: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	31, // 66: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	31, // 67: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	36, // 68: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	36, // 69: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	36, // 70: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	1,  // 71: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	4,  // 72: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	15, // 73: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	30, // 74: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	2,  // 75: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	5,  // 76: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	16, // 77: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	32, // 78: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	75, // [75:79] is the sub-list for method output_type
+	71, // [71:75] is the sub-list for method input_type
+	71, // [71:71] is the sub-list for extension type_name
+	71, // [71:71] is the sub-list for extension extendee
+	0,  // [0:71] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }
@@ -3648,7 +3739,7 @@ func file_tarn_v1_agent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_agent_proto_rawDesc), len(file_tarn_v1_agent_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   33,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -90,11 +90,13 @@ type AddressPool struct {
 	// With L2, the router to other networks. Default: that of the host on the interface.
 	Gateway  string `protobuf:"bytes,8,opt,name=gateway,proto3" json:"gateway,omitempty"`
 	Revision uint64 `protobuf:"varint,9,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Output only, as the next two.
+	// Output only, as all that follow.
 	CreatedAt *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	// Number of addresses; larger ones than 2^32 are given as that.
-	Size          int64 `protobuf:"varint,11,opt,name=size,proto3" json:"size,omitempty"`
-	Used          int64 `protobuf:"varint,12,opt,name=used,proto3" json:"used,omitempty"`
+	Size uint64 `protobuf:"varint,11,opt,name=size,proto3" json:"size,omitempty"`
+	Used uint64 `protobuf:"varint,12,opt,name=used,proto3" json:"used,omitempty"`
+	// The address that was given out last. The next one follows it.
+	LastAddress   string `protobuf:"bytes,13,opt,name=last_address,json=lastAddress,proto3" json:"last_address,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -199,18 +201,25 @@ func (x *AddressPool) GetCreatedAt() *timestamppb.Timestamp {
 	return nil
 }
 
-func (x *AddressPool) GetSize() int64 {
+func (x *AddressPool) GetSize() uint64 {
 	if x != nil {
 		return x.Size
 	}
 	return 0
 }
 
-func (x *AddressPool) GetUsed() int64 {
+func (x *AddressPool) GetUsed() uint64 {
 	if x != nil {
 		return x.Used
 	}
 	return 0
+}
+
+func (x *AddressPool) GetLastAddress() string {
+	if x != nil {
+		return x.LastAddress
+	}
+	return ""
 }
 
 type ShareNetwork struct {
@@ -1008,7 +1017,7 @@ var File_tarn_v1_networks_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_networks_proto_rawDesc = "" +
 	"\n" +
-	"\x16tarn/v1/networks.proto\x12\atarn.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x14tarn/v1/shares.proto\"\xe5\x02\n" +
+	"\x16tarn/v1/networks.proto\x12\atarn.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x14tarn/v1/shares.proto\"\x88\x03\n" +
 	"\vAddressPool\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x16\n" +
@@ -1022,8 +1031,9 @@ const file_tarn_v1_networks_proto_rawDesc = "" +
 	"\n" +
 	"created_at\x18\n" +
 	" \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x12\n" +
-	"\x04size\x18\v \x01(\x03R\x04size\x12\x12\n" +
-	"\x04used\x18\f \x01(\x03R\x04used\"\xc8\x02\n" +
+	"\x04size\x18\v \x01(\x04R\x04size\x12\x12\n" +
+	"\x04used\x18\f \x01(\x04R\x04used\x12!\n" +
+	"\flast_address\x18\r \x01(\tR\vlastAddress\"\xc8\x02\n" +
 	"\fShareNetwork\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +

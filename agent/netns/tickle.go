@@ -1,0 +1,52 @@
+package netns
+
+import (
+	"encoding/binary"
+	"net"
+	"net/netip"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// Both functions only save clients some waiting, so they report no errors.
+
+// Clients returns IP:port of those that are connected to a port of the address.
+func (a Attachment) Clients(port uint16) (all []string) {
+	_ = a.Namespace.Do(func() error {
+		sockets, err := netlink.SocketDiagTCP(uint8(a.family()))
+		for _, s := range sockets {
+			if s.State == netlink.TCP_ESTABLISHED && s.ID.SourcePort == port && !s.ID.Destination.IsLoopback() {
+				all = append(all, (&net.TCPAddr{IP: s.ID.Destination, Port: int(s.ID.DestinationPort)}).String())
+			}
+		}
+		return err
+	})
+	return all
+}
+
+// Tickle ends the connections that clients had to the port on another host. Each gets an ACK with
+// wrong numbers and answers with the right ones, which the kernel here answers with a reset.
+func (a Attachment) Tickle(port uint16, clients []string) {
+	if len(clients) == 0 {
+		return
+	}
+	_ = a.Namespace.Do(func() error {
+		own := a.Address.Addr().AsSlice()
+		wire, err := net.ListenIP("ip:tcp", &net.IPAddr{IP: own})
+		if err != nil {
+			return err
+		}
+		_ = wire.SetWriteDeadline(time.Now().Add(time.Second))
+		for _, text := range clients {
+			if client, err := netip.ParseAddrPort(text); err == nil {
+				segment, to := []byte{12: 5 << 4, 13: 0x10, 14: 1, 19: 0}, client.Addr().AsSlice()
+				binary.BigEndian.PutUint32(segment, uint32(port)<<16|uint32(client.Port()))
+				binary.BigEndian.PutUint16(segment[16:], checksum(unix.IPPROTO_TCP, own, to, segment))
+				_, _ = wire.WriteToIP(segment, &net.IPAddr{IP: to})
+			}
+		}
+		return wire.Close()
+	})
+}

@@ -1,0 +1,39 @@
+package api
+
+import (
+	"sync"
+
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// connections passes on to the hosts of secondaries who is connected to a service address. It is
+// a hint, and only in memory. The zero value is ready.
+type connections struct {
+	mu     sync.Mutex
+	byHost map[string]map[string]*tarnv1.Connections // and by share
+}
+
+func (c *connections) exchange(v *raftfsm.View, req *tarnv1.ReportRequest) (out []*tarnv1.Connections) {
+	own := map[string]*tarnv1.Connections{}
+	for _, of := range req.GetConnections() {
+		own[of.GetShareId()] = of
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.byHost == nil {
+		if len(own) == 0 {
+			return nil
+		}
+		c.byHost = map[string]map[string]*tarnv1.Connections{}
+	}
+	c.byHost[req.GetHostId()] = own
+	for r := range v.ReplicasOnHost(req.GetHostId()) {
+		share, _ := v.Share(r.GetShareId())
+		owner, _ := v.Replica(share.GetFencing().GetOwnerReplicaId())
+		if of := c.byHost[owner.GetHostId()][share.GetId()]; of != nil && owner != r {
+			out = append(out, of)
+		}
+	}
+	return out
+}
