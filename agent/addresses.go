@@ -26,6 +26,7 @@ func (l *hostLease) end(replicaID string) (time.Duration, bool) {
 // leasedExports tells the exporter how long the addresses of one replica may last, and who waits for them.
 type leasedExports struct {
 	replicate.Exporter
+	turns              turns
 	lease              *hostLease
 	clients            *connections
 	shareID, replicaID string
@@ -34,6 +35,7 @@ type leasedExports struct {
 // Apply implements replicate.Exporter.
 func (e leasedExports) Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
 	if !readOnly && replicate.HasEndpoint(want) {
+		defer e.turns.take(ctx)()
 		end, held := e.lease.end(e.replicaID)
 		if !held {
 			return nil, nil, errors.New("the lease has ended")
@@ -44,9 +46,30 @@ func (e leasedExports) Apply(ctx context.Context, mountpoint string, want *tarnv
 	return e.Exporter.Apply(ctx, mountpoint, want, readOnly)
 }
 
+// turns limits how many endpoints are made at once. Hundreds would keep the others from being renewed.
+type turns chan struct{}
+
+const (
+	endpointsAtOnce = 8
+	// longestTurn keeps a file system that hangs from holding up the others.
+	longestTurn = 5 * time.Second
+)
+
+// take waits for a turn or the end of ctx, and returns what ends the turn.
+func (t turns) take(ctx context.Context) (end func()) {
+	select {
+	case t <- struct{}{}:
+	case <-ctx.Done():
+		return func() {}
+	}
+	turn, end := context.WithTimeout(ctx, longestTurn)
+	context.AfterFunc(turn, func() { <-t })
+	return end
+}
+
 // renewAddresses passes the ends of leases on, and has workers repair their endpoints, until ctx ends.
 func (a *Agent) renewAddresses(ctx context.Context) error {
-	for failing := false; len(a.cfg.Interfaces) > 0 && wait(ctx, a.cfg.Lease.Renew/2) == nil; {
+	for failing := false; len(a.cfg.Interfaces) > 0 && wait(ctx, a.cfg.Lease.Renew/4) == nil; {
 		found, err := a.exports.Renew(ctx, a.lease.ends())
 		if err != nil && !failing && ctx.Err() == nil {
 			a.cfg.Logger.Error("service addresses expire unless they can be renewed", "err", err)

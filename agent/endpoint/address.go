@@ -13,6 +13,9 @@ import (
 
 const nfsPort = 2049
 
+// checkEvery is the time between two questions to the neighbours and the server of an endpoint.
+const checkEvery = 10 * time.Second
+
 var errLease = errors.New("the lease has ended")
 
 // life is how long the address may last from now on.
@@ -84,10 +87,14 @@ func (e *endpoint) renew(ends map[string]time.Duration) bool {
 		return true
 	}
 	for at, m := range s.Members {
-		if end, ok := ends[m.Replica]; ok && end != m.End {
+		if end, ok := ends[m.Replica]; ok && (end > m.End || end == 0 && m.End != 0) { // Apply may have brought a later one
 			s.Members[at], changed = member{m.Replica, m.Path, end}, true
 		}
 	}
+	if !changed && time.Since(e.renewed) < checkEvery/4 {
+		return true
+	}
+	e.renewed = time.Now()
 	if changed && e.save(s) != nil { // the file is for the next process
 		e.known.Store(&s)
 	}
@@ -98,7 +105,7 @@ func (e *endpoint) renew(ends map[string]time.Duration) bool {
 // and announces it regularly, since neighbours and switches may miss or forget that.
 func (e *endpoint) watch(ctx context.Context) {
 	var waiting []string
-	for pause := e.config.Check; ; pause = min(max(3*pause, 50*time.Millisecond), e.config.Check) {
+	for pause := checkEvery; ; pause = min(max(3*pause, 50*time.Millisecond), checkEvery) {
 		select {
 		case <-ctx.Done():
 			return
@@ -106,7 +113,7 @@ func (e *endpoint) watch(ctx context.Context) {
 			pause = 0
 		case <-time.After(pause - rand.N(pause/4+1)):
 		}
-		if pause == e.config.Check && e.check(ctx) != nil {
+		if pause == checkEvery && e.check(ctx) != nil {
 			e.suspect.Store(true) // take reports it
 			continue
 		}

@@ -65,9 +65,7 @@ type Config struct {
 	// FenceServers lets the address of a share server expire with the last lease of its shares.
 	FenceServers bool
 	// Clock is that of the ends of leases.
-	Clock func() time.Duration
-	// Check is the time between two looks at an endpoint. Default 10 s.
-	Check  time.Duration
+	Clock  func() time.Duration
 	Logger *slog.Logger
 }
 

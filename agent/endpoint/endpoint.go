@@ -46,8 +46,9 @@ type endpoint struct {
 	suspect atomic.Bool  // the last check has failed
 	clients atomic.Value // Status.Clients
 
-	mu     sync.Mutex
-	server *running // nil: none was started
+	mu      sync.Mutex
+	server  *running // nil: none was started
+	renewed time.Time
 }
 
 // state returns a copy.

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 
 	"tarn/agent/netns"
@@ -31,7 +32,6 @@ type Host struct {
 
 // NewHost reads which endpoints an earlier process has left. It starts nothing.
 func NewHost(own Server, config Config) (*Host, error) {
-	config.Check = cmp.Or(config.Check, 10*time.Second)
 	h := &Host{Server: own, config: config, supported: sync.OnceValues(netns.Supported), endpoints: map[string]*endpoint{}}
 	files, _ := filepath.Glob(filepath.Join(config.Dir, "*", "*", stateFile)) // the pattern is valid
 	for _, file := range files {
@@ -170,9 +170,9 @@ const maxClients = 10_000
 
 // Renew lets addresses last until the ends of the leases of their replicas; 0 is no end.
 func (h *Host) Renew(_ context.Context, ends map[string]time.Duration) (all []Status, _ error) {
-	room := maxClients
-	for _, e := range h.all() {
-		broken := !e.renew(ends)
+	endpoints, room := h.all(), maxClients
+	for i, broken := range renewAll(endpoints, ends) {
+		e := endpoints[i]
 		clients, _ := e.clients.Load().([]string)
 		clients = clients[:min(len(clients), room)]
 		if room -= len(clients); broken || len(clients) > 0 {
@@ -182,4 +182,20 @@ func (h *Host) Renew(_ context.Context, ends map[string]time.Duration) (all []St
 		}
 	}
 	return all, nil
+}
+
+// renewAll reports which endpoints are broken. It works on many at once, because each waits for a
+// lock of the kernel, which new links hold for long.
+func renewAll(all []*endpoint, ends map[string]time.Duration) []bool {
+	broken := make([]bool, len(all))
+	var group errgroup.Group
+	group.SetLimit(128)
+	for i, e := range all {
+		group.Go(func() error {
+			broken[i] = !e.renew(ends)
+			return nil
+		})
+	}
+	_ = group.Wait() // none fails
+	return broken
 }

@@ -84,6 +84,7 @@ func (a Attachment) Connect() error {
 		return err
 	}
 	return a.Namespace.eachLink(func(link netlink.Link) (err error) {
+		a.quiet(link)
 		if link.Attrs().Name == newLink {
 			err = netlink.LinkSetName(link, Uplink)
 		}
@@ -137,8 +138,16 @@ func (a Attachment) addHostLink(parent netlink.Link, inside any) error {
 	if err := netlink.LinkAdd(link); err != nil {
 		return fmt.Errorf("add a link to the host: %w", err)
 	}
+	a.quiet(link)
 	return errors.Join(netlink.LinkSetARPOff(link), netlink.LinkSetUp(link),
 		a.Namespace.Do(func() error { return netlink.LinkSetARPOff(named(hostLink)) }))
+}
+
+// quiet switches IPv6 off where that is possible and not needed: its multicasts reach every other link.
+func (a Attachment) quiet(link netlink.Link) {
+	if a.Address.Addr().Is4() {
+		_ = os.WriteFile("/proc/sys/net/ipv6/conf/"+link.Attrs().Name+"/disable_ipv6", []byte("1"), 0)
+	}
 }
 
 // outside is the name of the host's end of hostLink.

@@ -67,6 +67,7 @@ func clientsStayMounted(s *site) {
 		s.machine(name, fmt.Sprintf("10.%%.1.%d/16", i+1))
 		p["others#"+name] = s.program(name, "rw", address+":/web", "append")
 	}
+	<-time.After(*runIn)
 	p.judge(s, "at rest", false)
 	s.sh("", "ls "+s.replica("web", "agent1").GetObserved().GetMountpoint()+"/.zfs/snapshot/*/; ls "+s.mount("", "rw", address+":/web")+"/.zfs/snapshot/*/ || true") // which mounts them
 	var pauses []time.Duration

@@ -20,6 +20,7 @@ var (
 	promotions = flag.Int("promotions", 2, "planned promotions under writing clients")
 	many       = flag.Int("many", 20, "shares that leave one host together")
 	every      = flag.Duration("every", 500*time.Millisecond, "pause of the kernel's clients between two writes")
+	runIn      = flag.Duration("run-in", 0, "how long they write before the first event; within 15s both hosts know them")
 	cuts       = flag.Bool("cuts", false, "cut network and power under the kernel's clients, too")
 	clients    = flag.Int("clients", 0, "further machines with the kernel's client")
 )
@@ -88,8 +89,9 @@ func TestPromotionsUnderAWriter(t *testing.T) {
 func TestManyAddressesLeaveAHost(t *testing.T) {
 	s := newSite(t, "embedded")
 	shares := s.manyShares(true)
-	s.powerOff("agent1")
 	began := time.Now()
+	s.killAll("agent1")
+	s.sh("", "ip link set agent1-% nomaster")
 	s.says("host show agent1", "state +down")
 	s.tarn("host failover agent1 --max-loss 1h --reason test --yes")
 	for _, at := range shares {
