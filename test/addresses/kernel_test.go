@@ -97,6 +97,9 @@ func clientsStayMounted(s *site) {
 	s.killAll("agent1")
 	s.force("web", "agent2")
 	p.judge(s, "power cut", true)
+	s.sh("", "ip link set agent1-% up")
+	s.must(s.Start("agent1"))
+	s.inSync("web", "agent1")
 }
 
 // One client has two shares of one host, which leave it one at a time.

@@ -166,6 +166,9 @@ func oneAddress(s *site, s1, s2 *server) {
 	for _, v := range []*server{s1, s2, s2} {
 		v.types("tarn setup --interface eth0 --tag front")
 	}
+	// What the kernel's server needs, with the rights of a helper that has none for NFS-Ganesha.
+	s1.sh(`{ cat /usr/lib/systemd/system/tarn-helper.service /etc/systemd/system/tarn-helper.service.d/endpoints.conf | grep -vE '^(Type|ExecStart|Restart|[A-Za-z]*Directory)='
+		echo Type=oneshot; echo 'ExecStart=unshare --net --uts sh -ec "hostname x; ip link set lo up; chroot / true"'; } >/run/systemd/system/trial.service; systemctl start trial`)
 	s1.types("tarn address-pool create front --prefix 192.0.2.0/24 --range 192.0.2.200-192.0.2.219")
 	s1.types("tarn share set home --address-pool front")
 	written := func() {
