@@ -138,6 +138,17 @@ func (tx *txn) allocate(share *tarnv1.Share, id, name string, from space) *Error
 	return nil
 }
 
+// withoutFormerAddress is for the locations of an active replica whose host has not yet taken the
+// address that the share has now. Another share may have the one before.
+func withoutFormerAddress(share *tarnv1.Share, all []*tarnv1.ExportLocation) []*tarnv1.ExportLocation {
+	if now := share.GetServiceAddress(); now != nil && len(all) > 1 {
+		if host, _, _ := strings.Cut(all[0].GetPath(), ":/"); strings.Trim(host, "[]") != now.GetAddress() {
+			return all[1:]
+		}
+	}
+	return all
+}
+
 // noteAddress tells its pool of the address that a share has got in place of another, or of none.
 func (tx *txn) noteAddress(old, next *tarnv1.ServiceAddress) {
 	if p, ok := tx.s.AddressPool(next.GetPoolId()); ok && old.GetAddress() != next.GetAddress() {

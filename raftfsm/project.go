@@ -88,7 +88,7 @@ func (s *state) ProjectShare(share *tarnv1.Share) *tarnv1.Share {
 			}
 		}
 		if showsExports(share, r) {
-			out.ExportLocations = append(out.ExportLocations, projectExports(r)...)
+			out.ExportLocations = append(out.ExportLocations, withoutFormerAddress(share, projectExports(r))...)
 		}
 	}
 	out.HasReplicas, out.AccessRulesStatus = states >= 2, rules

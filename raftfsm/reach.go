@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -69,7 +70,7 @@ func (s *state) Unreachable(share *tarnv1.Share) func(h *tarnv1.Host, zone strin
 		if zones := p.GetAvailabilityZones(); len(zones) > 0 && !slices.Contains(zones, zone) {
 			return fmt.Sprintf("address pool %s is not reachable in zone %q", p.GetName(), zone)
 		}
-		return lacksTag(h, addressTags, p.GetTag(), "service addresses")
+		return cmp.Or(lacksTag(h, addressTags, p.GetTag(), "service addresses"), lacksForwarding(h, p))
 	}
 }
 
@@ -86,6 +87,17 @@ func (s *state) ReplicaUnreachable(share *tarnv1.Share, r *tarnv1.Replica) strin
 		return why(h, r.GetAvailabilityZone())
 	}
 	return ""
+}
+
+func lacksForwarding(h *tarnv1.Host, p *tarnv1.AddressPool) string {
+	key := "net.ipv4.ip_forward"
+	if strings.Contains(p.GetPrefix(), ":") {
+		key = "net.ipv6.conf.all.forwarding"
+	}
+	if p.GetMode() != tarnv1.AddressMode_ADDRESS_MODE_L3 || strings.Contains(h.GetCapabilities()["tarn:forwarding"], key) {
+		return ""
+	}
+	return fmt.Sprintf("mode l3 needs a host that forwards packets: sysctl -w %s=1", key)
 }
 
 func lacksSubnet(h *tarnv1.Host, sub *tarnv1.Subnet) string {
@@ -106,7 +118,8 @@ func lacksTag(h *tarnv1.Host, capability, tag, purpose string) string {
 func (tx *txn) checkFollows(share *tarnv1.Share) *Error {
 	for r := range tx.s.replicasOf(share.GetId()) {
 		if why := tx.s.ReplicaUnreachable(share, r); why != "" && !leaving(r.GetStatus()) {
-			return refuse(FailedPrecondition, "", "the address of share %s could not follow to replica %s: %s", share.GetId(), r.GetId(), why)
+			return refuse(FailedPrecondition, "", "the replica of share %s in zone %s could not have the address: %s",
+				cmp.Or(share.GetName(), share.GetId()), r.GetAvailabilityZone(), why)
 		}
 	}
 	return nil

@@ -98,10 +98,10 @@ func (tx *txn) checkUntagged(id string, s space) *Error {
 // followPool has the hosts apply a changed pool, unless a share would lose its address.
 func (tx *txn) followPool(old, p *tarnv1.AddressPool) *Error {
 	all := poolSpace(p)
-	moved := old.GetTag() != p.GetTag() || !slices.Equal(old.GetAvailabilityZones(), p.GetAvailabilityZones())
+	moved := old.GetMode() != p.GetMode() || old.GetTag() != p.GetTag() || !slices.Equal(old.GetAvailabilityZones(), p.GetAvailabilityZones())
 	for _, s := range slices.Collect(tx.s.sharesAddressedIn(p.GetId())) {
 		if a, _ := netip.ParseAddr(s.GetServiceAddress().GetAddress()); !all.has(a) {
-			return refuse(FailedPrecondition, "ranges", "share %s has %s, which the pool must keep", s.GetId(), a)
+			return refuse(FailedPrecondition, "ranges", "share %s has %s, which the pool must keep; first `tarn share set %[1]s --address none`", s.GetId(), a)
 		}
 		if err := tx.checkFollows(s); err != nil && moved {
 			return err

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/vishvananda/netlink"
@@ -92,12 +93,23 @@ func (a Attachment) Connect() error {
 	})
 }
 
+// Settings of the kernel that Routed needs.
+const forward4, forward6 = "net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding"
+
+// Forwarding returns those of the two that are on.
+func Forwarding() []string {
+	return slices.DeleteFunc([]string{forward4, forward6}, func(key string) bool {
+		on, err := os.ReadFile("/proc/sys/" + strings.ReplaceAll(key, ".", "/"))
+		return err != nil || string(on) == "0\n"
+	})
+}
+
 func (a Attachment) forwarding() error {
-	key := "net.ipv4.ip_forward"
+	key := forward4
 	if a.Address.Addr().Is6() {
-		key = "net.ipv6.conf.all.forwarding"
+		key = forward6
 	}
-	if on, _ := os.ReadFile("/proc/sys/" + strings.ReplaceAll(key, ".", "/")); a.Routed && string(on) == "0\n" {
+	if a.Routed && !slices.Contains(Forwarding(), key) {
 		return fmt.Errorf("mode l3 needs a host that forwards packets: sysctl -w %s=1", key)
 	}
 	return nil

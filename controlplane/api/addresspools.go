@@ -20,7 +20,12 @@ type addressPools struct{ *core }
 // CreateAddressPool implements tarnv1connect.AddressPoolServiceHandler.
 func (s *addressPools) CreateAddressPool(ctx context.Context, req *tarnv1.AddressPool) (*tarnv1.AddressPool, error) {
 	req.Id, req.Revision = idOr(req.GetId()), 0
-	return s.answer(s.change(ctx, func(*raftfsm.View) (*raftv1.Command, error) {
+	return s.answer(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
+		for _, zone := range req.GetAvailabilityZones() {
+			if err := checkZone(v, zone); err != nil {
+				return nil, err
+			}
+		}
 		return &raftv1.Command{Verb: &raftv1.Command_PutAddressPool{PutAddressPool: req}}, nil
 	}))
 }

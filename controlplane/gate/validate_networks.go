@@ -12,6 +12,9 @@ func addNetworkRules(r rules) {
 	on(r, func(c *checker, m *tarnv1.AddressPool) {
 		c.optionalID("id", m.GetId())
 		c.tag("name", m.GetName())
+		if m.GetName() == "none" || m.GetName() == "off" {
+			c.fail("name", "means no pool on the command line; choose another")
+		}
 		c.tag("tag", cmp.Or(m.GetTag(), "default"))
 		c.required("prefix", m.GetPrefix())
 	})

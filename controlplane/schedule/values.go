@@ -126,7 +126,7 @@ func parseRate(s string) (int64, error) {
 
 func checkAddress(v string) error {
 	if _, err := netip.ParseAddr(v); err != nil {
-		return errors.New("must be an IP address without a length, as in 10.0.5.100")
+		return errors.New("must be an IP address without a length, as in 10.0.5.100; the name of a pool goes into " + specAddressPool)
 	}
 	return nil
 }

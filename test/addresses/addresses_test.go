@@ -72,6 +72,7 @@ func TestIPv6(t *testing.T) {
 	s.machine("other", "fd%::501/64")
 	s.tarn("share set web --address fd%::501")
 	s.says("share show web", "the machine with MAC address .* answers for it")
+	s.says("share show web", `export locations +10.%.0.21:`)
 }
 
 // BIRD runs on each host as docs/addresses.md has it, and the client is their router.
@@ -89,11 +90,11 @@ func TestRoutedAddressIsAnnouncedByBIRD(t *testing.T) {
 	s.bird("router", peers)
 	s.tarn("address-pool create far --mode l3 --tag front --prefix 192.0.2.0/24")
 	s.share("web", "")
-	s.tarn("share set web --address-pool far")
-	s.says("share show web", "sysctl -w net.ipv4.ip_forward=1")
+	s.refuses("share set web --address-pool far", "sysctl -w net.ipv4.ip_forward=1")
 	for _, h := range hosts {
 		s.sh(h, "echo 1 >/proc/sys/net/ipv4/ip_forward")
 	}
+	s.says("share set web --address-pool far", "service address +192.0.2.1")
 	s.eventually(func() error { return s.write("router", "192.0.2.1/web/f") })
 	s.promote("web", "agent2")
 	s.reads("router", "192.0.2.1/web/f")
@@ -291,6 +292,7 @@ func TestPoolIsChangedWhileInUse(t *testing.T) {
 	s.refuses("address-pool set front --range 10.%.6.1-10.%.6.9", "which the pool must keep")
 	s.refuses("address-pool set front --zone az1", `not reachable in zone "az2"`)
 	s.refuses("address-pool set front --tag back", `with tag "back"`)
+	s.refuses("address-pool set front --mode l3", "forwards packets")
 	s.refuses("address-pool delete front", "has an address of the pool")
 	connected, err := nfs.Mount(t.Context(), s.text(address+":2049"), "/web")
 	s.must(err)

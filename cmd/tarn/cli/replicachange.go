@@ -154,6 +154,9 @@ func promotionProgress(f *tarnv1.Fencing, r *tarnv1.Replica, opID string) (progr
 	}
 	p, err := statusProgress(r.GetStatus())
 	p.text = enumText(r.GetReplicaState()) + ", " + p.text
+	if e := r.GetObserved().GetError(); e.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_EXPORT_FAILED {
+		p.text += ": " + printable(e.GetMessage())
+	}
 	return p, err
 }
 

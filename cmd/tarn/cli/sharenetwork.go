@@ -132,7 +132,7 @@ func (c *subnetAdd) Run(ctx context.Context, a *app, api *client.Client) error {
 
 type subnetRemove struct {
 	ShareNetwork string `arg:"" help:"Name or id."`
-	Subnet       string `arg:"" help:"Id, zone, or default."`
+	Subnet       string `arg:"" help:"Id, CIDR, zone, or default."`
 }
 
 func (c *subnetRemove) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -141,10 +141,10 @@ func (c *subnetRemove) Run(ctx context.Context, a *app, api *client.Client) erro
 		return err
 	}
 	for _, s := range n.GetSubnets() {
-		if c.Subnet == s.GetId() || c.Subnet == cmp.Or(s.GetAvailabilityZone(), "default") {
+		if c.Subnet == s.GetId() || c.Subnet == s.GetCidr() || c.Subnet == cmp.Or(s.GetAvailabilityZone(), "default") {
 			n, err = api.Networks.RemoveSubnet(ctx, &tarnv1.RemoveSubnetRequest{Id: n.GetId(), SubnetId: s.GetId()})
 			return shareNetworkView.answer(a, n, err)
 		}
 	}
-	return fail(exitNotFound, "the network has no subnet with the id or zone %q", c.Subnet).next("`tarn share-network show %s` lists them", n.GetId())
+	return fail(exitNotFound, "the network has no subnet with the id, CIDR or zone %q", c.Subnet).next("`tarn share-network show %s` lists them", n.GetId())
 }

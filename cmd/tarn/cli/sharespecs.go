@@ -19,8 +19,8 @@ type clientSpecs struct {
 	Mode   string `help:"Its mode, as in 2770 (tarn:mode)." placeholder:"MODE"`
 	Squash string `help:"Whose identity NFS clients lose: none, root or all (tarn:squash)." placeholder:"WHOSE"`
 
-	AddressPool    string `help:"Give it a service address of this pool, or none (tarn:address_pool); operators only." placeholder:"POOL"`
-	ServiceAddress string `name:"address" help:"Give it this service address, or none (tarn:address); operators only." placeholder:"IP"`
+	AddressPool    string `help:"Give it a service address of this pool (tarn:address_pool); operators only." placeholder:"POOL"`
+	ServiceAddress string `name:"address" help:"Give it this service address (tarn:address); with set, none releases it; operators only." placeholder:"IP"`
 }
 
 func (c *clientSpecs) short() map[string]string {
