@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // ids that random commands choose from: mostly existing things of busyWorld.
@@ -187,6 +188,7 @@ func TestChaos(t *testing.T) {
 				t.Fatalf("refused with %v, but the state changed: %v", res.Err, cmd)
 			}
 			if res.Err == nil {
+				t.Logf("accepted: %v", cmd.GetVerb())
 				accepted[string(cmd.ProtoReflect().WhichOneof(cmd.ProtoReflect().Descriptor().Oneofs().ByName("verb")).Name())]++
 			}
 			other.Apply(n.log[len(n.log)-1])
@@ -203,6 +205,16 @@ func TestChaos(t *testing.T) {
 	})
 	if !testing.Short() && len(accepted) < 20 {
 		t.Errorf("only %d verbs were ever accepted, the test shows little: %v", len(accepted), accepted)
+	}
+}
+
+func TestNoReplicaOutlivesItsShare(t *testing.T) {
+	n := busyWorld(t)
+	n.do(&raftv1.ResetShareStatus{Id: "rep", Status: tarnv1.Status_STATUS_ERROR_DELETING})
+	n.move(&raftv1.Transitions{Replicas: []*raftv1.ReplicaTransition{{Id: "rep-r1", Gone: true}}})
+	checkInvariants(t, restored(t, dump(t, n.f.View())).View())
+	if _, ordered := n.f.View().Removal("rep-r2"); ordered {
+		t.Error("the last copy is to be destroyed")
 	}
 }
 

@@ -264,6 +264,10 @@ func (tx *txn) removeReplica(r *tarnv1.Replica) {
 		tx.forget(s.GetId(), r.GetId())
 		return
 	}
+	// Secondaries are left only if the owner's status was reset by hand. Their data stay, as orphans.
+	for _, other := range tx.s.ReplicasOfShare(s.GetId()) {
+		tx.removeReplica(other)
+	}
 	for _, rule := range slices.Collect(tx.s.AccessRulesOfShare(s.GetId())) {
 		tx.dropRule(rule)
 	}
