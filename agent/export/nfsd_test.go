@@ -20,9 +20,10 @@ import (
 // nfsdRig has a server and its clients in one namespace. Scripts run there, in dir.
 type nfsdRig struct {
 	*Nfsd
-	t    *testing.T
-	dir  string
-	stop func()
+	t     *testing.T
+	dir   string
+	stop  func()
+	grace time.Duration
 }
 
 func (r *nfsdRig) must(err error) {
@@ -43,7 +44,7 @@ func (r *nfsdRig) sh(script string) {
 
 func (r *nfsdRig) run() {
 	in := netns.Namespace(r.dir + "/net")
-	n, err := NewNfsd(NfsdConfig{Table: r.dir + "/table", Dir: r.dir, Namespace: in, Host: "127.0.0.1", Threads: 2, Logger: slog.Default()})
+	n, err := NewNfsd(NfsdConfig{Table: r.dir + "/table", Dir: r.dir, Namespace: in, Host: "127.0.0.1", Threads: 2, Grace: r.grace, Logger: slog.Default()})
 	r.must(errors.Join(err, in.Make(), Remember(r.dir, n)))
 	ctx, cancel := context.WithCancel(r.t.Context())
 	var running sync.WaitGroup
@@ -106,6 +107,23 @@ func TestKernelNFSInANamespace(t *testing.T) {
 	r.stop()
 	r.must(errors.Join(Retire(t.Context(), r.dir), r.config.Namespace.Destroy()))
 	r.must(exec.Command("sh", "-ec", "rpcinfo -p | cmp - /run/registered; ! grep "+r.dir+" /proc/mounts").Run())
+}
+
+// The kernel replaces its pipe at each start, and once more for a grace period. Without a reader
+// there, each client waits for half a minute and reclaims nothing.
+func TestKernelNFSPipeKeepsItsReader(t *testing.T) {
+	if os.Getenv("TARN_VM") == "" {
+		t.Skip("needs the kernel's NFS: make test-kernel")
+	}
+	r := &nfsdRig{t: t, dir: "/run/nfsd-pipe", grace: 10 * time.Second}
+	r.must(os.MkdirAll(r.dir+"/a", 0o700))
+	r.run()
+	r.sh("mount -t tmpfs a a")
+	for range 3 {
+		r.allow("a", "127.0.0.1", tarnv1.Squash_SQUASH_ROOT, false)
+		r.sh(`timeout 30 sh -c "until ls -l /proc/$PPID/fd | grep 'cld$'; do :; done"`)
+		r.must(r.Remove(t.Context(), r.dir+"/a"))
+	}
 }
 
 func FuzzNfsdAnswers(f *testing.F) {

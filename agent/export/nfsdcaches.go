@@ -3,6 +3,7 @@ package export
 import (
 	"context"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"net/netip"
 	"os"
@@ -50,7 +51,7 @@ func (n *Nfsd) answerCaches(ctx context.Context, group *errgroup.Group) error {
 				return err
 			}
 			group.Go(func() error {
-				return eachUpcall(ctx, channel, func(question []byte) {
+				return eachUpcall(ctx, channel, time.Hour, func(question []byte) {
 					n.mu.Lock()
 					defer n.mu.Unlock()
 					if _, err := channel.WriteString(n.answer(cache, string(question), time.Now())); err != nil {
@@ -64,16 +65,20 @@ func (n *Nfsd) answerCaches(ctx context.Context, group *errgroup.Group) error {
 	})
 }
 
-// eachUpcall reads the kernel's messages until ctx ends, and closes the file.
-func eachUpcall(ctx context.Context, file *os.File, handle func([]byte)) error {
+// eachUpcall reads the kernel's messages until ctx ends, and closes the file. After a silence it
+// reads again, because the removal of a pipe does not wake its reader.
+func eachUpcall(ctx context.Context, file *os.File, silence time.Duration, handle func([]byte)) error {
 	defer file.Close()
-	defer context.AfterFunc(ctx, func() { _ = file.SetReadDeadline(time.Unix(1, 0)) })()
+	defer context.AfterFunc(ctx, func() { _ = file.Close() })()
 	raw, err := file.SyscallConn()
 	for message := make([]byte, 4096); err == nil; {
 		var n int
-		if ended := raw.Read(func(fd uintptr) bool { n, err = unix.Read(int(fd), message); return n != 0 }); ended != nil {
+		_ = file.SetReadDeadline(time.Now().Add(silence)) // if it is closed, Read says so
+		switch ended := raw.Read(func(fd uintptr) bool { n, err = unix.Read(int(fd), message); return n != 0 }); {
+		case errors.Is(ended, os.ErrDeadlineExceeded):
+		case ended != nil:
 			err = ended
-		} else if err == nil {
+		case err == nil:
 			handle(message[:n])
 		}
 	}

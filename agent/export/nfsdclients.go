@@ -24,7 +24,7 @@ func (n *Nfsd) trackClients(ctx context.Context) error {
 	for expected := time.Now(); ; {
 		if pipe, err := os.OpenFile(n.where.Dir+"/rpc_pipefs/nfsd/cld", os.O_RDWR, 0); err == nil {
 			// Both end with an error when the server stops.
-			_ = eachUpcall(ctx, pipe, func(message []byte) { _, _ = pipe.Write(cldAnswer(message, n.config.Grace > 0)) })
+			_ = eachUpcall(ctx, pipe, time.Second/2, func(message []byte) { _, _ = pipe.Write(cldAnswer(message, n.config.Grace > 0)) })
 		}
 		pause := 40 * time.Millisecond
 		if time.Since(expected) > 5*time.Minute { // servers start one after the other

@@ -29,7 +29,7 @@ func TestManilaOperators(t *testing.T) {
 	o.says("quota set default --class --shares 60")
 	o.says("limits show --absolute", "maxTotalShares | 60")
 	o.says("message list")
-	o.refuses("network create --name net", "there are none", "HTTP 403")
+	o.refuses("network create --name net", "tarn share-network", "HTTP 403")
 
 	c.cloud("member", "manila").refuses("quota-update blue --shares 100", "HTTP 403")
 }
