@@ -18,7 +18,7 @@ func (r *round) exports(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.Repli
 	if !secondary && !s.serves(rep, report) {
 		return
 	}
-	if r.sameExports(rep.GetExportLocations(), report.GetExports()) {
+	if secondary && s.aboutToExport(report) || r.sameExports(rep.GetExportLocations(), report.GetExports()) {
 		return
 	}
 	t.SetExportLocations = true
@@ -28,6 +28,13 @@ func (r *round) exports(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.Repli
 			Path: e.GetPath(), Preferred: e.GetPreferred(), IsAdminOnly: e.GetIsAdminOnly(), MountOptions: r.mountOptions(e),
 		})
 	}
+}
+
+// aboutToExport reports a secondary that is between two exports, as after a promotion or a
+// restart. It keeps its locations, because programs know them by their ids.
+func (s *shareFacts) aboutToExport(report *tarnv1.ReplicaReport) bool {
+	return len(report.GetExports()) == 0 && s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_READABLE &&
+		report.GetError() == nil && report.GetKeyState() != tarnv1.KeyState_KEY_STATE_MISSING
 }
 
 func (r *round) exportID(rep *tarnv1.Replica, path string) string {

@@ -36,6 +36,8 @@ type simHost struct {
 	slow bool
 	// blind: it does not say which snapshots it has.
 	blind bool
+	// unexported: it exports nothing.
+	unexported bool
 	// failing is reported for every replica.
 	failing *tarnv1.ReplicaError
 	// obstacle keeps it from purging divergent copies; "" for none.
@@ -253,7 +255,7 @@ func (h *simHost) describe(a *tarnv1.Assignment, r *simReplica, out *tarnv1.Repl
 	if r.role == tarnv1.Role_ROLE_SECONDARY && !r.equalAt.IsZero() {
 		out.Lag = durationOf(h.w.now.Sub(r.equalAt))
 	}
-	if out.GetReady() && r.role != tarnv1.Role_ROLE_FENCED {
+	if out.GetReady() && r.role != tarnv1.Role_ROLE_FENCED && !h.unexported {
 		out.Exports = []*tarnv1.ReportedExport{{Path: h.id + ":/" + a.GetReplicaId(), MountOptions: proto.String("vers=3")}}
 	}
 	for _, s := range a.GetSnapshots() {
