@@ -127,6 +127,8 @@ func (tx *txn) applyReplica(cmd *raftv1.Command) (proto.Message, *Error) {
 		return answer(tx.resetReplicaState(v.ResetReplicaState))
 	case *raftv1.Command_PromoteReplica:
 		return answer(tx.promoteReplica(v.PromoteReplica, cmd.GetActor()))
+	case *raftv1.Command_BeginPromotion:
+		return answer(tx.beginPromotion(v.BeginPromotion))
 	case *raftv1.Command_PurgeUnknownReplica:
 		return answer(tx.purgeUnknown(v.PurgeUnknownReplica))
 	case *raftv1.Command_DismissUnknownReplica:

@@ -3,6 +3,7 @@ package raftfsm
 import (
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	raftv1 "tarn/proto/tarn/raft/v1"
@@ -57,6 +58,39 @@ func (tx *txn) prepare(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.PromoteRepl
 	}
 	next.Fencing.Preparing = p
 	tx.saveShare(s, next)
+}
+
+// Beginning returns the command that stops the owner for the promotion that a share has
+// prepared. wait is how long the owner may take, and may be nil.
+func (s *state) Beginning(share *tarnv1.Share, wait *durationpb.Duration) *raftv1.Command {
+	if s.minVersion < Version7 {
+		return &raftv1.Command{Verb: &raftv1.Command_PromoteReplica{PromoteReplica: atOnce(share, wait)}}
+	}
+	return &raftv1.Command{Verb: &raftv1.Command_BeginPromotion{BeginPromotion: &raftv1.BeginPromotion{
+		ShareId: share.GetId(), OpId: preparing(share).GetOpId(), Wait: wait,
+	}}}
+}
+
+// atOnce is the prepared promotion as a request that does not catch up first.
+func atOnce(s *tarnv1.Share, wait *durationpb.Duration) *raftv1.PromoteReplica {
+	p := preparing(s)
+	return &raftv1.PromoteReplica{
+		Id: p.GetTargetReplicaId(), OpId: p.GetOpId(), Mode: tarnv1.PromotionMode_PROMOTION_MODE_PLANNED,
+		ExpectedEpoch: s.GetFencing().GetEpoch(), AllowOutOfSync: p.GetAllowOutOfSync(), Wait: wait,
+	}
+}
+
+// beginPromotion stops the owner for the prepared promotion, and for no other. The rules of a
+// request are checked again, because the share has gone on meanwhile.
+func (tx *txn) beginPromotion(c *raftv1.BeginPromotion) (*tarnv1.Replica, *Error) {
+	s, ok := tx.s.Share(c.GetShareId())
+	if !ok {
+		return nil, missing("share_id", "share", c.GetShareId())
+	}
+	if p := preparing(s); p == nil || p.GetOpId() != c.GetOpId() {
+		return nil, refuse(FailedPrecondition, "op_id", "promotion %q is not being prepared on the share", c.GetOpId())
+	}
+	return tx.promoteReplica(atOnce(s, c.GetWait()), "")
 }
 
 // longestWait is how long a planned promotion may be given.

@@ -16,7 +16,7 @@ func prepareOf(replica, op string) *raftv1.PromoteReplica {
 	return &raftv1.PromoteReplica{Id: replica, OpId: op, Mode: planned, ExpectedEpoch: 1, CatchUp: true}
 }
 
-// began is the same command as the leader repeats it.
+// began is the same command as a leader repeats it at Version6.
 func began(c *raftv1.PromoteReplica) *raftv1.PromoteReplica {
 	next := proto.CloneOf(c)
 	next.CatchUp = false
@@ -41,7 +41,7 @@ func TestPreparedPromotion(t *testing.T) {
 	n.refused(FailedPrecondition, "id", prepareOf("s-r2", "other"))
 	n.refused(FailedPrecondition, "id", began(prepareOf("s-r2", "other")))
 	n.refused(FailedPrecondition, "op_id", prepareOf("s-r1", "op"))
-	n.do(began(prepareOf("s-r2", "op")))
+	n.do(n.f.View().Beginning(s, nil).GetPromoteReplica())
 	n.do(began(prepareOf("s-r2", "op")))
 	n.do(prepareOf("s-r2", "op")) // late
 	s = n.getShare("s")
@@ -152,4 +152,27 @@ func TestTimesWaitForTheirVersion(t *testing.T) {
 	if until := preparing(n.getShare("s")).GetUntil(); until != nil {
 		t.Errorf("kept %v", until)
 	}
+}
+
+// TestLateBeginningStopsNobody: the leader's command arrives when its promotion is forgotten.
+func TestLateBeginningStopsNobody(t *testing.T) {
+	n := world(t)
+	n.do(&raftv1.SetCommandVersion{Version: Version7})
+	n.replicated("s", "readable")
+	var late []*raftv1.BeginPromotion
+	for _, op := range []string{"first", "second"} {
+		n.do(prepareOf("s-r2", op))
+		late = append(late, n.f.View().Beginning(n.getShare("s"), nil).GetBeginPromotion())
+		n.do(&raftv1.CancelPromotion{ShareId: "s", OpId: op})
+	}
+	for _, c := range late {
+		n.refused(FailedPrecondition, "op_id", c)
+	}
+	n.do(prepareOf("s-r2", "third"))
+	n.refused(FailedPrecondition, "op_id", late[0])
+	n.do(n.f.View().Beginning(n.getShare("s"), durationpb.New(time.Minute)).GetBeginPromotion())
+	if f := n.getShare("s").GetFencing(); f.GetOpId() != "third" || f.GetTargetReplicaId() != "s-r2" || f.GetQuiesceUntil() == nil {
+		t.Errorf("begun: %v", f)
+	}
+	checkInvariants(t, n.f.View())
 }

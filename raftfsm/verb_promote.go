@@ -20,8 +20,7 @@ const (
 	fsidKeep         = "keep"
 )
 
-// promoteReplica begins a promotion: from its commit on nobody may write until a
-// proof and an Activate, or a cancel, commits the next epoch.
+// promoteReplica notes that a promotion is wanted. One that is not to catch up first begins at once.
 func (tx *txn) promoteReplica(c *raftv1.PromoteReplica, actor string) (*tarnv1.Replica, *Error) {
 	r, ok := tx.s.Replica(c.GetId())
 	if !ok {
@@ -50,6 +49,12 @@ func (tx *txn) promoteReplica(c *raftv1.PromoteReplica, actor string) (*tarnv1.R
 		tx.prepare(s, r, c, actor)
 		return r, nil
 	}
+	return tx.stopOwner(s, r, c, actor), nil
+}
+
+// stopOwner begins a promotion: from its commit on nobody may write until a proof and an
+// Activate, or a cancel, commits the next epoch.
+func (tx *txn) stopOwner(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.PromoteReplica, actor string) *tarnv1.Replica {
 	next := changeShare(s)
 	f := next.GetFencing()
 	f.Preparing = nil
@@ -66,7 +71,7 @@ func (tx *txn) promoteReplica(c *raftv1.PromoteReplica, actor string) (*tarnv1.R
 		carryConsent(f, preparing(s))
 	}
 	tx.saveShare(s, next)
-	return tx.setStatus(r, tarnv1.Status_STATUS_REPLICATION_CHANGE), nil
+	return tx.setStatus(r, tarnv1.Status_STATUS_REPLICATION_CHANGE)
 }
 
 // clearProgress forgets what belongs to one promotion only.

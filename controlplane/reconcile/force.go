@@ -42,7 +42,7 @@ func (r *round) prepareForced(s *shareFacts, target *tarnv1.Replica) (due bool) 
 		return true
 	case expired, r.stuck(target, p):
 		// The owner is heard of: it stops and sends the rest, however much that is.
-		r.begin(s, target)
+		r.begin(s)
 		return true
 	}
 	return false
@@ -55,7 +55,7 @@ func (r *round) takeOver(s *shareFacts, target *tarnv1.Replica) {
 		r.cancel(s, p.GetOpId(), target.GetId(), "it "+o.text, " "+o.advice(target.GetId(), ""))
 		return
 	}
-	r.begin(s, target)
+	r.begin(s)
 }
 
 // needsAttestation reports that only a person can say that the owner does not write, and that

@@ -170,8 +170,9 @@ func (l *Loop) note(cmd *raftv1.Command, result *raftfsm.Result) {
 		return
 	}
 	switch v := cmd.GetVerb().(type) {
-	case *raftv1.Command_PromoteReplica:
-		l.cfg.Policy.Watch(l.cfg.Soft, l.cfg.State.View(), v.PromoteReplica.GetId())
+	case *raftv1.Command_PromoteReplica, *raftv1.Command_BeginPromotion:
+		target, _ := result.Record.(*tarnv1.Replica)
+		l.cfg.Policy.Watch(l.cfg.Soft, l.cfg.State.View(), target.GetId())
 	case *raftv1.Command_CancelPromotion:
 		l.cfg.Soft.Forget(v.CancelPromotion.GetOpId())
 	case *raftv1.Command_Activate:

@@ -75,6 +75,8 @@ func subject(cmd *raftv1.Command) string {
 	case *raftv1.Command_PromoteReplica:
 		p := v.PromoteReplica
 		return fmt.Sprintf("promote replica %s epoch %d, prepare %v, last resort %v", p.GetId(), p.GetExpectedEpoch(), p.GetCatchUp(), p.GetLastResort())
+	case *raftv1.Command_BeginPromotion:
+		return fmt.Sprintf("begin promotion %s of share %s", v.BeginPromotion.GetOpId(), v.BeginPromotion.GetShareId())
 	case *raftv1.Command_DeleteReplica:
 		return fmt.Sprintf("delete replica %s revision %d", v.DeleteReplica.GetId(), v.DeleteReplica.GetExpectedRevision())
 	}

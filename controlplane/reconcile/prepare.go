@@ -7,7 +7,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/controlplane/assignment"
-	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -41,7 +40,7 @@ func (r *round) prepare(s *shareFacts) {
 	case r.prepareForced(s, target):
 	case r.ready(s, target):
 		if r.turn(s) {
-			r.begin(s, target)
+			r.begin(s)
 		}
 	case r.timeUp(s):
 		r.cancelLate(s, target)
@@ -59,14 +58,10 @@ func (r *round) cancelLate(s *shareFacts, target *tarnv1.Replica) {
 }
 
 // begin has the owner stop.
-func (r *round) begin(s *shareFacts, target *tarnv1.Replica) {
-	p := s.fencing.GetPreparing()
+func (r *round) begin(s *shareFacts) {
 	owner, _ := r.view.Replica(s.owner())
 	r.moving().stopping[owner.GetHostId()]++
-	r.propose(&raftv1.Command{Verb: &raftv1.Command_PromoteReplica{PromoteReplica: &raftv1.PromoteReplica{
-		Id: target.GetId(), OpId: p.GetOpId(), Mode: tarnv1.PromotionMode_PROMOTION_MODE_PLANNED,
-		ExpectedEpoch: s.fencing.GetEpoch(), AllowOutOfSync: p.GetAllowOutOfSync(), Wait: r.stopTime(s),
-	}}})
+	r.propose(r.view.Beginning(s.Share, r.stopTime(s)))
 }
 
 // adviceOnLag is what can be done about a target that does not catch up.

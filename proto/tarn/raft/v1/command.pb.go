@@ -80,6 +80,7 @@ type Command struct {
 	//	*Command_UnmanageShare
 	//	*Command_UnmanageSnapshot
 	//	*Command_Transitions
+	//	*Command_BeginPromotion
 	//	*Command_CommitDemotion
 	//	*Command_CommitSeal
 	//	*Command_CommitProof
@@ -510,6 +511,15 @@ func (x *Command) GetTransitions() *Transitions {
 	return nil
 }
 
+func (x *Command) GetBeginPromotion() *BeginPromotion {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_BeginPromotion); ok {
+			return x.BeginPromotion
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetCommitDemotion() *CommitDemotion {
 	if x != nil {
 		if x, ok := x.Verb.(*Command_CommitDemotion); ok {
@@ -885,6 +895,10 @@ type Command_Transitions struct {
 	Transitions *Transitions `protobuf:"bytes,50,opt,name=transitions,proto3,oneof"`
 }
 
+type Command_BeginPromotion struct {
+	BeginPromotion *BeginPromotion `protobuf:"bytes,55,opt,name=begin_promotion,json=beginPromotion,proto3,oneof"`
+}
+
 type Command_CommitDemotion struct {
 	CommitDemotion *CommitDemotion `protobuf:"bytes,51,opt,name=commit_demotion,json=commitDemotion,proto3,oneof"`
 }
@@ -1058,6 +1072,8 @@ func (*Command_UnmanageShare) isCommand_Verb() {}
 func (*Command_UnmanageSnapshot) isCommand_Verb() {}
 
 func (*Command_Transitions) isCommand_Verb() {}
+
+func (*Command_BeginPromotion) isCommand_Verb() {}
 
 func (*Command_CommitDemotion) isCommand_Verb() {}
 
@@ -2575,7 +2591,7 @@ func (x *UnmanageReplica) GetExpectedRevision() uint64 {
 	return 0
 }
 
-// PromoteReplica commits FENCING(epoch, mode, target) if the share is ACTIVE under expected_epoch.
+// PromoteReplica asks for a promotion of a share that is ACTIVE under expected_epoch.
 type PromoteReplica struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2589,9 +2605,9 @@ type PromoteReplica struct {
 	Automatic bool `protobuf:"varint,7,opt,name=automatic,proto3" json:"automatic,omitempty"`
 	// Who vouches that the owner's host is off, and why. Only forced; by an operator.
 	Attestation string `protobuf:"bytes,8,opt,name=attestation,proto3" json:"attestation,omitempty"`
-	// Prepare it, and stop nothing before the leader repeats the command without this. From
-	// command version 6 on; with mode forced from 7 on: it begins as a planned one that
-	// carries the consent.
+	// Prepare it, and stop nothing before BeginPromotion. Without this the owner is stopped at
+	// once. From command version 6 on; with mode forced from 7 on: it begins as a planned one
+	// that carries the consent.
 	CatchUp bool `protobuf:"varint,9,opt,name=catch_up,json=catchUp,proto3" json:"catch_up,omitempty"`
 	// Only forced: nothing may be lost before another actor has sent the same. From
 	// command version 6 on.
@@ -2721,6 +2737,69 @@ func (x *PromoteReplica) GetLastResort() bool {
 	return false
 }
 
+// BeginPromotion stops the owner for the promotion that is prepared: it commits
+// FENCING(epoch, planned, target). From command version 7 on.
+type BeginPromotion struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	ShareId string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
+	OpId    string                 `protobuf:"bytes,2,opt,name=op_id,json=opId,proto3" json:"op_id,omitempty"`
+	// How long the owner may take to stop; absent: the leader's own measure.
+	Wait          *durationpb.Duration `protobuf:"bytes,3,opt,name=wait,proto3" json:"wait,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BeginPromotion) Reset() {
+	*x = BeginPromotion{}
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BeginPromotion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BeginPromotion) ProtoMessage() {}
+
+func (x *BeginPromotion) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BeginPromotion.ProtoReflect.Descriptor instead.
+func (*BeginPromotion) Descriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *BeginPromotion) GetShareId() string {
+	if x != nil {
+		return x.ShareId
+	}
+	return ""
+}
+
+func (x *BeginPromotion) GetOpId() string {
+	if x != nil {
+		return x.OpId
+	}
+	return ""
+}
+
+func (x *BeginPromotion) GetWait() *durationpb.Duration {
+	if x != nil {
+		return x.Wait
+	}
+	return nil
+}
+
 // CancelPromotion gives the share back to its owner under epoch+1, while no proof is committed.
 type CancelPromotion struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -2735,7 +2814,7 @@ type CancelPromotion struct {
 
 func (x *CancelPromotion) Reset() {
 	*x = CancelPromotion{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[22]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2747,7 +2826,7 @@ func (x *CancelPromotion) String() string {
 func (*CancelPromotion) ProtoMessage() {}
 
 func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[22]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2760,7 +2839,7 @@ func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelPromotion.ProtoReflect.Descriptor instead.
 func (*CancelPromotion) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{22}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *CancelPromotion) GetShareId() string {
@@ -2793,7 +2872,7 @@ type ResyncReplica struct {
 
 func (x *ResyncReplica) Reset() {
 	*x = ResyncReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[23]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2805,7 +2884,7 @@ func (x *ResyncReplica) String() string {
 func (*ResyncReplica) ProtoMessage() {}
 
 func (x *ResyncReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[23]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2818,7 +2897,7 @@ func (x *ResyncReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncReplica.ProtoReflect.Descriptor instead.
 func (*ResyncReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{23}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ResyncReplica) GetId() string {
@@ -2838,7 +2917,7 @@ type ResetReplicaStatus struct {
 
 func (x *ResetReplicaStatus) Reset() {
 	*x = ResetReplicaStatus{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[24]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2850,7 +2929,7 @@ func (x *ResetReplicaStatus) String() string {
 func (*ResetReplicaStatus) ProtoMessage() {}
 
 func (x *ResetReplicaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[24]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2863,7 +2942,7 @@ func (x *ResetReplicaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetReplicaStatus.ProtoReflect.Descriptor instead.
 func (*ResetReplicaStatus) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{24}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ResetReplicaStatus) GetId() string {
@@ -2890,7 +2969,7 @@ type ResetReplicaState struct {
 
 func (x *ResetReplicaState) Reset() {
 	*x = ResetReplicaState{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[25]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2902,7 +2981,7 @@ func (x *ResetReplicaState) String() string {
 func (*ResetReplicaState) ProtoMessage() {}
 
 func (x *ResetReplicaState) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[25]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2915,7 +2994,7 @@ func (x *ResetReplicaState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetReplicaState.ProtoReflect.Descriptor instead.
 func (*ResetReplicaState) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{25}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ResetReplicaState) GetId() string {
@@ -2943,7 +3022,7 @@ type CreateSnapshot struct {
 
 func (x *CreateSnapshot) Reset() {
 	*x = CreateSnapshot{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[26]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2955,7 +3034,7 @@ func (x *CreateSnapshot) String() string {
 func (*CreateSnapshot) ProtoMessage() {}
 
 func (x *CreateSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[26]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2968,7 +3047,7 @@ func (x *CreateSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSnapshot.ProtoReflect.Descriptor instead.
 func (*CreateSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{26}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CreateSnapshot) GetSnapshot() *v1.Snapshot {
@@ -2999,7 +3078,7 @@ type UpdateSnapshot struct {
 
 func (x *UpdateSnapshot) Reset() {
 	*x = UpdateSnapshot{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[27]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3011,7 +3090,7 @@ func (x *UpdateSnapshot) String() string {
 func (*UpdateSnapshot) ProtoMessage() {}
 
 func (x *UpdateSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[27]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3024,7 +3103,7 @@ func (x *UpdateSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSnapshot.ProtoReflect.Descriptor instead.
 func (*UpdateSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{27}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *UpdateSnapshot) GetId() string {
@@ -3072,7 +3151,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[28]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3084,7 +3163,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[28]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3097,7 +3176,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{28}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DeleteSnapshot) GetId() string {
@@ -3125,7 +3204,7 @@ type UnmanageSnapshot struct {
 
 func (x *UnmanageSnapshot) Reset() {
 	*x = UnmanageSnapshot{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[29]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3137,7 +3216,7 @@ func (x *UnmanageSnapshot) String() string {
 func (*UnmanageSnapshot) ProtoMessage() {}
 
 func (x *UnmanageSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[29]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3150,7 +3229,7 @@ func (x *UnmanageSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmanageSnapshot.ProtoReflect.Descriptor instead.
 func (*UnmanageSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{29}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *UnmanageSnapshot) GetId() string {
@@ -3177,7 +3256,7 @@ type ResetSnapshotStatus struct {
 
 func (x *ResetSnapshotStatus) Reset() {
 	*x = ResetSnapshotStatus{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[30]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3189,7 +3268,7 @@ func (x *ResetSnapshotStatus) String() string {
 func (*ResetSnapshotStatus) ProtoMessage() {}
 
 func (x *ResetSnapshotStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[30]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3202,7 +3281,7 @@ func (x *ResetSnapshotStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetSnapshotStatus.ProtoReflect.Descriptor instead.
 func (*ResetSnapshotStatus) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{30}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ResetSnapshotStatus) GetId() string {
@@ -3230,7 +3309,7 @@ type AllowAccess struct {
 
 func (x *AllowAccess) Reset() {
 	*x = AllowAccess{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[31]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3242,7 +3321,7 @@ func (x *AllowAccess) String() string {
 func (*AllowAccess) ProtoMessage() {}
 
 func (x *AllowAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[31]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3255,7 +3334,7 @@ func (x *AllowAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowAccess.ProtoReflect.Descriptor instead.
 func (*AllowAccess) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{31}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *AllowAccess) GetAccessRule() *v1.AccessRule {
@@ -3285,7 +3364,7 @@ type UpdateAccess struct {
 
 func (x *UpdateAccess) Reset() {
 	*x = UpdateAccess{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[32]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3297,7 +3376,7 @@ func (x *UpdateAccess) String() string {
 func (*UpdateAccess) ProtoMessage() {}
 
 func (x *UpdateAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[32]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3310,7 +3389,7 @@ func (x *UpdateAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateAccess.ProtoReflect.Descriptor instead.
 func (*UpdateAccess) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{32}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *UpdateAccess) GetId() string {
@@ -3343,7 +3422,7 @@ type DenyAccess struct {
 
 func (x *DenyAccess) Reset() {
 	*x = DenyAccess{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[33]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3355,7 +3434,7 @@ func (x *DenyAccess) String() string {
 func (*DenyAccess) ProtoMessage() {}
 
 func (x *DenyAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[33]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3368,7 +3447,7 @@ func (x *DenyAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DenyAccess.ProtoReflect.Descriptor instead.
 func (*DenyAccess) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{33}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DenyAccess) GetId() string {
@@ -3388,7 +3467,7 @@ type CreateLock struct {
 
 func (x *CreateLock) Reset() {
 	*x = CreateLock{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[34]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3400,7 +3479,7 @@ func (x *CreateLock) String() string {
 func (*CreateLock) ProtoMessage() {}
 
 func (x *CreateLock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[34]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3413,7 +3492,7 @@ func (x *CreateLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLock.ProtoReflect.Descriptor instead.
 func (*CreateLock) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{34}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CreateLock) GetLock() *v1.Lock {
@@ -3435,7 +3514,7 @@ type UpdateLock struct {
 
 func (x *UpdateLock) Reset() {
 	*x = UpdateLock{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[35]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3447,7 +3526,7 @@ func (x *UpdateLock) String() string {
 func (*UpdateLock) ProtoMessage() {}
 
 func (x *UpdateLock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[35]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3460,7 +3539,7 @@ func (x *UpdateLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateLock.ProtoReflect.Descriptor instead.
 func (*UpdateLock) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{35}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *UpdateLock) GetId() string {
@@ -3493,7 +3572,7 @@ type DeleteLock struct {
 
 func (x *DeleteLock) Reset() {
 	*x = DeleteLock{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[36]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3505,7 +3584,7 @@ func (x *DeleteLock) String() string {
 func (*DeleteLock) ProtoMessage() {}
 
 func (x *DeleteLock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[36]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3518,7 +3597,7 @@ func (x *DeleteLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteLock.ProtoReflect.Descriptor instead.
 func (*DeleteLock) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{36}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *DeleteLock) GetId() string {
@@ -3537,7 +3616,7 @@ type PutQuota struct {
 
 func (x *PutQuota) Reset() {
 	*x = PutQuota{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[37]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3549,7 +3628,7 @@ func (x *PutQuota) String() string {
 func (*PutQuota) ProtoMessage() {}
 
 func (x *PutQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[37]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3562,7 +3641,7 @@ func (x *PutQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutQuota.ProtoReflect.Descriptor instead.
 func (*PutQuota) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{37}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *PutQuota) GetLimits() *v1.QuotaLimits {
@@ -3583,7 +3662,7 @@ type ResetQuota struct {
 
 func (x *ResetQuota) Reset() {
 	*x = ResetQuota{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[38]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3595,7 +3674,7 @@ func (x *ResetQuota) String() string {
 func (*ResetQuota) ProtoMessage() {}
 
 func (x *ResetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[38]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3608,7 +3687,7 @@ func (x *ResetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetQuota.ProtoReflect.Descriptor instead.
 func (*ResetQuota) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{38}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ResetQuota) GetProjectId() string {
@@ -3641,7 +3720,7 @@ type DeleteMessage struct {
 
 func (x *DeleteMessage) Reset() {
 	*x = DeleteMessage{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[39]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3653,7 +3732,7 @@ func (x *DeleteMessage) String() string {
 func (*DeleteMessage) ProtoMessage() {}
 
 func (x *DeleteMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[39]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3666,7 +3745,7 @@ func (x *DeleteMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMessage.ProtoReflect.Descriptor instead.
 func (*DeleteMessage) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{39}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *DeleteMessage) GetId() string {
@@ -3685,7 +3764,7 @@ type RegisterHost struct {
 
 func (x *RegisterHost) Reset() {
 	*x = RegisterHost{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[40]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3697,7 +3776,7 @@ func (x *RegisterHost) String() string {
 func (*RegisterHost) ProtoMessage() {}
 
 func (x *RegisterHost) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[40]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3710,7 +3789,7 @@ func (x *RegisterHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterHost.ProtoReflect.Descriptor instead.
 func (*RegisterHost) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{40}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RegisterHost) GetHost() *v1.Host {
@@ -3731,7 +3810,7 @@ type SetHostAdminState struct {
 
 func (x *SetHostAdminState) Reset() {
 	*x = SetHostAdminState{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[41]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3743,7 +3822,7 @@ func (x *SetHostAdminState) String() string {
 func (*SetHostAdminState) ProtoMessage() {}
 
 func (x *SetHostAdminState) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[41]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3756,7 +3835,7 @@ func (x *SetHostAdminState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetHostAdminState.ProtoReflect.Descriptor instead.
 func (*SetHostAdminState) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{41}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *SetHostAdminState) GetId() string {
@@ -3789,7 +3868,7 @@ type RemoveHost struct {
 
 func (x *RemoveHost) Reset() {
 	*x = RemoveHost{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[42]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3801,7 +3880,7 @@ func (x *RemoveHost) String() string {
 func (*RemoveHost) ProtoMessage() {}
 
 func (x *RemoveHost) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[42]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3814,7 +3893,7 @@ func (x *RemoveHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveHost.ProtoReflect.Descriptor instead.
 func (*RemoveHost) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{42}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RemoveHost) GetId() string {
@@ -3835,7 +3914,7 @@ type PurgeDivergentCopy struct {
 
 func (x *PurgeDivergentCopy) Reset() {
 	*x = PurgeDivergentCopy{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[43]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3847,7 +3926,7 @@ func (x *PurgeDivergentCopy) String() string {
 func (*PurgeDivergentCopy) ProtoMessage() {}
 
 func (x *PurgeDivergentCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[43]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3860,7 +3939,7 @@ func (x *PurgeDivergentCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDivergentCopy.ProtoReflect.Descriptor instead.
 func (*PurgeDivergentCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{43}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *PurgeDivergentCopy) GetOrder() *v1.PurgeOrder {
@@ -3892,7 +3971,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[44]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3904,7 +3983,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[44]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3917,7 +3996,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{44}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *JoinToken) GetHash() string {
@@ -4001,7 +4080,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4013,7 +4092,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4026,7 +4105,7 @@ func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeJoinToken.ProtoReflect.Descriptor instead.
 func (*RevokeJoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{45}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RevokeJoinToken) GetHash() string {
@@ -4054,7 +4133,7 @@ type UserRecord struct {
 
 func (x *UserRecord) Reset() {
 	*x = UserRecord{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4066,7 +4145,7 @@ func (x *UserRecord) String() string {
 func (*UserRecord) ProtoMessage() {}
 
 func (x *UserRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4079,7 +4158,7 @@ func (x *UserRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserRecord.ProtoReflect.Descriptor instead.
 func (*UserRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{46}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *UserRecord) GetUser() *v1.User {
@@ -4109,7 +4188,7 @@ type PutUser struct {
 
 func (x *PutUser) Reset() {
 	*x = PutUser{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4121,7 +4200,7 @@ func (x *PutUser) String() string {
 func (*PutUser) ProtoMessage() {}
 
 func (x *PutUser) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4134,7 +4213,7 @@ func (x *PutUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutUser.ProtoReflect.Descriptor instead.
 func (*PutUser) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{47}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *PutUser) GetUser() *v1.User {
@@ -4170,7 +4249,7 @@ type RevokeUser struct {
 
 func (x *RevokeUser) Reset() {
 	*x = RevokeUser{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4182,7 +4261,7 @@ func (x *RevokeUser) String() string {
 func (*RevokeUser) ProtoMessage() {}
 
 func (x *RevokeUser) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4195,7 +4274,7 @@ func (x *RevokeUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeUser.ProtoReflect.Descriptor instead.
 func (*RevokeUser) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{48}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *RevokeUser) GetId() string {
@@ -4228,7 +4307,7 @@ type PutJoinToken struct {
 
 func (x *PutJoinToken) Reset() {
 	*x = PutJoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4240,7 +4319,7 @@ func (x *PutJoinToken) String() string {
 func (*PutJoinToken) ProtoMessage() {}
 
 func (x *PutJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4253,7 +4332,7 @@ func (x *PutJoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutJoinToken.ProtoReflect.Descriptor instead.
 func (*PutJoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{49}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *PutJoinToken) GetToken() *JoinToken {
@@ -4274,7 +4353,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4286,7 +4365,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4299,7 +4378,7 @@ func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseJoinToken.ProtoReflect.Descriptor instead.
 func (*UseJoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{50}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *UseJoinToken) GetHash() string {
@@ -4341,7 +4420,7 @@ type Transitions struct {
 
 func (x *Transitions) Reset() {
 	*x = Transitions{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4353,7 +4432,7 @@ func (x *Transitions) String() string {
 func (*Transitions) ProtoMessage() {}
 
 func (x *Transitions) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4366,7 +4445,7 @@ func (x *Transitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transitions.ProtoReflect.Descriptor instead.
 func (*Transitions) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{51}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Transitions) GetReplicas() []*ReplicaTransition {
@@ -4446,7 +4525,7 @@ type ReplicaTransition struct {
 
 func (x *ReplicaTransition) Reset() {
 	*x = ReplicaTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4458,7 +4537,7 @@ func (x *ReplicaTransition) String() string {
 func (*ReplicaTransition) ProtoMessage() {}
 
 func (x *ReplicaTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4471,7 +4550,7 @@ func (x *ReplicaTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaTransition.ProtoReflect.Descriptor instead.
 func (*ReplicaTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{52}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ReplicaTransition) GetId() string {
@@ -4610,7 +4689,7 @@ type SnapshotTransition struct {
 
 func (x *SnapshotTransition) Reset() {
 	*x = SnapshotTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4622,7 +4701,7 @@ func (x *SnapshotTransition) String() string {
 func (*SnapshotTransition) ProtoMessage() {}
 
 func (x *SnapshotTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4635,7 +4714,7 @@ func (x *SnapshotTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotTransition.ProtoReflect.Descriptor instead.
 func (*SnapshotTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{53}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *SnapshotTransition) GetSnapshotId() string {
@@ -4699,7 +4778,7 @@ type HostTransition struct {
 
 func (x *HostTransition) Reset() {
 	*x = HostTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4711,7 +4790,7 @@ func (x *HostTransition) String() string {
 func (*HostTransition) ProtoMessage() {}
 
 func (x *HostTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4724,7 +4803,7 @@ func (x *HostTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostTransition.ProtoReflect.Descriptor instead.
 func (*HostTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{54}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *HostTransition) GetId() string {
@@ -4759,7 +4838,7 @@ type PurgeTransition struct {
 
 func (x *PurgeTransition) Reset() {
 	*x = PurgeTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4771,7 +4850,7 @@ func (x *PurgeTransition) String() string {
 func (*PurgeTransition) ProtoMessage() {}
 
 func (x *PurgeTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4784,7 +4863,7 @@ func (x *PurgeTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTransition.ProtoReflect.Descriptor instead.
 func (*PurgeTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{55}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *PurgeTransition) GetHostId() string {
@@ -4812,7 +4891,7 @@ type RemovalTransition struct {
 
 func (x *RemovalTransition) Reset() {
 	*x = RemovalTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4824,7 +4903,7 @@ func (x *RemovalTransition) String() string {
 func (*RemovalTransition) ProtoMessage() {}
 
 func (x *RemovalTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4837,7 +4916,7 @@ func (x *RemovalTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovalTransition.ProtoReflect.Descriptor instead.
 func (*RemovalTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{56}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *RemovalTransition) GetReplicaId() string {
@@ -4873,7 +4952,7 @@ type ShareTransition struct {
 
 func (x *ShareTransition) Reset() {
 	*x = ShareTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4885,7 +4964,7 @@ func (x *ShareTransition) String() string {
 func (*ShareTransition) ProtoMessage() {}
 
 func (x *ShareTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4898,7 +4977,7 @@ func (x *ShareTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareTransition.ProtoReflect.Descriptor instead.
 func (*ShareTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{57}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ShareTransition) GetId() string {
@@ -4984,7 +5063,7 @@ type FoundEpochs struct {
 
 func (x *FoundEpochs) Reset() {
 	*x = FoundEpochs{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4996,7 +5075,7 @@ func (x *FoundEpochs) String() string {
 func (*FoundEpochs) ProtoMessage() {}
 
 func (x *FoundEpochs) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5009,7 +5088,7 @@ func (x *FoundEpochs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundEpochs.ProtoReflect.Descriptor instead.
 func (*FoundEpochs) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{58}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *FoundEpochs) GetExpectedEpoch() uint64 {
@@ -5066,7 +5145,7 @@ type DismissUnknownReplica struct {
 
 func (x *DismissUnknownReplica) Reset() {
 	*x = DismissUnknownReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5078,7 +5157,7 @@ func (x *DismissUnknownReplica) String() string {
 func (*DismissUnknownReplica) ProtoMessage() {}
 
 func (x *DismissUnknownReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5091,7 +5170,7 @@ func (x *DismissUnknownReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DismissUnknownReplica.ProtoReflect.Descriptor instead.
 func (*DismissUnknownReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{59}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *DismissUnknownReplica) GetShareId() string {
@@ -5122,7 +5201,7 @@ type CommitDemotion struct {
 
 func (x *CommitDemotion) Reset() {
 	*x = CommitDemotion{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5134,7 +5213,7 @@ func (x *CommitDemotion) String() string {
 func (*CommitDemotion) ProtoMessage() {}
 
 func (x *CommitDemotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5147,7 +5226,7 @@ func (x *CommitDemotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitDemotion.ProtoReflect.Descriptor instead.
 func (*CommitDemotion) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{60}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *CommitDemotion) GetShareId() string {
@@ -5199,7 +5278,7 @@ type CommitSeal struct {
 
 func (x *CommitSeal) Reset() {
 	*x = CommitSeal{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5211,7 +5290,7 @@ func (x *CommitSeal) String() string {
 func (*CommitSeal) ProtoMessage() {}
 
 func (x *CommitSeal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5224,7 +5303,7 @@ func (x *CommitSeal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitSeal.ProtoReflect.Descriptor instead.
 func (*CommitSeal) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{61}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *CommitSeal) GetShareId() string {
@@ -5277,7 +5356,7 @@ type CommitProof struct {
 
 func (x *CommitProof) Reset() {
 	*x = CommitProof{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5289,7 +5368,7 @@ func (x *CommitProof) String() string {
 func (*CommitProof) ProtoMessage() {}
 
 func (x *CommitProof) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5302,7 +5381,7 @@ func (x *CommitProof) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitProof.ProtoReflect.Descriptor instead.
 func (*CommitProof) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{62}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *CommitProof) GetShareId() string {
@@ -5364,7 +5443,7 @@ type Activate struct {
 
 func (x *Activate) Reset() {
 	*x = Activate{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5376,7 +5455,7 @@ func (x *Activate) String() string {
 func (*Activate) ProtoMessage() {}
 
 func (x *Activate) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5389,7 +5468,7 @@ func (x *Activate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activate.ProtoReflect.Descriptor instead.
 func (*Activate) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{63}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Activate) GetShareId() string {
@@ -5439,7 +5518,7 @@ type AcknowledgeLoss struct {
 
 func (x *AcknowledgeLoss) Reset() {
 	*x = AcknowledgeLoss{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5451,7 +5530,7 @@ func (x *AcknowledgeLoss) String() string {
 func (*AcknowledgeLoss) ProtoMessage() {}
 
 func (x *AcknowledgeLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5464,7 +5543,7 @@ func (x *AcknowledgeLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeLoss.ProtoReflect.Descriptor instead.
 func (*AcknowledgeLoss) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{64}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *AcknowledgeLoss) GetShareId() string {
@@ -5491,7 +5570,7 @@ type CheckHash struct {
 
 func (x *CheckHash) Reset() {
 	*x = CheckHash{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5503,7 +5582,7 @@ func (x *CheckHash) String() string {
 func (*CheckHash) ProtoMessage() {}
 
 func (x *CheckHash) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5516,7 +5595,7 @@ func (x *CheckHash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckHash.ProtoReflect.Descriptor instead.
 func (*CheckHash) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{65}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *CheckHash) GetIndex() uint64 {
@@ -5542,7 +5621,7 @@ type InitCluster struct {
 
 func (x *InitCluster) Reset() {
 	*x = InitCluster{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5554,7 +5633,7 @@ func (x *InitCluster) String() string {
 func (*InitCluster) ProtoMessage() {}
 
 func (x *InitCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5567,7 +5646,7 @@ func (x *InitCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitCluster.ProtoReflect.Descriptor instead.
 func (*InitCluster) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{66}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *InitCluster) GetClusterId() string {
@@ -5587,7 +5666,7 @@ type SetCommandVersion struct {
 
 func (x *SetCommandVersion) Reset() {
 	*x = SetCommandVersion{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5599,7 +5678,7 @@ func (x *SetCommandVersion) String() string {
 func (*SetCommandVersion) ProtoMessage() {}
 
 func (x *SetCommandVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5612,7 +5691,7 @@ func (x *SetCommandVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCommandVersion.ProtoReflect.Descriptor instead.
 func (*SetCommandVersion) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{67}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *SetCommandVersion) GetVersion() uint32 {
@@ -5636,7 +5715,7 @@ type SetLeaseWait struct {
 
 func (x *SetLeaseWait) Reset() {
 	*x = SetLeaseWait{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5648,7 +5727,7 @@ func (x *SetLeaseWait) String() string {
 func (*SetLeaseWait) ProtoMessage() {}
 
 func (x *SetLeaseWait) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5661,7 +5740,7 @@ func (x *SetLeaseWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLeaseWait.ProtoReflect.Descriptor instead.
 func (*SetLeaseWait) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{68}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *SetLeaseWait) GetWait() *durationpb.Duration {
@@ -5694,7 +5773,7 @@ type SnapshotHeader struct {
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5706,7 +5785,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5719,7 +5798,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{69}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *SnapshotHeader) GetFormat() uint32 {
@@ -5800,7 +5879,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5812,7 +5891,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5825,7 +5904,7 @@ func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
 func (*SnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{70}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *SnapshotRecord) GetRecord() isSnapshotRecord_Record {
@@ -6121,7 +6200,7 @@ type KeptAudit struct {
 
 func (x *KeptAudit) Reset() {
 	*x = KeptAudit{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6133,7 +6212,7 @@ func (x *KeptAudit) String() string {
 func (*KeptAudit) ProtoMessage() {}
 
 func (x *KeptAudit) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6146,7 +6225,7 @@ func (x *KeptAudit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptAudit.ProtoReflect.Descriptor instead.
 func (*KeptAudit) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{71}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *KeptAudit) GetRecord() *v1.AuditRecord {
@@ -6174,7 +6253,7 @@ type PurgeUnknownReplica struct {
 
 func (x *PurgeUnknownReplica) Reset() {
 	*x = PurgeUnknownReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6186,7 +6265,7 @@ func (x *PurgeUnknownReplica) String() string {
 func (*PurgeUnknownReplica) ProtoMessage() {}
 
 func (x *PurgeUnknownReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6199,7 +6278,7 @@ func (x *PurgeUnknownReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeUnknownReplica.ProtoReflect.Descriptor instead.
 func (*PurgeUnknownReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{72}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *PurgeUnknownReplica) GetOrder() *v1.PurgeOrder {
@@ -6221,7 +6300,7 @@ type IsolationChange struct {
 
 func (x *IsolationChange) Reset() {
 	*x = IsolationChange{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6233,7 +6312,7 @@ func (x *IsolationChange) String() string {
 func (*IsolationChange) ProtoMessage() {}
 
 func (x *IsolationChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6246,7 +6325,7 @@ func (x *IsolationChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IsolationChange.ProtoReflect.Descriptor instead.
 func (*IsolationChange) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{73}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *IsolationChange) GetTo() v1.OnIsolation {
@@ -6279,7 +6358,7 @@ type DeleteNetwork struct {
 
 func (x *DeleteNetwork) Reset() {
 	*x = DeleteNetwork{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6291,7 +6370,7 @@ func (x *DeleteNetwork) String() string {
 func (*DeleteNetwork) ProtoMessage() {}
 
 func (x *DeleteNetwork) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6304,7 +6383,7 @@ func (x *DeleteNetwork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNetwork.ProtoReflect.Descriptor instead.
 func (*DeleteNetwork) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{74}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *DeleteNetwork) GetId() string {
@@ -6318,7 +6397,7 @@ var File_tarn_raft_v1_command_proto protoreflect.FileDescriptor
 
 const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16tarn/v1/networks.proto\x1a\x15tarn/v1/options.proto\x1a\x13tarn/v1/types.proto\"\xdf#\n" +
+	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16tarn/v1/networks.proto\x1a\x15tarn/v1/options.proto\x1a\x13tarn/v1/types.proto\"\xa8$\n" +
 	"\aCommand\x12;\n" +
 	"\vproposed_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"proposedAt\x12\x14\n" +
@@ -6369,6 +6448,7 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x0eunmanage_share\x18- \x01(\v2\x1b.tarn.raft.v1.UnmanageShareH\x00R\runmanageShare\x12M\n" +
 	"\x11unmanage_snapshot\x18. \x01(\v2\x1e.tarn.raft.v1.UnmanageSnapshotH\x00R\x10unmanageSnapshot\x12=\n" +
 	"\vtransitions\x182 \x01(\v2\x19.tarn.raft.v1.TransitionsH\x00R\vtransitions\x12G\n" +
+	"\x0fbegin_promotion\x187 \x01(\v2\x1c.tarn.raft.v1.BeginPromotionH\x00R\x0ebeginPromotion\x12G\n" +
 	"\x0fcommit_demotion\x183 \x01(\v2\x1c.tarn.raft.v1.CommitDemotionH\x00R\x0ecommitDemotion\x12;\n" +
 	"\vcommit_seal\x184 \x01(\v2\x18.tarn.raft.v1.CommitSealH\x00R\n" +
 	"commitSeal\x12>\n" +
@@ -6536,7 +6616,11 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	" \x01(\bR\x0esecondRequired\x12-\n" +
 	"\x04wait\x18\v \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12\x1f\n" +
 	"\vlast_resort\x18x \x01(\bR\n" +
-	"lastResort\"f\n" +
+	"lastResort\"o\n" +
+	"\x0eBeginPromotion\x12\x19\n" +
+	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x13\n" +
+	"\x05op_id\x18\x02 \x01(\tR\x04opId\x12-\n" +
+	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\"f\n" +
 	"\x0fCancelPromotion\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x13\n" +
 	"\x05op_id\x18\x02 \x01(\tR\x04opId\x12#\n" +
@@ -6833,7 +6917,7 @@ func file_tarn_raft_v1_command_proto_rawDescGZIP() []byte {
 	return file_tarn_raft_v1_command_proto_rawDescData
 }
 
-var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 79)
+var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
 var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*Command)(nil),               // 0: tarn.raft.v1.Command
 	(*RequestKey)(nil),            // 1: tarn.raft.v1.RequestKey
@@ -6857,102 +6941,103 @@ var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*DeleteReplica)(nil),         // 19: tarn.raft.v1.DeleteReplica
 	(*UnmanageReplica)(nil),       // 20: tarn.raft.v1.UnmanageReplica
 	(*PromoteReplica)(nil),        // 21: tarn.raft.v1.PromoteReplica
-	(*CancelPromotion)(nil),       // 22: tarn.raft.v1.CancelPromotion
-	(*ResyncReplica)(nil),         // 23: tarn.raft.v1.ResyncReplica
-	(*ResetReplicaStatus)(nil),    // 24: tarn.raft.v1.ResetReplicaStatus
-	(*ResetReplicaState)(nil),     // 25: tarn.raft.v1.ResetReplicaState
-	(*CreateSnapshot)(nil),        // 26: tarn.raft.v1.CreateSnapshot
-	(*UpdateSnapshot)(nil),        // 27: tarn.raft.v1.UpdateSnapshot
-	(*DeleteSnapshot)(nil),        // 28: tarn.raft.v1.DeleteSnapshot
-	(*UnmanageSnapshot)(nil),      // 29: tarn.raft.v1.UnmanageSnapshot
-	(*ResetSnapshotStatus)(nil),   // 30: tarn.raft.v1.ResetSnapshotStatus
-	(*AllowAccess)(nil),           // 31: tarn.raft.v1.AllowAccess
-	(*UpdateAccess)(nil),          // 32: tarn.raft.v1.UpdateAccess
-	(*DenyAccess)(nil),            // 33: tarn.raft.v1.DenyAccess
-	(*CreateLock)(nil),            // 34: tarn.raft.v1.CreateLock
-	(*UpdateLock)(nil),            // 35: tarn.raft.v1.UpdateLock
-	(*DeleteLock)(nil),            // 36: tarn.raft.v1.DeleteLock
-	(*PutQuota)(nil),              // 37: tarn.raft.v1.PutQuota
-	(*ResetQuota)(nil),            // 38: tarn.raft.v1.ResetQuota
-	(*DeleteMessage)(nil),         // 39: tarn.raft.v1.DeleteMessage
-	(*RegisterHost)(nil),          // 40: tarn.raft.v1.RegisterHost
-	(*SetHostAdminState)(nil),     // 41: tarn.raft.v1.SetHostAdminState
-	(*RemoveHost)(nil),            // 42: tarn.raft.v1.RemoveHost
-	(*PurgeDivergentCopy)(nil),    // 43: tarn.raft.v1.PurgeDivergentCopy
-	(*JoinToken)(nil),             // 44: tarn.raft.v1.JoinToken
-	(*RevokeJoinToken)(nil),       // 45: tarn.raft.v1.RevokeJoinToken
-	(*UserRecord)(nil),            // 46: tarn.raft.v1.UserRecord
-	(*PutUser)(nil),               // 47: tarn.raft.v1.PutUser
-	(*RevokeUser)(nil),            // 48: tarn.raft.v1.RevokeUser
-	(*PutJoinToken)(nil),          // 49: tarn.raft.v1.PutJoinToken
-	(*UseJoinToken)(nil),          // 50: tarn.raft.v1.UseJoinToken
-	(*Transitions)(nil),           // 51: tarn.raft.v1.Transitions
-	(*ReplicaTransition)(nil),     // 52: tarn.raft.v1.ReplicaTransition
-	(*SnapshotTransition)(nil),    // 53: tarn.raft.v1.SnapshotTransition
-	(*HostTransition)(nil),        // 54: tarn.raft.v1.HostTransition
-	(*PurgeTransition)(nil),       // 55: tarn.raft.v1.PurgeTransition
-	(*RemovalTransition)(nil),     // 56: tarn.raft.v1.RemovalTransition
-	(*ShareTransition)(nil),       // 57: tarn.raft.v1.ShareTransition
-	(*FoundEpochs)(nil),           // 58: tarn.raft.v1.FoundEpochs
-	(*DismissUnknownReplica)(nil), // 59: tarn.raft.v1.DismissUnknownReplica
-	(*CommitDemotion)(nil),        // 60: tarn.raft.v1.CommitDemotion
-	(*CommitSeal)(nil),            // 61: tarn.raft.v1.CommitSeal
-	(*CommitProof)(nil),           // 62: tarn.raft.v1.CommitProof
-	(*Activate)(nil),              // 63: tarn.raft.v1.Activate
-	(*AcknowledgeLoss)(nil),       // 64: tarn.raft.v1.AcknowledgeLoss
-	(*CheckHash)(nil),             // 65: tarn.raft.v1.CheckHash
-	(*InitCluster)(nil),           // 66: tarn.raft.v1.InitCluster
-	(*SetCommandVersion)(nil),     // 67: tarn.raft.v1.SetCommandVersion
-	(*SetLeaseWait)(nil),          // 68: tarn.raft.v1.SetLeaseWait
-	(*SnapshotHeader)(nil),        // 69: tarn.raft.v1.SnapshotHeader
-	(*SnapshotRecord)(nil),        // 70: tarn.raft.v1.SnapshotRecord
-	(*KeptAudit)(nil),             // 71: tarn.raft.v1.KeptAudit
-	(*PurgeUnknownReplica)(nil),   // 72: tarn.raft.v1.PurgeUnknownReplica
-	(*IsolationChange)(nil),       // 73: tarn.raft.v1.IsolationChange
-	(*DeleteNetwork)(nil),         // 74: tarn.raft.v1.DeleteNetwork
-	nil,                           // 75: tarn.raft.v1.UpdateShare.SetMetadataEntry
-	nil,                           // 76: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	nil,                           // 77: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	nil,                           // 78: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	(*timestamppb.Timestamp)(nil), // 79: google.protobuf.Timestamp
-	(*v1.AddressPool)(nil),        // 80: tarn.v1.AddressPool
-	(*v1.ShareNetwork)(nil),       // 81: tarn.v1.ShareNetwork
-	(*v1.ShareType)(nil),          // 82: tarn.v1.ShareType
-	(*v1.Share)(nil),              // 83: tarn.v1.Share
-	(*v1.Replica)(nil),            // 84: tarn.v1.Replica
-	(*v1.Snapshot)(nil),           // 85: tarn.v1.Snapshot
-	(*v1.AccessRule)(nil),         // 86: tarn.v1.AccessRule
-	(*v1.QuotaLimits)(nil),        // 87: tarn.v1.QuotaLimits
-	(*v1.Host)(nil),               // 88: tarn.v1.Host
-	(*v1.PurgeOrder)(nil),         // 89: tarn.v1.PurgeOrder
-	(*v1.User)(nil),               // 90: tarn.v1.User
-	(*v1.Lock)(nil),               // 91: tarn.v1.Lock
-	(*v1.QuotaExceeded)(nil),      // 92: tarn.v1.QuotaExceeded
-	(*durationpb.Duration)(nil),   // 93: google.protobuf.Duration
-	(v1.Status)(0),                // 94: tarn.v1.Status
-	(v1.PromotionMode)(0),         // 95: tarn.v1.PromotionMode
-	(*v1.Consent)(nil),            // 96: tarn.v1.Consent
-	(v1.ReplicaState)(0),          // 97: tarn.v1.ReplicaState
-	(*v1.MetadataChange)(nil),     // 98: tarn.v1.MetadataChange
-	(v1.AccessLevel)(0),           // 99: tarn.v1.AccessLevel
-	(v1.LockAction)(0),            // 100: tarn.v1.LockAction
-	(v1.HostAdminState)(0),        // 101: tarn.v1.HostAdminState
-	(*v1.UserMessage)(nil),        // 102: tarn.v1.UserMessage
-	(*v1.ExportLocation)(nil),     // 103: tarn.v1.ExportLocation
-	(*v1.RuleError)(nil),          // 104: tarn.v1.RuleError
-	(*v1.ReplicaError)(nil),       // 105: tarn.v1.ReplicaError
-	(*v1.DivergentCopy)(nil),      // 106: tarn.v1.DivergentCopy
-	(v1.HostState)(0),             // 107: tarn.v1.HostState
-	(*v1.UnknownReplica)(nil),     // 108: tarn.v1.UnknownReplica
-	(v1.FencingProof)(0),          // 109: tarn.v1.FencingProof
-	(*v1.LossReport)(nil),         // 110: tarn.v1.LossReport
-	(*v1.SnapshotInstance)(nil),   // 111: tarn.v1.SnapshotInstance
-	(*v1.AuditRecord)(nil),        // 112: tarn.v1.AuditRecord
-	(*v1.AuditLink)(nil),          // 113: tarn.v1.AuditLink
-	(v1.OnIsolation)(0),           // 114: tarn.v1.OnIsolation
+	(*BeginPromotion)(nil),        // 22: tarn.raft.v1.BeginPromotion
+	(*CancelPromotion)(nil),       // 23: tarn.raft.v1.CancelPromotion
+	(*ResyncReplica)(nil),         // 24: tarn.raft.v1.ResyncReplica
+	(*ResetReplicaStatus)(nil),    // 25: tarn.raft.v1.ResetReplicaStatus
+	(*ResetReplicaState)(nil),     // 26: tarn.raft.v1.ResetReplicaState
+	(*CreateSnapshot)(nil),        // 27: tarn.raft.v1.CreateSnapshot
+	(*UpdateSnapshot)(nil),        // 28: tarn.raft.v1.UpdateSnapshot
+	(*DeleteSnapshot)(nil),        // 29: tarn.raft.v1.DeleteSnapshot
+	(*UnmanageSnapshot)(nil),      // 30: tarn.raft.v1.UnmanageSnapshot
+	(*ResetSnapshotStatus)(nil),   // 31: tarn.raft.v1.ResetSnapshotStatus
+	(*AllowAccess)(nil),           // 32: tarn.raft.v1.AllowAccess
+	(*UpdateAccess)(nil),          // 33: tarn.raft.v1.UpdateAccess
+	(*DenyAccess)(nil),            // 34: tarn.raft.v1.DenyAccess
+	(*CreateLock)(nil),            // 35: tarn.raft.v1.CreateLock
+	(*UpdateLock)(nil),            // 36: tarn.raft.v1.UpdateLock
+	(*DeleteLock)(nil),            // 37: tarn.raft.v1.DeleteLock
+	(*PutQuota)(nil),              // 38: tarn.raft.v1.PutQuota
+	(*ResetQuota)(nil),            // 39: tarn.raft.v1.ResetQuota
+	(*DeleteMessage)(nil),         // 40: tarn.raft.v1.DeleteMessage
+	(*RegisterHost)(nil),          // 41: tarn.raft.v1.RegisterHost
+	(*SetHostAdminState)(nil),     // 42: tarn.raft.v1.SetHostAdminState
+	(*RemoveHost)(nil),            // 43: tarn.raft.v1.RemoveHost
+	(*PurgeDivergentCopy)(nil),    // 44: tarn.raft.v1.PurgeDivergentCopy
+	(*JoinToken)(nil),             // 45: tarn.raft.v1.JoinToken
+	(*RevokeJoinToken)(nil),       // 46: tarn.raft.v1.RevokeJoinToken
+	(*UserRecord)(nil),            // 47: tarn.raft.v1.UserRecord
+	(*PutUser)(nil),               // 48: tarn.raft.v1.PutUser
+	(*RevokeUser)(nil),            // 49: tarn.raft.v1.RevokeUser
+	(*PutJoinToken)(nil),          // 50: tarn.raft.v1.PutJoinToken
+	(*UseJoinToken)(nil),          // 51: tarn.raft.v1.UseJoinToken
+	(*Transitions)(nil),           // 52: tarn.raft.v1.Transitions
+	(*ReplicaTransition)(nil),     // 53: tarn.raft.v1.ReplicaTransition
+	(*SnapshotTransition)(nil),    // 54: tarn.raft.v1.SnapshotTransition
+	(*HostTransition)(nil),        // 55: tarn.raft.v1.HostTransition
+	(*PurgeTransition)(nil),       // 56: tarn.raft.v1.PurgeTransition
+	(*RemovalTransition)(nil),     // 57: tarn.raft.v1.RemovalTransition
+	(*ShareTransition)(nil),       // 58: tarn.raft.v1.ShareTransition
+	(*FoundEpochs)(nil),           // 59: tarn.raft.v1.FoundEpochs
+	(*DismissUnknownReplica)(nil), // 60: tarn.raft.v1.DismissUnknownReplica
+	(*CommitDemotion)(nil),        // 61: tarn.raft.v1.CommitDemotion
+	(*CommitSeal)(nil),            // 62: tarn.raft.v1.CommitSeal
+	(*CommitProof)(nil),           // 63: tarn.raft.v1.CommitProof
+	(*Activate)(nil),              // 64: tarn.raft.v1.Activate
+	(*AcknowledgeLoss)(nil),       // 65: tarn.raft.v1.AcknowledgeLoss
+	(*CheckHash)(nil),             // 66: tarn.raft.v1.CheckHash
+	(*InitCluster)(nil),           // 67: tarn.raft.v1.InitCluster
+	(*SetCommandVersion)(nil),     // 68: tarn.raft.v1.SetCommandVersion
+	(*SetLeaseWait)(nil),          // 69: tarn.raft.v1.SetLeaseWait
+	(*SnapshotHeader)(nil),        // 70: tarn.raft.v1.SnapshotHeader
+	(*SnapshotRecord)(nil),        // 71: tarn.raft.v1.SnapshotRecord
+	(*KeptAudit)(nil),             // 72: tarn.raft.v1.KeptAudit
+	(*PurgeUnknownReplica)(nil),   // 73: tarn.raft.v1.PurgeUnknownReplica
+	(*IsolationChange)(nil),       // 74: tarn.raft.v1.IsolationChange
+	(*DeleteNetwork)(nil),         // 75: tarn.raft.v1.DeleteNetwork
+	nil,                           // 76: tarn.raft.v1.UpdateShare.SetMetadataEntry
+	nil,                           // 77: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	nil,                           // 78: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	nil,                           // 79: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	(*timestamppb.Timestamp)(nil), // 80: google.protobuf.Timestamp
+	(*v1.AddressPool)(nil),        // 81: tarn.v1.AddressPool
+	(*v1.ShareNetwork)(nil),       // 82: tarn.v1.ShareNetwork
+	(*v1.ShareType)(nil),          // 83: tarn.v1.ShareType
+	(*v1.Share)(nil),              // 84: tarn.v1.Share
+	(*v1.Replica)(nil),            // 85: tarn.v1.Replica
+	(*v1.Snapshot)(nil),           // 86: tarn.v1.Snapshot
+	(*v1.AccessRule)(nil),         // 87: tarn.v1.AccessRule
+	(*v1.QuotaLimits)(nil),        // 88: tarn.v1.QuotaLimits
+	(*v1.Host)(nil),               // 89: tarn.v1.Host
+	(*v1.PurgeOrder)(nil),         // 90: tarn.v1.PurgeOrder
+	(*v1.User)(nil),               // 91: tarn.v1.User
+	(*v1.Lock)(nil),               // 92: tarn.v1.Lock
+	(*v1.QuotaExceeded)(nil),      // 93: tarn.v1.QuotaExceeded
+	(*durationpb.Duration)(nil),   // 94: google.protobuf.Duration
+	(v1.Status)(0),                // 95: tarn.v1.Status
+	(v1.PromotionMode)(0),         // 96: tarn.v1.PromotionMode
+	(*v1.Consent)(nil),            // 97: tarn.v1.Consent
+	(v1.ReplicaState)(0),          // 98: tarn.v1.ReplicaState
+	(*v1.MetadataChange)(nil),     // 99: tarn.v1.MetadataChange
+	(v1.AccessLevel)(0),           // 100: tarn.v1.AccessLevel
+	(v1.LockAction)(0),            // 101: tarn.v1.LockAction
+	(v1.HostAdminState)(0),        // 102: tarn.v1.HostAdminState
+	(*v1.UserMessage)(nil),        // 103: tarn.v1.UserMessage
+	(*v1.ExportLocation)(nil),     // 104: tarn.v1.ExportLocation
+	(*v1.RuleError)(nil),          // 105: tarn.v1.RuleError
+	(*v1.ReplicaError)(nil),       // 106: tarn.v1.ReplicaError
+	(*v1.DivergentCopy)(nil),      // 107: tarn.v1.DivergentCopy
+	(v1.HostState)(0),             // 108: tarn.v1.HostState
+	(*v1.UnknownReplica)(nil),     // 109: tarn.v1.UnknownReplica
+	(v1.FencingProof)(0),          // 110: tarn.v1.FencingProof
+	(*v1.LossReport)(nil),         // 111: tarn.v1.LossReport
+	(*v1.SnapshotInstance)(nil),   // 112: tarn.v1.SnapshotInstance
+	(*v1.AuditRecord)(nil),        // 113: tarn.v1.AuditRecord
+	(*v1.AuditLink)(nil),          // 114: tarn.v1.AuditLink
+	(v1.OnIsolation)(0),           // 115: tarn.v1.OnIsolation
 }
 var file_tarn_raft_v1_command_proto_depIdxs = []int32{
-	79,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
+	80,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
 	4,   // 1: tarn.raft.v1.Command.audit:type_name -> tarn.raft.v1.AuditNote
 	1,   // 2: tarn.raft.v1.Command.key:type_name -> tarn.raft.v1.RequestKey
 	5,   // 3: tarn.raft.v1.Command.put_share_type:type_name -> tarn.raft.v1.PutShareType
@@ -6966,161 +7051,163 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	18,  // 11: tarn.raft.v1.Command.update_replica_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata
 	19,  // 12: tarn.raft.v1.Command.delete_replica:type_name -> tarn.raft.v1.DeleteReplica
 	21,  // 13: tarn.raft.v1.Command.promote_replica:type_name -> tarn.raft.v1.PromoteReplica
-	22,  // 14: tarn.raft.v1.Command.cancel_promotion:type_name -> tarn.raft.v1.CancelPromotion
-	23,  // 15: tarn.raft.v1.Command.resync_replica:type_name -> tarn.raft.v1.ResyncReplica
-	24,  // 16: tarn.raft.v1.Command.reset_replica_status:type_name -> tarn.raft.v1.ResetReplicaStatus
-	25,  // 17: tarn.raft.v1.Command.reset_replica_state:type_name -> tarn.raft.v1.ResetReplicaState
-	26,  // 18: tarn.raft.v1.Command.create_snapshot:type_name -> tarn.raft.v1.CreateSnapshot
-	27,  // 19: tarn.raft.v1.Command.update_snapshot:type_name -> tarn.raft.v1.UpdateSnapshot
-	28,  // 20: tarn.raft.v1.Command.delete_snapshot:type_name -> tarn.raft.v1.DeleteSnapshot
-	30,  // 21: tarn.raft.v1.Command.reset_snapshot_status:type_name -> tarn.raft.v1.ResetSnapshotStatus
-	31,  // 22: tarn.raft.v1.Command.allow_access:type_name -> tarn.raft.v1.AllowAccess
-	32,  // 23: tarn.raft.v1.Command.update_access:type_name -> tarn.raft.v1.UpdateAccess
-	33,  // 24: tarn.raft.v1.Command.deny_access:type_name -> tarn.raft.v1.DenyAccess
-	37,  // 25: tarn.raft.v1.Command.put_quota:type_name -> tarn.raft.v1.PutQuota
-	38,  // 26: tarn.raft.v1.Command.reset_quota:type_name -> tarn.raft.v1.ResetQuota
-	39,  // 27: tarn.raft.v1.Command.delete_message:type_name -> tarn.raft.v1.DeleteMessage
-	40,  // 28: tarn.raft.v1.Command.register_host:type_name -> tarn.raft.v1.RegisterHost
-	41,  // 29: tarn.raft.v1.Command.set_host_admin_state:type_name -> tarn.raft.v1.SetHostAdminState
-	42,  // 30: tarn.raft.v1.Command.remove_host:type_name -> tarn.raft.v1.RemoveHost
-	49,  // 31: tarn.raft.v1.Command.put_join_token:type_name -> tarn.raft.v1.PutJoinToken
-	50,  // 32: tarn.raft.v1.Command.use_join_token:type_name -> tarn.raft.v1.UseJoinToken
+	23,  // 14: tarn.raft.v1.Command.cancel_promotion:type_name -> tarn.raft.v1.CancelPromotion
+	24,  // 15: tarn.raft.v1.Command.resync_replica:type_name -> tarn.raft.v1.ResyncReplica
+	25,  // 16: tarn.raft.v1.Command.reset_replica_status:type_name -> tarn.raft.v1.ResetReplicaStatus
+	26,  // 17: tarn.raft.v1.Command.reset_replica_state:type_name -> tarn.raft.v1.ResetReplicaState
+	27,  // 18: tarn.raft.v1.Command.create_snapshot:type_name -> tarn.raft.v1.CreateSnapshot
+	28,  // 19: tarn.raft.v1.Command.update_snapshot:type_name -> tarn.raft.v1.UpdateSnapshot
+	29,  // 20: tarn.raft.v1.Command.delete_snapshot:type_name -> tarn.raft.v1.DeleteSnapshot
+	31,  // 21: tarn.raft.v1.Command.reset_snapshot_status:type_name -> tarn.raft.v1.ResetSnapshotStatus
+	32,  // 22: tarn.raft.v1.Command.allow_access:type_name -> tarn.raft.v1.AllowAccess
+	33,  // 23: tarn.raft.v1.Command.update_access:type_name -> tarn.raft.v1.UpdateAccess
+	34,  // 24: tarn.raft.v1.Command.deny_access:type_name -> tarn.raft.v1.DenyAccess
+	38,  // 25: tarn.raft.v1.Command.put_quota:type_name -> tarn.raft.v1.PutQuota
+	39,  // 26: tarn.raft.v1.Command.reset_quota:type_name -> tarn.raft.v1.ResetQuota
+	40,  // 27: tarn.raft.v1.Command.delete_message:type_name -> tarn.raft.v1.DeleteMessage
+	41,  // 28: tarn.raft.v1.Command.register_host:type_name -> tarn.raft.v1.RegisterHost
+	42,  // 29: tarn.raft.v1.Command.set_host_admin_state:type_name -> tarn.raft.v1.SetHostAdminState
+	43,  // 30: tarn.raft.v1.Command.remove_host:type_name -> tarn.raft.v1.RemoveHost
+	50,  // 31: tarn.raft.v1.Command.put_join_token:type_name -> tarn.raft.v1.PutJoinToken
+	51,  // 32: tarn.raft.v1.Command.use_join_token:type_name -> tarn.raft.v1.UseJoinToken
 	20,  // 33: tarn.raft.v1.Command.unmanage_replica:type_name -> tarn.raft.v1.UnmanageReplica
 	15,  // 34: tarn.raft.v1.Command.unmanage_share:type_name -> tarn.raft.v1.UnmanageShare
-	29,  // 35: tarn.raft.v1.Command.unmanage_snapshot:type_name -> tarn.raft.v1.UnmanageSnapshot
-	51,  // 36: tarn.raft.v1.Command.transitions:type_name -> tarn.raft.v1.Transitions
-	60,  // 37: tarn.raft.v1.Command.commit_demotion:type_name -> tarn.raft.v1.CommitDemotion
-	61,  // 38: tarn.raft.v1.Command.commit_seal:type_name -> tarn.raft.v1.CommitSeal
-	62,  // 39: tarn.raft.v1.Command.commit_proof:type_name -> tarn.raft.v1.CommitProof
-	63,  // 40: tarn.raft.v1.Command.activate:type_name -> tarn.raft.v1.Activate
-	65,  // 41: tarn.raft.v1.Command.check_hash:type_name -> tarn.raft.v1.CheckHash
-	66,  // 42: tarn.raft.v1.Command.init_cluster:type_name -> tarn.raft.v1.InitCluster
-	43,  // 43: tarn.raft.v1.Command.purge_divergent_copy:type_name -> tarn.raft.v1.PurgeDivergentCopy
-	72,  // 44: tarn.raft.v1.Command.purge_unknown_replica:type_name -> tarn.raft.v1.PurgeUnknownReplica
-	67,  // 45: tarn.raft.v1.Command.set_command_version:type_name -> tarn.raft.v1.SetCommandVersion
-	47,  // 46: tarn.raft.v1.Command.put_user:type_name -> tarn.raft.v1.PutUser
-	48,  // 47: tarn.raft.v1.Command.revoke_user:type_name -> tarn.raft.v1.RevokeUser
-	59,  // 48: tarn.raft.v1.Command.dismiss_unknown_replica:type_name -> tarn.raft.v1.DismissUnknownReplica
-	68,  // 49: tarn.raft.v1.Command.set_lease_wait:type_name -> tarn.raft.v1.SetLeaseWait
-	64,  // 50: tarn.raft.v1.Command.acknowledge_loss:type_name -> tarn.raft.v1.AcknowledgeLoss
-	9,   // 51: tarn.raft.v1.Command.set_share_specs:type_name -> tarn.raft.v1.SetShareSpecs
-	45,  // 52: tarn.raft.v1.Command.revoke_join_token:type_name -> tarn.raft.v1.RevokeJoinToken
-	11,  // 53: tarn.raft.v1.Command.soft_delete_share:type_name -> tarn.raft.v1.SoftDeleteShare
-	12,  // 54: tarn.raft.v1.Command.restore_share:type_name -> tarn.raft.v1.RestoreShare
-	13,  // 55: tarn.raft.v1.Command.revert_share:type_name -> tarn.raft.v1.RevertShare
-	34,  // 56: tarn.raft.v1.Command.create_lock:type_name -> tarn.raft.v1.CreateLock
-	35,  // 57: tarn.raft.v1.Command.update_lock:type_name -> tarn.raft.v1.UpdateLock
-	36,  // 58: tarn.raft.v1.Command.delete_lock:type_name -> tarn.raft.v1.DeleteLock
-	80,  // 59: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
-	81,  // 60: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
-	74,  // 61: tarn.raft.v1.Command.delete_address_pool:type_name -> tarn.raft.v1.DeleteNetwork
-	74,  // 62: tarn.raft.v1.Command.delete_share_network:type_name -> tarn.raft.v1.DeleteNetwork
-	79,  // 63: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
-	3,   // 64: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
-	82,  // 65: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
-	83,  // 66: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
-	84,  // 67: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
-	85,  // 68: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
-	86,  // 69: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
-	87,  // 70: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
-	88,  // 71: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
-	89,  // 72: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
-	90,  // 73: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
-	91,  // 74: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
-	80,  // 75: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
-	81,  // 76: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
-	92,  // 77: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
-	82,  // 78: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
-	83,  // 79: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
-	84,  // 80: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
-	75,  // 81: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
-	83,  // 82: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
-	93,  // 83: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
-	94,  // 84: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
-	84,  // 85: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
-	76,  // 86: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	77,  // 87: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	95,  // 88: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
-	96,  // 89: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
-	93,  // 90: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
-	94,  // 91: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
-	97,  // 92: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
-	85,  // 93: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
-	78,  // 94: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	98,  // 95: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
-	94,  // 96: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
-	86,  // 97: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
-	91,  // 98: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
-	99,  // 99: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
-	98,  // 100: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
-	91,  // 101: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
-	100, // 102: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
-	87,  // 103: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
-	88,  // 104: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
-	101, // 105: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
-	89,  // 106: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
-	79,  // 107: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	79,  // 108: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	90,  // 109: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
-	90,  // 110: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
-	44,  // 111: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
-	52,  // 112: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
-	53,  // 113: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
-	54,  // 114: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
-	57,  // 115: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
-	102, // 116: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
-	55,  // 117: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
-	56,  // 118: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
-	94,  // 119: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
-	97,  // 120: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
-	103, // 121: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
-	104, // 122: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
-	79,  // 123: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
-	105, // 124: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
-	106, // 125: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	94,  // 126: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
-	79,  // 127: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
-	107, // 128: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
-	107, // 129: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
-	94,  // 130: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
-	58,  // 131: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
-	73,  // 132: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
-	108, // 133: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	79,  // 134: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	79,  // 135: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	109, // 136: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	110, // 137: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	102, // 138: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
-	93,  // 139: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	79,  // 140: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	93,  // 141: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	82,  // 142: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	83,  // 143: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	84,  // 144: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	85,  // 145: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	111, // 146: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	86,  // 147: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	87,  // 148: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	102, // 149: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	88,  // 150: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
-	44,  // 151: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	112, // 152: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
-	46,  // 153: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
-	2,   // 154: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
-	71,  // 155: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	89,  // 156: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	91,  // 157: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
-	80,  // 158: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
-	81,  // 159: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
-	112, // 160: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	113, // 161: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	89,  // 162: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	114, // 163: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
-	164, // [164:164] is the sub-list for method output_type
-	164, // [164:164] is the sub-list for method input_type
-	164, // [164:164] is the sub-list for extension type_name
-	164, // [164:164] is the sub-list for extension extendee
-	0,   // [0:164] is the sub-list for field type_name
+	30,  // 35: tarn.raft.v1.Command.unmanage_snapshot:type_name -> tarn.raft.v1.UnmanageSnapshot
+	52,  // 36: tarn.raft.v1.Command.transitions:type_name -> tarn.raft.v1.Transitions
+	22,  // 37: tarn.raft.v1.Command.begin_promotion:type_name -> tarn.raft.v1.BeginPromotion
+	61,  // 38: tarn.raft.v1.Command.commit_demotion:type_name -> tarn.raft.v1.CommitDemotion
+	62,  // 39: tarn.raft.v1.Command.commit_seal:type_name -> tarn.raft.v1.CommitSeal
+	63,  // 40: tarn.raft.v1.Command.commit_proof:type_name -> tarn.raft.v1.CommitProof
+	64,  // 41: tarn.raft.v1.Command.activate:type_name -> tarn.raft.v1.Activate
+	66,  // 42: tarn.raft.v1.Command.check_hash:type_name -> tarn.raft.v1.CheckHash
+	67,  // 43: tarn.raft.v1.Command.init_cluster:type_name -> tarn.raft.v1.InitCluster
+	44,  // 44: tarn.raft.v1.Command.purge_divergent_copy:type_name -> tarn.raft.v1.PurgeDivergentCopy
+	73,  // 45: tarn.raft.v1.Command.purge_unknown_replica:type_name -> tarn.raft.v1.PurgeUnknownReplica
+	68,  // 46: tarn.raft.v1.Command.set_command_version:type_name -> tarn.raft.v1.SetCommandVersion
+	48,  // 47: tarn.raft.v1.Command.put_user:type_name -> tarn.raft.v1.PutUser
+	49,  // 48: tarn.raft.v1.Command.revoke_user:type_name -> tarn.raft.v1.RevokeUser
+	60,  // 49: tarn.raft.v1.Command.dismiss_unknown_replica:type_name -> tarn.raft.v1.DismissUnknownReplica
+	69,  // 50: tarn.raft.v1.Command.set_lease_wait:type_name -> tarn.raft.v1.SetLeaseWait
+	65,  // 51: tarn.raft.v1.Command.acknowledge_loss:type_name -> tarn.raft.v1.AcknowledgeLoss
+	9,   // 52: tarn.raft.v1.Command.set_share_specs:type_name -> tarn.raft.v1.SetShareSpecs
+	46,  // 53: tarn.raft.v1.Command.revoke_join_token:type_name -> tarn.raft.v1.RevokeJoinToken
+	11,  // 54: tarn.raft.v1.Command.soft_delete_share:type_name -> tarn.raft.v1.SoftDeleteShare
+	12,  // 55: tarn.raft.v1.Command.restore_share:type_name -> tarn.raft.v1.RestoreShare
+	13,  // 56: tarn.raft.v1.Command.revert_share:type_name -> tarn.raft.v1.RevertShare
+	35,  // 57: tarn.raft.v1.Command.create_lock:type_name -> tarn.raft.v1.CreateLock
+	36,  // 58: tarn.raft.v1.Command.update_lock:type_name -> tarn.raft.v1.UpdateLock
+	37,  // 59: tarn.raft.v1.Command.delete_lock:type_name -> tarn.raft.v1.DeleteLock
+	81,  // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
+	82,  // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
+	75,  // 62: tarn.raft.v1.Command.delete_address_pool:type_name -> tarn.raft.v1.DeleteNetwork
+	75,  // 63: tarn.raft.v1.Command.delete_share_network:type_name -> tarn.raft.v1.DeleteNetwork
+	80,  // 64: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
+	3,   // 65: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
+	83,  // 66: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
+	84,  // 67: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
+	85,  // 68: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
+	86,  // 69: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
+	87,  // 70: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
+	88,  // 71: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
+	89,  // 72: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
+	90,  // 73: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
+	91,  // 74: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
+	92,  // 75: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
+	81,  // 76: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
+	82,  // 77: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
+	93,  // 78: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
+	83,  // 79: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
+	84,  // 80: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
+	85,  // 81: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
+	76,  // 82: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
+	84,  // 83: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
+	94,  // 84: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
+	95,  // 85: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
+	85,  // 86: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
+	77,  // 87: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	78,  // 88: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	96,  // 89: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
+	97,  // 90: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
+	94,  // 91: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
+	94,  // 92: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
+	95,  // 93: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
+	98,  // 94: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
+	86,  // 95: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
+	79,  // 96: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	99,  // 97: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
+	95,  // 98: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
+	87,  // 99: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
+	92,  // 100: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
+	100, // 101: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
+	99,  // 102: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
+	92,  // 103: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
+	101, // 104: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
+	88,  // 105: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
+	89,  // 106: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
+	102, // 107: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
+	90,  // 108: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
+	80,  // 109: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	80,  // 110: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	91,  // 111: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
+	91,  // 112: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
+	45,  // 113: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
+	53,  // 114: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
+	54,  // 115: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
+	55,  // 116: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
+	58,  // 117: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
+	103, // 118: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
+	56,  // 119: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
+	57,  // 120: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
+	95,  // 121: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
+	98,  // 122: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
+	104, // 123: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
+	105, // 124: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
+	80,  // 125: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
+	106, // 126: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
+	107, // 127: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	95,  // 128: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
+	80,  // 129: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
+	108, // 130: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
+	108, // 131: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
+	95,  // 132: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
+	59,  // 133: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
+	74,  // 134: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
+	109, // 135: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
+	80,  // 136: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	80,  // 137: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	110, // 138: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	111, // 139: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	103, // 140: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	94,  // 141: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	80,  // 142: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	94,  // 143: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	83,  // 144: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	84,  // 145: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	85,  // 146: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	86,  // 147: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	112, // 148: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	87,  // 149: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	88,  // 150: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	103, // 151: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	89,  // 152: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	45,  // 153: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
+	113, // 154: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	47,  // 155: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
+	2,   // 156: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
+	72,  // 157: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
+	90,  // 158: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	92,  // 159: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	81,  // 160: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
+	82,  // 161: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
+	113, // 162: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	114, // 163: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	90,  // 164: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	115, // 165: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
+	166, // [166:166] is the sub-list for method output_type
+	166, // [166:166] is the sub-list for method input_type
+	166, // [166:166] is the sub-list for extension type_name
+	166, // [166:166] is the sub-list for extension extendee
+	0,   // [0:166] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }
@@ -7163,6 +7250,7 @@ func file_tarn_raft_v1_command_proto_init() {
 		(*Command_UnmanageShare)(nil),
 		(*Command_UnmanageSnapshot)(nil),
 		(*Command_Transitions)(nil),
+		(*Command_BeginPromotion)(nil),
 		(*Command_CommitDemotion)(nil),
 		(*Command_CommitSeal)(nil),
 		(*Command_CommitProof)(nil),
@@ -7205,10 +7293,10 @@ func file_tarn_raft_v1_command_proto_init() {
 		(*KeptOutcome_ShareNetwork)(nil),
 	}
 	file_tarn_raft_v1_command_proto_msgTypes[8].OneofWrappers = []any{}
-	file_tarn_raft_v1_command_proto_msgTypes[27].OneofWrappers = []any{}
-	file_tarn_raft_v1_command_proto_msgTypes[35].OneofWrappers = []any{}
-	file_tarn_raft_v1_command_proto_msgTypes[52].OneofWrappers = []any{}
-	file_tarn_raft_v1_command_proto_msgTypes[70].OneofWrappers = []any{
+	file_tarn_raft_v1_command_proto_msgTypes[28].OneofWrappers = []any{}
+	file_tarn_raft_v1_command_proto_msgTypes[36].OneofWrappers = []any{}
+	file_tarn_raft_v1_command_proto_msgTypes[53].OneofWrappers = []any{}
+	file_tarn_raft_v1_command_proto_msgTypes[71].OneofWrappers = []any{
 		(*SnapshotRecord_ShareType)(nil),
 		(*SnapshotRecord_Share)(nil),
 		(*SnapshotRecord_Replica)(nil),
@@ -7234,7 +7322,7 @@ func file_tarn_raft_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_raft_v1_command_proto_rawDesc), len(file_tarn_raft_v1_command_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   79,
+			NumMessages:   80,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
