@@ -5,6 +5,8 @@ import (
 	"errors"
 	"os"
 	"time"
+
+	"tarn/internal/mounts"
 )
 
 // fenceDeadline bounds the command of Fence: its caller has other datasets to fence.
@@ -69,7 +71,8 @@ func detachInTime(ctx context.Context, dataset string) (inUse string, err error)
 // detach takes all mounts of a dataset away. inUse is the device number of one that
 // somebody still uses, "" if nobody does.
 func detach(dataset string) (inUse string, err error) {
-	list, err := mountsOf(dataset)
+	table, err := mounts.Read() // a fence relies on nothing that was kept
+	list := zfsMounts(table, func(m *mounts.Mount) bool { return m.Source == dataset })
 	var errs []error
 	for i := len(list) - 1; i >= 0; i-- {
 		busy, err := detachMount(list[i])

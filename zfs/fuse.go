@@ -1,10 +1,8 @@
 package zfs
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"os"
 	"strings"
 )
 
@@ -205,6 +203,6 @@ func (h *Host) destroyUnmounted(ctx context.Context, name string) error {
 // mountedHere tells without a process whether this process sees a filesystem mounted;
 // true when that cannot be told.
 func mountedHere(name string) bool {
-	mounts, err := os.ReadFile("/proc/self/mounts")
-	return err != nil || bytes.HasPrefix(mounts, []byte(name+" ")) || bytes.Contains(mounts, []byte("\n"+name+" "))
+	list, err := mountsOf(name)
+	return err != nil || len(list) > 0
 }

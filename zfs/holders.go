@@ -12,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"tarn/internal/mounts"
 )
 
 // holders lists for each mountpoint the processes, as "pid 7 (comm)", that have something
@@ -59,13 +61,9 @@ func (u *Users) Of(ctx context.Context, mountpoint string) ([]string, error) {
 
 func lookForUsers(_ context.Context, mountpoints []string) ([][]string, []error) {
 	found := holders(mountpoints...)
-	text, _ := os.ReadFile("/proc/self/mountinfo") // nothing is seen where it cannot be read
-	for line := range strings.Lines(string(text)) {
-		f := strings.Fields(line)
-		if len(f) <= 4 {
-			continue
-		}
-		at := unescape(f[4])
+	table, _ := mounts.Current() // nothing is seen where it cannot be read
+	for _, other := range table {
+		at := other.Dir
 		for i, m := range mountpoints {
 			if within, below := strings.CutPrefix(at, m+"/"); below && !strings.HasPrefix(within, ".zfs/") {
 				found[i] = append(found[i], "the mount at "+at)

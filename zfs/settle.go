@@ -8,6 +8,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"tarn/internal/mounts"
 )
 
 const (
@@ -136,13 +138,10 @@ func fuseMountsBelow(datasets ...string) []mount {
 	if len(datasets) == 0 {
 		return nil
 	}
-	all, err := mounts(datasets...)
-	if err != nil {
-		return nil
-	}
-	return slices.DeleteFunc(all, func(m mount) bool {
-		of := func(name string) bool { return m.dataset == name || strings.HasPrefix(m.dataset, name+"/") }
-		return !m.fuse || !slices.ContainsFunc(datasets, of)
+	table, _ := mounts.Current()
+	return zfsMounts(table, func(m *mounts.Mount) bool {
+		of := func(name string) bool { return m.Source == name || strings.HasPrefix(m.Source, name+"/") }
+		return m.Type == "fuse.zfs" && slices.ContainsFunc(datasets, of)
 	})
 }
 

@@ -79,6 +79,8 @@ type Ganesha struct {
 
 	mu    sync.Mutex
 	table *table
+
+	removals removals // that wait for mu
 }
 
 // ganeshaPlace is how a Ganesha is reached.
@@ -377,49 +379,6 @@ func (i ganeshaExportInfo) confirms(export Export, clients []ganeshaClient) erro
 		return fmt.Errorf("NFS-Ganesha serves %s to %v %v, want %v", export.Mountpoint, i.clients, i.foreign, clients)
 	}
 	return nil
-}
-
-// Remove takes a mountpoint away from every client, and with it the state that
-// they have in it. One that is not exported is no error.
-func (g *Ganesha) Remove(ctx context.Context, mountpoint string) error {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	err := g.where.sever(ctx, mountpoint)
-	if err == nil {
-		err = g.table.remove(mountpoint)
-	}
-	if err == nil && g.runner != nil {
-		err = g.runner.letGo(ctx, mountpoint)
-	}
-	if err != nil {
-		return fmt.Errorf("remove export %s: %w", mountpoint, err)
-	}
-	return nil
-}
-
-// sever is Remove without the table, of several at a time. A Ganesha of the agent's that
-// does not run serves nobody.
-func (p ganeshaPlace) sever(ctx context.Context, mountpoints ...string) error {
-	// First the files, so that no start brings the exports back.
-	var errs []error
-	for _, m := range mountpoints {
-		err := checkMountpoint(m)
-		if err == nil {
-			err = os.Remove(p.file(m))
-		}
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			errs = append(errs, err)
-		}
-	}
-	if p.Dir != "" && !ganeshaAlive(ganeshaLayout{p.Dir}) {
-		return errors.Join(errs...)
-	}
-	b, err := dialBus(ctx, p.Bus)
-	if err != nil {
-		return errors.Join(append(errs, err)...)
-	}
-	defer b.close()
-	return errors.Join(append(errs, b.removeAll(ctx, mountpoints))...)
 }
 
 // List returns all exports by mountpoint, as recorded.

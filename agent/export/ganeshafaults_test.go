@@ -143,3 +143,23 @@ func TestGaneshaServesWhatTheTableLacks(t *testing.T) {
 	})
 	newClient(t, 4, "127.0.0.5", server).mustNotRead(a + "/hello")
 }
+
+func TestGaneshaRemovesTogetherAndBlamesOne(t *testing.T) {
+	dir := shortDir(t)
+	server := freePort(t)
+	a, b := share(t, filepath.Join(dir, "a")), share(t, filepath.Join(dir, "b"))
+	g := newGanesha(t, dir, server)
+	runExporter(t, g)
+	until(t, 2*time.Minute, func() error { return g.runner.answers(t.Context()) })
+	mustApply(t, g, a, exportsOf(shareFSID, rule("w", "127.0.0.5", rw)), false)
+	mustApply(t, g, b, exportsOf("0198f0aa-1111-7222-8333-444455557777", rule("w", "127.0.0.5", rw)), false)
+	g.removals.add(b)
+	wrong := g.removals.add("no/mountpoint")
+	mustRemove(t, g, a)
+	if <-wrong.done == nil {
+		t.Error("a relative path was taken as a mountpoint")
+	}
+	client := newClient(t, 4, "127.0.0.5", server)
+	client.mustNotRead(a + "/hello")
+	client.mustNotRead(b + "/hello")
+}

@@ -349,32 +349,34 @@ func signal(pid func() int, sig syscall.Signal) (ended bool, err error) {
 // letGo ends the server when it keeps files below a mountpoint open that it does not export any
 // more, as it does for clients that are gone: nobody could unmount that. It is started again,
 // and its other clients go on after a moment.
-func (r *ganeshaRunner) letGo(ctx context.Context, mountpoint string) error {
+func (r *ganeshaRunner) letGo(ctx context.Context, mountpoints []string) error {
 	patient, cancel := context.WithTimeout(ctx, ganeshaClose)
 	defer cancel()
 	ticker := time.Tick(ganeshaLook / 4)
-	for hasOpen(ganeshaPID(r.layout), mountpoint) {
+	for hasOpen(ganeshaPID(r.layout), mountpoints...) {
 		select {
 		case <-ticker:
 		case <-patient.Done():
 			if ctx.Err() != nil {
 				return ctx.Err()
 			}
-			r.log.Warn("NFS-Ganesha keeps files open of what it does not export any more, and is started again", "mountpoint", mountpoint)
+			r.log.Warn("NFS-Ganesha keeps files open of what it does not export any more, and is started again", "mountpoints", mountpoints)
 			return end(func() int { return ganeshaPID(r.layout) })
 		}
 	}
 	return nil
 }
 
-// hasOpen reports that a process has a file at or below a path open.
-func hasOpen(pid int, path string) bool {
+// hasOpen reports that a process has a file at or below one of the paths open.
+func hasOpen(pid int, paths ...string) bool {
 	dir := filepath.Join("/proc", strconv.Itoa(pid), "fd")
 	names, _ := os.ReadDir(dir) // of a process that has ended there is none
 	return slices.ContainsFunc(names, func(n os.DirEntry) bool {
 		target, err := os.Readlink(filepath.Join(dir, n.Name()))
-		rest, below := strings.CutPrefix(target, path)
-		return err == nil && below && (rest == "" || rest[0] == '/')
+		return err == nil && slices.ContainsFunc(paths, func(path string) bool {
+			rest, below := strings.CutPrefix(target, path)
+			return below && (rest == "" || rest[0] == '/')
+		})
 	})
 }
 

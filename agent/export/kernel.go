@@ -70,8 +70,7 @@ type Kernel struct {
 	mu    sync.Mutex
 	table *table
 
-	queueing sync.Mutex
-	queue    []*removal // what waits for mu, done in one go by the next who has it
+	removals removals // that wait for mu
 }
 
 // NewKernel reads the table, if there is one. It changes nothing.

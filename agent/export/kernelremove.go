@@ -11,14 +11,9 @@ import (
 	"strconv"
 	"strings"
 	"time"
-)
 
-// removal is one mountpoint that waits to be taken away.
-type removal struct {
-	mountpoint string
-	puts       uint64 // into the table, before
-	done       chan error
-}
+	"tarn/internal/mounts"
+)
 
 // Remove takes a mountpoint away from every client and ends the state that NFSv4
 // clients have in it, so that it can be unmounted. One that is not exported is no
@@ -41,26 +36,16 @@ func (k *Kernel) Remove(ctx context.Context, mountpoint string) error {
 }
 
 func (k *Kernel) remove(ctx context.Context, mountpoint string) (puts uint64, err error) {
-	r := &removal{mountpoint: mountpoint, done: make(chan error, 1)}
-	k.queueing.Lock()
-	k.queue = append(k.queue, r)
-	k.queueing.Unlock()
+	r := k.removals.add(mountpoint)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.queueing.Lock()
-	batch := k.queue
-	k.queue = nil
-	k.queueing.Unlock()
-	k.removeAll(ctx, batch)
+	k.removeAll(ctx)
 	err = <-r.done
 	return r.puts, err
 }
 
-func (k *Kernel) removeAll(ctx context.Context, batch []*removal) {
-	var mountpoints []string
-	for _, r := range batch {
-		mountpoints = append(mountpoints, r.mountpoint)
-	}
+func (k *Kernel) removeAll(ctx context.Context) {
+	batch, mountpoints := k.removals.take()
 	failed := k.withdraw(ctx, mountpoints...)
 	for _, r := range batch {
 		r.puts = k.table.puts[r.mountpoint]
@@ -237,7 +222,7 @@ func (k *Kernel) cached() map[string]bool {
 		for line := range strings.Lines(string(data)) {
 			for _, field := range strings.Fields(line) {
 				if field[0] == '/' {
-					known[unescape(field)] = true
+					known[mounts.Unescape(field)] = true
 				}
 			}
 		}

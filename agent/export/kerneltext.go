@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/google/uuid"
+
+	"tarn/internal/mounts"
 )
 
 // kernelEntry is one client of one mountpoint, in the words of exports(5).
@@ -202,30 +204,9 @@ func parseEtab(data []byte) (etab, error) {
 		if !ok || !open || !closed {
 			return nil, fmt.Errorf("%w: %q", errEtab, line)
 		}
-		all = append(all, etabLine{path: unescape(path), client: unescape(client), options: strings.Split(options, ",")})
+		all = append(all, etabLine{path: mounts.Unescape(path), client: mounts.Unescape(client), options: strings.Split(options, ",")})
 	}
 	return all, nil
-}
-
-// unescape replaces \ooo, which exportfs writes for what would end a word.
-func unescape(s string) string {
-	if !strings.Contains(s, `\`) {
-		return s
-	}
-	var b strings.Builder
-	for i := 0; i < len(s); i++ {
-		if s[i] == '\\' && i+3 < len(s) && octal(s[i+1:i+4]) {
-			b.WriteByte((s[i+1]-'0')<<6 | (s[i+2]-'0')<<3 | (s[i+3] - '0'))
-			i += 3
-			continue
-		}
-		b.WriteByte(s[i])
-	}
-	return b.String()
-}
-
-func octal(s string) bool {
-	return !strings.ContainsFunc(s, func(r rune) bool { return r < '0' || r > '7' })
 }
 
 // checkFSID requires the canonical form of a UUID: servers compare it as text.

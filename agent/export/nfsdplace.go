@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"tarn/agent/netns"
+	"tarn/internal/mounts"
 )
 
 // nfsdPlace is how any process reaches an Nfsd. Dir has:
@@ -163,10 +164,10 @@ func (p nfsdPlace) release(ctx context.Context, e Export) error {
 
 // unmountBelow is for snapshots that clients have looked into. One that stays keeps dir busy.
 func unmountBelow(dir string) {
-	text, _ := os.ReadFile("/proc/self/mountinfo")
-	for line := range strings.Lines(string(text)) {
-		if fields := strings.Fields(line); len(fields) > 4 && strings.HasPrefix(fields[4], dir+"/.zfs/") {
-			_ = unix.Unmount(unescape(fields[4]), unix.UMOUNT_NOFOLLOW)
+	table, _ := mounts.Current()
+	for _, m := range table {
+		if strings.HasPrefix(m.Dir, dir+"/.zfs/") {
+			_ = unix.Unmount(m.Dir, unix.UMOUNT_NOFOLLOW)
 		}
 	}
 }

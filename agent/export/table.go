@@ -158,12 +158,14 @@ func (t *table) put(e Export) error {
 	return t.change([]Export{e}, nil)
 }
 
-// remove forgets a mountpoint; one that is not there is no error.
-func (t *table) remove(mountpoint string) error {
-	if _, ok := t.at(mountpoint); !ok {
-		return nil
+// remove forgets mountpoints; one that is not there is no error.
+func (t *table) remove(mountpoints ...string) error {
+	for _, m := range mountpoints {
+		if _, ok := t.at(m); ok {
+			return t.change(nil, mountpoints)
+		}
 	}
-	return t.change(nil, []string{mountpoint})
+	return nil
 }
 
 // removeSince is remove, unless the mountpoint was put again since puts had the value.

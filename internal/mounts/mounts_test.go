@@ -1,4 +1,4 @@
-package export
+package mounts
 
 import "testing"
 
@@ -18,16 +18,16 @@ not a line of it
 		"/tank": "tank", "/tank/a b": "tank/tarn/r1", "/tank/c": "tank/tarn/r2", "/tank/d": "tank/tarn/r4",
 		"/hidden": "tmpfs", "/early": "tank/tarn/r6", "/": "/dev/sda1", "/hidden/e": "", "/tank/c/below": "", "/tank/cc": "", "/tan": "", "/nowhere": "",
 	} {
-		if got, ok := sourceAt(text, path); got != want || ok != (want != "") {
+		if got, ok := Parse(text).At(path); got.Source != want || ok != (want != "") {
 			t.Errorf("%s: %q %v, want %q", path, got, ok, want)
 		}
 	}
 }
 
-func FuzzSourceAt(f *testing.F) {
+func FuzzAt(f *testing.F) {
 	f.Add("41 40 0:41 / /tank/a\\040b rw - zfs tank/tarn/r1 rw\n", "/tank/a b")
 	f.Fuzz(func(t *testing.T, text, path string) {
-		if source, ok := sourceAt(text, path); ok && path == "" || !ok && source != "" {
+		if m, ok := Parse(text).At(path); ok && path == "" || !ok && m != (Mount{}) {
 			t.Fatal("something is where nothing is")
 		}
 	})

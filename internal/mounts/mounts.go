@@ -1,0 +1,118 @@
+// Package mounts reads the mounts of this process from /proc/self/mountinfo
+// (proc_pid_mountinfo(5)). That waits for no file system, as a look at a directory would.
+package mounts
+
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+)
+
+const file = "/proc/self/mountinfo"
+
+// Mount is one line of mountinfo.
+type Mount struct {
+	ID, Parent string
+	Device     string // "major:minor"
+	Dir        string
+	Options    string // of this mount: "rw,nosuid,relatime"
+	Type       string
+	Source     string // of ZFS: the dataset
+	Super      string // the options of the file system
+}
+
+// Table is the mounts in the kernel's order. Nobody changes it.
+type Table []Mount
+
+// Read asks the kernel for all mounts.
+func Read() (Table, error) {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		return nil, fmt.Errorf("list mounts: %w", err)
+	}
+	return Parse(string(text)), nil
+}
+
+// Parse reads the text of mountinfo, and leaves out lines that it does not understand.
+func Parse(text string) Table {
+	table := make(Table, 0, strings.Count(text, "\n"))
+	for line := range strings.SplitSeq(text, "\n") {
+		before, after, _ := strings.Cut(line, " - ")
+		var m Mount
+		var root string
+		split(before, &m.ID, &m.Parent, &m.Device, &root, &m.Dir, &m.Options)
+		split(after, &m.Type, &m.Source, &m.Super)
+		if m.Dir != "" && m.Type != "" {
+			m.Dir, m.Source = Unescape(m.Dir), Unescape(m.Source)
+			table = append(table, m)
+		}
+	}
+	return table
+}
+
+func split(text string, fields ...*string) {
+	for _, field := range fields {
+		*field, text, _ = strings.Cut(text, " ")
+	}
+}
+
+// At follows a path from mount to mount as the kernel does, and returns what is mounted at its
+// end. A mount that a later one hides, at the path or above it, does not count.
+func (t Table) At(path string) (here Mount, ok bool) {
+	at := t.along(path)
+	for end := 1; end <= len(path); end++ {
+		if end > 1 && end < len(path) && path[end] != '/' {
+			continue
+		}
+		for next, more := at[place{here.ID, path[:end]}]; more; next, more = at[place{here.ID, path[:end]}] {
+			delete(at, place{here.ID, path[:end]}) // even lines that lead in a circle end
+			here = next
+		}
+	}
+	if here.Dir != path || path == "" {
+		return Mount{}, false
+	}
+	return here, true
+}
+
+// place is a directory in a mount.
+type place struct{ parent, dir string }
+
+// along has the mounts that a path may lead through.
+func (t Table) along(path string) map[place]Mount {
+	var above Table
+	known := map[string]bool{}
+	for i := range t {
+		if m := &t[i]; m.ID != m.Parent && strings.HasPrefix(path, m.Dir) {
+			above, known[m.ID] = append(above, *m), true
+		}
+	}
+	at := map[place]Mount{}
+	for _, m := range above {
+		if !known[m.Parent] {
+			m.Parent = "" // the root's, or outside of this process' root
+		}
+		at[place{m.Parent, m.Dir}] = m
+	}
+	return at
+}
+
+// Unescape undoes the \040 with which the kernel and exportfs write a space and the like.
+func Unescape(s string) string {
+	if !strings.Contains(s, `\`) {
+		return s
+	}
+	var b strings.Builder
+	for i := 0; i < len(s); i++ {
+		if s[i] == '\\' && i+3 < len(s) {
+			if n, err := strconv.ParseUint(s[i+1:i+4], 8, 8); err == nil {
+				b.WriteByte(byte(n))
+				i += 3
+				continue
+			}
+		}
+		b.WriteByte(s[i])
+	}
+	return b.String()
+}
