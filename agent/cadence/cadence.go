@@ -1,6 +1,7 @@
 package cadence
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"tarn/agent/catalog"
 	"tarn/agent/stream"
 	"tarn/zfs"
 )
@@ -41,6 +43,9 @@ type Tracked struct {
 	Replica string
 	Dataset string
 	Epoch   uint64
+	// Catalog has the dataset's versions, and gets what the cadence lists and takes. Nil: nobody
+	// else asks for them.
+	Catalog *catalog.Catalog
 	// Every is the interval between snapshots; 0: 15 s. Due times are its multiples on the
 	// calendar, so that shares of equal intervals are due together.
 	Every time.Duration
@@ -95,9 +100,7 @@ type Cadence struct {
 type entry struct {
 	Tracked
 	seen Tracking
-	// listed are all versions as of the last listing, at listedAt, and what was taken
-	// since; the zero time asks for a new one.
-	listed   zfs.History
+	// listedAt is when the cadence listed the versions; the zero time asks for a new listing.
 	listedAt time.Time
 	// changed is when a snapshot was taken or destroyed last before that, if that tells
 	// whether one was since; zero: it does not.
@@ -147,6 +150,7 @@ func (c *Cadence) Set(t Tracked) {
 		// What names the dataset stays as it is: a running batch reads it.
 		e.Every, e.Peers, e.Wanted, e.Resyncs, e.Notify = t.Every, t.Peers, t.Wanted, t.Resyncs, t.Notify
 	} else {
+		t.Catalog = cmp.Or(t.Catalog, new(catalog.Catalog))
 		e = &entry{Tracked: t}
 		c.all[t.Replica] = e
 	}
@@ -180,14 +184,12 @@ func (c *Cadence) Tracking(replicaID string) (t Tracking, ok bool) {
 	return e.seen, true
 }
 
-// Listed returns the versions of a tracked replica: the last listing, which is at most five
-// minutes old, and what was taken since. It is nil before the first listing. Nobody may
-// change the slice.
+// Listed returns the versions in the catalog of a tracked replica, and nil for any other.
 func (c *Cadence) Listed(replicaID string) []zfs.Version {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if e, ok := c.all[replicaID]; ok {
-		return e.listed
+		return e.Catalog.Versions()
 	}
 	return nil
 }

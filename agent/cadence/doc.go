@@ -9,6 +9,5 @@
 // nothing seems written, where a user's snapshot is wanted, and after five minutes. A
 // snapshot that somebody else takes in between is then younger than the claim "equal as
 // of", never older. What was taken is looked up by name, so that a round costs the same
-// however long snapshots are kept. A list that is older than what others did to the
-// snapshots costs the next stream a second look.
+// however long snapshots are kept. What a round has seen goes into the replica's catalog.
 package cadence

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"tarn/agent/catalog"
 	"tarn/agent/naming"
 	"tarn/zfs"
 )
@@ -158,13 +159,14 @@ func (c *Cadence) date(listed []*entry, there map[string]*zfs.Dataset, begun tim
 
 // list reads heads and names of entries anew.
 func (c *Cadence) list(ctx context.Context, entries []*entry) error {
+	asked := catalog.Now()
 	if c.few(entries) {
 		for _, e := range entries {
 			v, err := c.cfg.Engine.Versions(ctx, e.Dataset)
 			if err != nil && !errors.Is(err, zfs.ErrNotExist) {
 				return fmt.Errorf("list snapshots: %w", err)
 			}
-			c.learn(e, v)
+			c.learn(e, asked, v)
 		}
 		return nil
 	}
@@ -173,15 +175,16 @@ func (c *Cadence) list(ctx context.Context, entries []*entry) error {
 		return fmt.Errorf("list snapshots of pool: %w", err)
 	}
 	for _, e := range entries {
-		c.learn(e, all[e.Dataset])
+		c.learn(e, asked, all[e.Dataset])
 	}
 	return nil
 }
 
-func (c *Cadence) learn(e *entry, versions zfs.History) {
+func (c *Cadence) learn(e *entry, asked catalog.Moment, versions zfs.History) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e.listed, e.listedAt = versions, time.Now()
+	e.Catalog.Put(asked, versions)
+	e.listedAt = time.Now()
 	for _, v := range versions {
 		e.seq = max(e.seq, naming.Sequence(v.Name, e.Share, e.Epoch))
 	}
@@ -248,7 +251,7 @@ func (e *entry) wants(clean bool) (string, bool) {
 // missing is a user's snapshot that has to exist and does not.
 func (e *entry) missing() (name string, ok bool) {
 	for _, name := range e.Wanted {
-		if _, there := e.listed.Named(name); !there {
+		if _, there := e.Catalog.Versions().Named(name); !there {
 			return name, true
 		}
 	}

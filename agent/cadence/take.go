@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"tarn/agent/catalog"
 	"tarn/agent/stream"
 	"tarn/zfs"
 )
@@ -108,6 +108,7 @@ func (c *Cadence) readBack(ctx context.Context, batch []pending, entries []*entr
 	for i, p := range batch {
 		names[i] = p.full()
 	}
+	asked := catalog.Now()
 	found, err := c.cfg.Engine.Named(ctx, names...)
 	if err != nil {
 		return fmt.Errorf("read back snapshots: %w", err)
@@ -118,16 +119,16 @@ func (c *Cadence) readBack(ctx context.Context, batch []pending, entries []*entr
 			gone = append(gone, entries[i])
 			continue
 		}
-		c.gain(entries[i], v)
+		c.gain(entries[i], asked, v)
 	}
 	return c.list(ctx, gone)
 }
 
 // gain adds a snapshot that was taken to what is known.
-func (c *Cadence) gain(e *entry, v zfs.Version) {
+func (c *Cadence) gain(e *entry, asked catalog.Moment, v zfs.Version) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e.listed = append(slices.Clip(e.listed), v) // others read the old one
+	e.Catalog.Add(asked, v)
 	e.seen.Head, e.seen.AsOf = v, time.Time{}
 }
 

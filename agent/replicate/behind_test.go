@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"tarn/agent/catalog"
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -68,14 +69,17 @@ func TestSurveyTellsWhatIsDifferent(t *testing.T) {
 	} {
 		d, v := ds, head
 		change(&d, &v)
-		if !w.differs(d, v, begun) {
-			t.Errorf("%s: not noticed", name)
-		}
-		if w.differs(d, v, begun.Add(-time.Hour)) {
+		older := catalog.Now()
+		w.catalog.Put(catalog.Now(), head)
+		if w.surveyed(older, v) || w.differs(d, begun.Add(-time.Hour)) {
 			t.Errorf("%s: an older listing counts", name)
 		}
+		if !w.surveyed(catalog.Now(), v) && !w.differs(d, begun) {
+			t.Errorf("%s: not noticed", name)
+		}
 	}
-	if w.differs(ds, head, begun) {
+	w.catalog.Put(catalog.Now(), head)
+	if w.surveyed(catalog.Now(), head) || w.differs(ds, begun) {
 		t.Error("nothing is different")
 	}
 }

@@ -26,11 +26,9 @@ func (w *Worker) finalSnapshot(ctx context.Context) error {
 	if err := w.cfg.Engine.Hold(ctx, naming.HoldLast+w.cfg.ReplicaID, w.l.dataset()+"@"+name); err != nil {
 		return err
 	}
-	versions, err := w.cfg.Engine.Versions(ctx, w.l.dataset())
-	if err != nil {
+	if err := w.listVersions(ctx); err != nil {
 		return fmt.Errorf("read final snapshot back: %w", err)
 	}
-	f.versions = versions
 	v, _ := f.versions.Named(name)
 	w.s.heldLast = v.GUID
 	w.s.heldOlder = len(w.s.heldBefore()) > 0

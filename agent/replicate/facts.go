@@ -15,7 +15,7 @@ type facts struct {
 	ds       *zfs.Dataset // nil: there is none
 	away     string       // the name that it has now, if somebody renamed it
 	marks    marks
-	versions zfs.History // of ds
+	versions zfs.History // of ds, as the catalog had them when the step began
 	staging  *zfs.Dataset
 	// base is the snapshot that half an increment of ds stands on; 0 when there is none.
 	base zfs.GUID

@@ -68,15 +68,6 @@ func (w *Worker) settleSteps(ctx context.Context) (bool, error) {
 	return w.cfg.Settle(ctx, w.cfg.ReplicaID, w.s.f.versions)
 }
 
-func (w *Worker) listVersions(ctx context.Context) error {
-	list, err := w.cfg.Engine.Versions(ctx, w.l.dataset())
-	if err != nil {
-		return fmt.Errorf("list versions: %w", err)
-	}
-	w.s.f.versions = list
-	return nil
-}
-
 // maxNoted bounds the mark of peers: old versions take 1 KiB of a property. The
 // oldest are forgotten; a share has far fewer replicas at once.
 const maxNoted = 20

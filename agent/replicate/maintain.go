@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"tarn/agent/catalog"
 	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -58,7 +59,7 @@ func (w *Worker) keepUp(ctx context.Context, pile bool) error {
 		return nil
 	}
 	w.s.below = seen.Below[w.l.dataset()]
-	if d, listed := seen.Datasets[w.l.dataset()]; listed && (w.remounted(d.Mounted, seen.Begun) || w.differs(d, versions, seen.Begun)) {
+	if d, listed := seen.Datasets[w.l.dataset()]; listed && (w.surveyed(seen.Asked, versions) || w.remounted(d.Mounted, seen.Begun) || w.differs(d, seen.Begun)) {
 		w.Look()
 	}
 	found, idle, err := w.keeper.Idle(ctx, w.s.a, seen)
@@ -78,15 +79,23 @@ func (w *Worker) remounted(mounted bool, begun time.Time) bool {
 	return w.s.f.ds != nil && w.s.f.ds.Mounted != mounted && begun.After(w.s.mountedAt)
 }
 
-// differs reports that somebody else changed the dataset, put another one in its place,
-// or took or destroyed its newest snapshot, by a listing that was begun at a moment.
-func (w *Worker) differs(d zfs.Dataset, versions []zfs.Version, begun time.Time) bool {
+// surveyed puts a listing into the catalog. It reports that somebody else has taken or destroyed
+// the newest snapshot.
+func (w *Worker) surveyed(asked catalog.Moment, versions zfs.History) bool {
+	head := w.catalog.Versions().Newest().GUID
+	w.catalog.Put(asked, versions)
+	return !w.s.pulling && w.catalog.Versions().Newest().GUID != head
+}
+
+// differs reports that somebody else changed the dataset, or put another one in its place, by a
+// listing that was begun at a moment.
+func (w *Worker) differs(d zfs.Dataset, begun time.Time) bool {
 	ds := w.s.f.ds
 	if ds == nil || w.s.pulling || !begun.After(w.s.changedAt) {
 		return false
 	}
 	return d.GUID != ds.GUID || d.ReadOnly != ds.ReadOnly || d.Mountpoint != ds.Mountpoint || d.CanMount != ds.CanMount || len(d.Bars) != len(ds.Bars) || d.Quota != ds.Quota || d.RefQuota != ds.RefQuota ||
-		marksOf(d) != w.s.f.marks || zfs.History(versions).Newest().GUID != w.s.f.versions.Newest().GUID
+		marksOf(d) != w.s.f.marks
 }
 
 // prune removes the snapshots that need not stay.
@@ -96,7 +105,7 @@ func (w *Worker) prune(ctx context.Context) error {
 		return err
 	}
 	done, err := w.keeper.Run(ctx, w.s.a, w.s.f.versions)
-	w.s.f.versions = done.Left
+	w.askCatalog()
 	w.tell(done)
 	if err == nil {
 		w.phase("prune", begun)

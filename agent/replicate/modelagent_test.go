@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"time"
 
+	"tarn/agent/catalog"
 	"tarn/agent/lease"
 	"tarn/agent/naming"
 	"tarn/agent/stream"
@@ -357,7 +358,7 @@ func (m *machine) transfer(b *box, source, have []zfs.Version) (r pullResult) {
 		}
 		d.dirty = false
 		d.snaps |= bit(uint8(to.GUID))
-		r.versions = b.versions(d)
+		r.asked, r.versions = catalog.Now(), b.versions(d)
 	}
 	return r
 }

@@ -30,7 +30,9 @@ func (m *machine) prepared(w world, emit func(world, deed)) {
 	if p == nil || p.GetCancelled() {
 		return
 	}
-	emit(m.ask(w, p.GetTargetReplicaId(), p.GetOpId(), tarnv1.PromotionMode_PROMOTION_MODE_PLANNED, false), deed{what: deedBegin})
+	begun := w
+	begun.cur = m.ctl.apply(w.cur, m.ctl.command(command(&raftv1.BeginPromotion{ShareId: modelShare, OpId: p.GetOpId()})))
+	emit(begun, deed{what: deedBegin})
 	if w.spent.cancels < m.opt.cancels {
 		next := w
 		next.cur = m.ctl.apply(w.cur, m.ctl.command(command(cancelOf(p.GetOpId()))))

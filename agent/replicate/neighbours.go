@@ -22,7 +22,7 @@ func (w *Worker) tracked() (t cadence.Tracked, ok bool) {
 	t = cadence.Tracked{
 		Share: a.GetShareId(), Replica: a.GetReplicaId(), Dataset: w.l.dataset(), Epoch: a.GetEpoch(),
 		Every: a.GetCadence().AsDuration(), Peers: peerHosts(a), Notify: w.poke,
-		Resyncs: peerResyncs(a),
+		Resyncs: peerResyncs(a), Catalog: &w.catalog,
 	}
 	for _, s := range a.GetSnapshots() {
 		if s.GetGuid() == 0 && s.GetManagedFrom() == "" {
@@ -56,21 +56,11 @@ func peerResyncs(a *tarnv1.Assignment) map[string]uint64 {
 	return all
 }
 
-// noticeTracking looks at what the cadence saw: snapshots that are waited for, and
-// a dataset that was unmounted behind our back.
+// noticeTracking acts on a dataset that the cadence has found unmounted.
 func (w *Worker) noticeTracking() {
 	t, ok := w.cfg.Cadence.Tracking(w.cfg.ReplicaID)
 	if !ok || t.Listed.IsZero() {
 		return
-	}
-	// A command that failed may have taken its snapshot all the same.
-	if t.Taken != w.s.taken || t.Head.GUID != w.s.tracked {
-		w.s.taken, w.s.tracked = t.Taken, t.Head.GUID
-		w.stale = w.stale || w.missingUserSnapshots()
-		if _, known := w.s.f.versions.Find(t.Head.GUID); !known && t.Head.GUID != 0 {
-			w.s.f.versions = append(w.s.f.versions, t.Head)
-			w.s.changedAt = time.Now()
-		}
 	}
 	if w.s.f.ds.Mounted && !t.Mounted && t.Listed.After(w.s.mountedAt) {
 		w.stale = true
@@ -98,15 +88,6 @@ func (w *Worker) lostMount(lasted time.Duration) {
 		f.add(errMountLost, time.Now())
 		w.failures[doMount] = f
 	}
-}
-
-func (w *Worker) missingUserSnapshots() bool {
-	for _, s := range w.s.a.GetSnapshots() {
-		if _, ok := w.s.f.versions.Named(naming.UserPrefix + s.GetSnapshotId()); !ok && s.GetGuid() == 0 {
-			return true
-		}
-	}
-	return false
 }
 
 // postFrozen lets the followers of a demoted owner see its final snapshot; others

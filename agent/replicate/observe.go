@@ -27,8 +27,8 @@ func (w *Worker) observe(ctx context.Context, l layout) (facts, error) {
 	if f.ds != nil {
 		w.seek = true
 		f.marks = marksOf(*f.ds)
-		if f.versions, err = w.cfg.Engine.Versions(ctx, l.dataset()); err != nil {
-			return f, fmt.Errorf("list versions: %w", err)
+		if f.versions, err = w.catalog.Read(ctx, w.cfg.Engine, l.dataset()); err != nil {
+			return f, err
 		}
 		f.base = w.baseOfHalf(ctx, f.ds.ResumeToken)
 	}
@@ -39,6 +39,28 @@ func (w *Worker) observe(ctx context.Context, l layout) (facts, error) {
 		return f, err
 	}
 	return f, w.observeAsides(ctx, l, &f)
+}
+
+func (w *Worker) listVersions(ctx context.Context) error {
+	list, err := w.catalog.Read(ctx, w.cfg.Engine, w.l.dataset())
+	if err == nil {
+		w.s.f.versions = list
+	}
+	return err
+}
+
+// askCatalog takes in what the cadence and retention have seen. If the newest snapshot is gone,
+// everything is read anew instead: the dataset or its pool may be gone, too.
+func (w *Worker) askCatalog() {
+	if w.s.f.ds == nil || w.stale {
+		return
+	}
+	list, head := w.catalog.Versions(), w.s.f.versions.Newest().GUID
+	if _, there := list.Find(head); head != 0 && !there {
+		w.stale = true
+		return
+	}
+	w.s.f.versions = list
 }
 
 // baseOfHalf reads from a token what the increment begins at. Of one that cannot be read
@@ -88,7 +110,7 @@ func (r renamedAway) Error() string {
 // marks; "" if there is none. A pool is looked through when the dataset was there before:
 // once, and again for as long as it is found.
 func (w *Worker) whereabouts(ctx context.Context, l layout) (string, error) {
-	if !w.seek {
+	if !w.seek || w.s.a.GetRole() == tarnv1.Role_ROLE_DELETING {
 		return "", nil
 	}
 	list, err := w.cfg.Engine.Datasets(ctx, l.pool)

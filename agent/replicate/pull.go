@@ -7,6 +7,7 @@ import (
 	"path"
 	"time"
 
+	"tarn/agent/catalog"
 	"tarn/agent/stream"
 	"tarn/zfs"
 )
@@ -137,6 +138,7 @@ func (w *Worker) present(ctx context.Context, target string, known []zfs.Version
 func (w *Worker) verify(ctx context.Context, target string, r pullResult, known []zfs.Version, received, sent error) pullResult {
 	begun := time.Now()
 	defer func() { w.phase("verify", begun) }()
+	r.asked = catalog.Now()
 	if len(known) > 0 && received == nil && sent == nil {
 		found, err := w.cfg.Engine.Named(ctx, target+"@"+r.step.ToName)
 		if err == nil && found[0].GUID == r.step.To {

@@ -2,7 +2,6 @@ package replicate
 
 import (
 	"errors"
-	"slices"
 	"time"
 
 	"tarn/agent/stream"
@@ -43,15 +42,15 @@ func (w *Worker) took(r pullResult) {
 		w.stale = true
 		return
 	}
-	switch _, known := w.s.f.versions.Find(r.got.GUID); {
+	switch {
 	case r.versions != nil:
-		w.s.f.versions = r.versions
-	case r.got.GUID == 0:
+		w.catalog.Put(r.asked, r.versions)
+	case r.got.GUID != 0:
+		w.catalog.Add(r.asked, r.got)
+	default:
 		return
-	case !known:
-		w.s.f.versions = append(slices.Clip(w.s.f.versions), r.got)
 	}
-	w.s.f.ds.ResumeToken = ""
+	w.s.f.versions, w.s.f.ds.ResumeToken = w.catalog.Versions(), ""
 }
 
 // arrived lets the lag follow a pull.

@@ -15,11 +15,9 @@ import (
 // retire removes users' snapshots. One that replicas may still need as a base
 // keeps its GUID under a replication snapshot's name; retention removes it later.
 func (w *Worker) retire(ctx context.Context) error {
-	versions, err := w.cfg.Engine.Versions(ctx, w.l.dataset())
-	if err != nil {
-		return fmt.Errorf("list snapshots: %w", err)
+	if err := w.listVersions(ctx); err != nil {
+		return err
 	}
-	w.s.f.versions = versions
 	protected, newest := retention.Protected(w.s.a), w.s.f.versions.Newest().GUID
 	var errs []error
 	for _, r := range w.s.a.GetRemovedSnapshots() {

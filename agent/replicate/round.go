@@ -137,6 +137,7 @@ func (w *Worker) refresh(ctx context.Context) error {
 	w.s.lease = a.GetRole() == tarnv1.Role_ROLE_ACTIVE && w.cfg.Lease.Held(a.GetShareId(), a.GetReplicaId(), a.GetEpoch())
 	comparing := w.compare && !w.s.pulling
 	w.stale = w.stale || w.keyDue(time.Now())
+	w.askCatalog()
 	if !w.stale && !comparing || w.s.gone {
 		return nil
 	}

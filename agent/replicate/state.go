@@ -81,10 +81,6 @@ type episode struct {
 	// deadToken: the source cannot resume what is half received.
 	deadToken bool
 
-	// taken is the cadence's count that the facts include, tracked the newest snapshot
-	// that it saw last.
-	taken   uint64
-	tracked zfs.GUID
 	// sizeRefused is a size that did not fit the data, in bytes.
 	sizeRefused int64
 

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/agent/cadence"
+	"tarn/agent/catalog"
 	"tarn/agent/retention"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -107,7 +108,8 @@ type Worker struct {
 	log   *slog.Logger
 	wake  chan struct{}
 
-	keeper *retention.Keeper
+	keeper  *retention.Keeper
+	catalog catalog.Catalog
 
 	mu       sync.Mutex
 	assigned *tarnv1.Assignment
@@ -154,6 +156,7 @@ type pullResult struct {
 	// After a receive: got is the snapshot that arrived, or versions are all of the target.
 	got      zfs.Version
 	versions []zfs.Version
+	asked    catalog.Moment // for those
 	err      error
 	staging  bool
 }
@@ -184,7 +187,7 @@ func NewWorker(cfg Config) (*Worker, error) {
 func (w *Worker) newKeeper() *retention.Keeper {
 	return retention.New(retention.Config{
 		Engine: w.cfg.Engine, Replica: w.cfg.ReplicaID, Dataset: w.l.dataset(), Root: w.l.root(), Survey: w.cfg.Survey,
-		Recent: w.cfg.KeepRecent, Away: w.cfg.AwayBudget, Logger: w.log,
+		Catalog: &w.catalog, Recent: w.cfg.KeepRecent, Away: w.cfg.AwayBudget, Logger: w.log,
 	})
 }
 

@@ -1,6 +1,7 @@
 package retention
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"tarn/agent/catalog"
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -50,6 +52,8 @@ type Config struct {
 	Replica string // id
 	Dataset string // the replica's
 	Root    string // the dataset above all replicas of the pool
+	// Catalog has the dataset's versions. Nil: nobody else asks for them.
+	Catalog *catalog.Catalog
 	// Survey of the pool, shared by its replicas. Without one the storage itself has to
 	// refuse to destroy what clones stand on.
 	Survey *Survey
@@ -112,6 +116,7 @@ type Outcome struct {
 
 // New returns the keeper of one replica. It does nothing by itself.
 func New(cfg Config) *Keeper {
+	cfg.Catalog = cmp.Or(cfg.Catalog, new(catalog.Catalog))
 	if cfg.Recent <= 0 {
 		cfg.Recent = defaultRecent
 	}
@@ -121,15 +126,15 @@ func New(cfg Config) *Keeper {
 	return &Keeper{cfg: cfg, born: time.Now(), refused: map[zfs.GUID]refusal{}}
 }
 
-// Idle reports whether a run would have nothing to do, by a listing of the whole pool. The
-// outcome is complete if it has not.
+// Idle reports whether a run would have nothing to do, by the catalog and the clones in a listing
+// of the pool. The outcome is complete if it has not.
 func (k *Keeper) Idle(ctx context.Context, a *tarnv1.Assignment, seen Listing) (o Outcome, idle bool, err error) {
 	now := time.Now()
 	if now.Sub(k.listed) > refusedFor {
 		// As many holds as before may be others' by now.
 		k.holds, k.listed = nil, now
 	}
-	o.Left = seen.Versions[k.cfg.Dataset]
+	o.Left = k.cfg.Catalog.Versions()
 	in, err := k.gather(ctx, a, o.Left, seen.clonesOf(k.cfg.Dataset), now)
 	if err != nil {
 		return o, false, err
@@ -185,11 +190,7 @@ func (k *Keeper) Run(ctx context.Context, a *tarnv1.Assignment, versions zfs.His
 }
 
 func (k *Keeper) versions(ctx context.Context) (zfs.History, error) {
-	list, err := k.cfg.Engine.Versions(ctx, k.cfg.Dataset)
-	if err != nil {
-		return nil, fmt.Errorf("list versions: %w", err)
-	}
-	return list, nil
+	return k.cfg.Catalog.Read(ctx, k.cfg.Engine, k.cfg.Dataset)
 }
 
 // clones are the datasets that stand on snapshots of this one, by the snapshot's name.

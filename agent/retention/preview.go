@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/agent/catalog"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -26,7 +27,7 @@ func (k *Keeper) Preview(ctx context.Context, a *tarnv1.Assignment, keep *tarnv1
 	k.mu.Lock()
 	last := k.last
 	k.mu.Unlock()
-	versions, err := k.versions(ctx)
+	versions, err := new(catalog.Catalog).Read(ctx, k.cfg.Engine, k.cfg.Dataset) // the worker may be replacing the dataset
 	if err != nil {
 		return nil, err
 	}

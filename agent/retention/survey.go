@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"tarn/agent/catalog"
 	"tarn/agent/naming"
 	"tarn/zfs"
 )
@@ -35,9 +36,10 @@ type Survey struct {
 type Listing struct {
 	// Begun is when the look began: what was done since may be missing.
 	Begun time.Time
+	Asked catalog.Moment
 	// Datasets are all datasets below the root, by name.
 	Datasets map[string]zfs.Dataset
-	// Versions are the versions of each dataset, by its name.
+	// Versions are the versions of each dataset, by its name, for the replicas' catalogs.
 	Versions map[string][]zfs.Version
 	// Below names one dataset below each replica's that has some.
 	Below map[string]string
@@ -72,7 +74,7 @@ func (s *Survey) Since(ctx context.Context, notBefore time.Time) (Listing, error
 }
 
 func (s *Survey) list(ctx context.Context) (Listing, error) {
-	seen := Listing{Datasets: map[string]zfs.Dataset{}, Begun: time.Now()}
+	seen := Listing{Datasets: map[string]zfs.Dataset{}, Begun: time.Now(), Asked: catalog.Now()}
 	var err error
 	if seen.Versions, err = s.engine.VersionsBelow(ctx, s.root); err != nil {
 		return Listing{}, fmt.Errorf("list snapshots of pool: %w", err)

@@ -1,0 +1,91 @@
+// Package catalog owns the list of a replica's snapshots and bookmarks. The worker, the cadence
+// and retention put into it what they read from the storage, and ask it for the rest.
+//
+// They read at the same time, and answers arrive in any order. The answer to the later
+// question wins.
+package catalog
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"tarn/zfs"
+)
+
+// Moment orders questions to the storage. It is a count, because a clock can give two questions
+// the same time.
+type Moment uint64
+
+var moments atomic.Uint64
+
+// Now returns a moment that is later than all before. Take it before asking the storage.
+func Now() Moment { return Moment(moments.Add(1)) }
+
+// Lister lists the versions of a dataset.
+type Lister interface {
+	Versions(ctx context.Context, dataset string) ([]zfs.Version, error)
+}
+
+// Catalog is the versions of one dataset. The zero value is empty. Safe for concurrent use.
+type Catalog struct {
+	mu       sync.Mutex
+	versions zfs.History
+	listed   Moment     // of the listing in versions
+	added    []addition // since then
+}
+
+type addition struct {
+	asked Moment
+	zfs.Version
+}
+
+// Versions returns the last listing and the snapshots added since. Nobody may change the slice.
+func (c *Catalog) Versions() zfs.History {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.versions
+}
+
+// Read lists the dataset, and returns versions that are not older than the call.
+func (c *Catalog) Read(ctx context.Context, storage Lister, dataset string) (zfs.History, error) {
+	asked := Now()
+	list, err := storage.Versions(ctx, dataset)
+	if err != nil {
+		return nil, fmt.Errorf("list versions: %w", err)
+	}
+	c.Put(asked, list)
+	return c.Versions(), nil
+}
+
+// Put takes a whole listing in.
+func (c *Catalog) Put(asked Moment, list zfs.History) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if asked <= c.listed {
+		return
+	}
+	c.versions, c.listed = list, asked
+	c.added = slices.DeleteFunc(c.added, func(a addition) bool { return a.asked < asked })
+	for _, a := range c.added {
+		c.extend(a.Version)
+	}
+}
+
+// Add takes a new snapshot in, which was looked up by its name.
+func (c *Catalog) Add(asked Moment, v zfs.Version) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if asked > c.listed {
+		c.added = append(c.added, addition{asked, v})
+		c.extend(v)
+	}
+}
+
+func (c *Catalog) extend(v zfs.Version) {
+	if _, known := c.versions.Find(v.GUID); !known {
+		c.versions = append(slices.Clip(c.versions), v) // others read the old slice
+	}
+}
