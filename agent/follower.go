@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"connectrpc.com/connect"
@@ -127,8 +128,10 @@ func (f *follower) poll(ctx context.Context, changes bool) error {
 func (f *follower) assign(set assigned.Set, purges []*tarnv1.PurgeOrder) {
 	f.log.Debug("assignments", "revision", set.Revision, "replicas", len(set.Assignments))
 	f.assigned = set
-	f.lease.follow(set.Assignments)
-	f.reports.expect(set.Revision, set.Assignments)
+	if c := set.Change; c == nil || !slices.Equal(f.lease.wanted(c.Before), f.lease.wanted(c.After)) {
+		f.lease.follow(set.Assignments)
+	}
+	f.reports.expect(set)
 	f.purges.Want(purges)
 	f.workers.apply(set)
 	f.lease.saved.changed.send()

@@ -131,14 +131,17 @@ func (l *hostLease) count(action string, err error) {
 }
 
 // follow asks for the right to write the shares that this host is to own, and for no other.
-func (l *hostLease) follow(assignments []*tarnv1.Assignment) {
+func (l *hostLease) follow(assignments []*tarnv1.Assignment) { l.Want(l.wanted(assignments)) }
+
+// wanted returns the rights to write that assignments need.
+func (l *hostLease) wanted(assignments []*tarnv1.Assignment) []lease.Share {
 	shares := make([]lease.Share, 0, len(assignments))
 	for _, as := range assignments {
 		if _, here := l.cfg.pool(as.GetPool()); here && as.GetRole() == tarnv1.Role_ROLE_ACTIVE {
 			shares = append(shares, lease.Share{ShareID: as.GetShareId(), ReplicaID: as.GetReplicaId(), Epoch: as.GetEpoch(), Target: l.target(as)})
 		}
 	}
-	l.Want(shares)
+	return shares
 }
 
 // harmless lets the dead-man forget a replica that cannot be written here any more.

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"tarn/agent/assigned"
 	"tarn/agent/retention"
 	"tarn/metrics"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -80,11 +81,17 @@ func (r *reports) past(id string) *history {
 }
 
 // expect says which replicas a full report has to cover.
-func (r *reports) expect(revision uint64, assignments []*tarnv1.Assignment) {
+func (r *reports) expect(set assigned.Set) {
 	r.mu.Lock()
-	r.revision = revision
-	r.expected = make(map[string]bool, len(assignments))
-	for _, a := range assignments {
+	r.revision = set.Revision
+	change := set.Change
+	if change == nil {
+		r.expected, change = map[string]bool{}, &assigned.Change{After: set.Assignments}
+	}
+	for _, a := range change.Before {
+		delete(r.expected, a.GetReplicaId())
+	}
+	for _, a := range change.After {
 		r.expected[a.GetReplicaId()] = true
 	}
 	r.mu.Unlock()

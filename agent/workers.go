@@ -77,23 +77,28 @@ func (w *workers) wait() {
 }
 
 // apply starts, informs and stops workers so that exactly the assigned ones run. It
-// waits for none: one that leaves may take minutes to stop. Nobody changes an assignment.
+// waits for none: one that leaves may take minutes to stop. It must get every set, in their order.
 func (w *workers) apply(set assigned.Set) {
+	change := set.Change
+	if change == nil {
+		change = &assigned.Change{Before: w.assignments(), After: set.Assignments}
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	pools := make(map[string]string, len(set.Assignments))
-	for _, a := range set.Assignments {
+	pools := make(map[string]string, len(change.After))
+	for _, a := range change.After {
 		pools[a.GetReplicaId()] = a.GetPool()
 	}
-	for id, u := range w.units {
+	for _, a := range change.Before {
+		id, u := a.GetReplicaId(), w.units[a.GetReplicaId()]
 		// A replica that moved to another pool of this host is another dataset.
-		if pool, wanted := pools[id]; !wanted || pool != u.current().GetPool() {
+		if pool, wanted := pools[id]; u != nil && (!wanted || pool != a.GetPool()) {
 			w.leaving[id] = append(w.leaving[id], u)
 			delete(w.units, id)
 			u.stop()
 		}
 	}
-	for _, a := range set.Assignments {
+	for _, a := range change.After {
 		if u, ok := w.units[a.GetReplicaId()]; ok {
 			u.assign(a)
 		} else {

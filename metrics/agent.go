@@ -78,12 +78,18 @@ func NewAgent(reg prometheus.Registerer) *Agent {
 // Follow begins the series of a share that came to this host.
 func (a *Agent) Follow(share string) { begin(a.Divergences, []string{share}) }
 
-// Forget drops the series of a replica that left this host.
+// Forget drops the series of a replica that left this host. It names each, because a partial
+// match would go through the series of all replicas.
 func (a *Agent) Forget(share, replica string) {
-	labels := prometheus.Labels{"share": share, "replica": replica}
-	a.TransferBytes.DeletePartialMatch(labels)
-	a.Steps.DeletePartialMatch(labels)
-	a.Divergences.DeletePartialMatch(prometheus.Labels{"share": share})
+	for _, direction := range []string{"send", "receive"} {
+		a.TransferBytes.DeleteLabelValues(share, replica, direction)
+	}
+	for _, kind := range []string{"full", "incremental", "bookmark", "resume"} {
+		for _, result := range []string{"ok", "retry", "failed"} {
+			a.Steps.DeleteLabelValues(share, replica, kind, result)
+		}
+	}
+	a.Divergences.DeleteLabelValues(share)
 }
 
 // Local is what an agent knows of itself at one moment.

@@ -4,6 +4,7 @@ package assigned
 
 import (
 	"fmt"
+	"slices"
 
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -13,6 +14,13 @@ import (
 type Set struct {
 	Revision    uint64
 	Assignments []*tarnv1.Assignment
+	// Change leads from the set before to this one. It is nil if the set came whole.
+	Change *Change
+}
+
+// Change is the assignments of some shares, before and after.
+type Change struct {
+	Before, After []*tarnv1.Assignment
 }
 
 // After returns the set that an answer tells of: it has the whole of it, or what has
@@ -29,8 +37,12 @@ func (s Set) After(answer *tarnv1.AssignmentsResponse) (Set, error) {
 	for _, id := range answer.GetChangedShares() {
 		changed[id] = true
 	}
+	next.Change = &Change{After: answer.GetAssignments()}
+	next.Assignments = slices.Grow(next.Assignments, len(s.Assignments))
 	for _, a := range s.Assignments {
-		if !changed[a.GetShareId()] {
+		if changed[a.GetShareId()] {
+			next.Change.Before = append(next.Change.Before, a)
+		} else {
 			next.Assignments = append(next.Assignments, a)
 		}
 	}

@@ -38,8 +38,8 @@ type Config struct {
 	// NewID makes ids of replicas, promotions and messages.
 	NewID  func() string
 	Logger *slog.Logger
-	// Interval is the longest time between two rounds: lags grow and hosts fall silent without an
-	// event. Default 500 ms.
+	// Interval is the pause between two rounds over all shares: lags grow and hosts fall silent
+	// without an event. Rounds in between look only at what has changed. Default 500 ms.
 	Interval time.Duration
 	// Observe is called after every round with the time that Step took; nil for none.
 	Observe func(took time.Duration, commands int)
@@ -51,6 +51,7 @@ type Config struct {
 type Loop struct {
 	cfg  Config
 	past memory
+	last lastRound
 }
 
 // NewLoop checks the configuration and starts nothing.
@@ -79,7 +80,12 @@ func NewLoop(cfg Config) (*Loop, error) {
 // failed. It may run again for the next leadership, one at a time.
 func (l *Loop) Run(ctx context.Context) error {
 	l.past = memory{}
+	var sweep time.Time // when all shares are due
 	for ctx.Err() == nil {
+		all := !time.Now().Before(sweep)
+		if all {
+			l.last = lastRound{}
+		}
 		view := l.cfg.State.View()
 		heard := l.cfg.Soft.Changed()
 		thought, err := l.round(ctx, view)
@@ -90,7 +96,10 @@ func (l *Loop) Run(ctx context.Context) error {
 		}
 		// A large cluster takes long to look over: think for a fifth of the time at most.
 		sleep(ctx, 4*thought)
-		l.await(ctx, view, heard)
+		if all {
+			sweep = time.Now().Add(l.cfg.Interval)
+		}
+		await(ctx, view, heard, sweep)
 	}
 	return nil
 }
@@ -103,12 +112,12 @@ func (l *Loop) refused(ctx context.Context, err error) {
 	l.cfg.Logger.Log(ctx, level, "reconcile round failed, it is repeated", "err", err)
 }
 
-func (l *Loop) await(ctx context.Context, view *raftfsm.View, heard <-chan struct{}) {
+func await(ctx context.Context, view *raftfsm.View, heard <-chan struct{}, until time.Time) {
 	select {
 	case <-ctx.Done():
 	case <-view.Changed():
 	case <-heard:
-	case <-time.After(l.cfg.Interval):
+	case <-time.After(time.Until(until)):
 	}
 }
 
@@ -125,7 +134,8 @@ func (l *Loop) round(ctx context.Context, view *raftfsm.View) (thought time.Dura
 	now := time.Now()
 	observed := l.cfg.Soft.Snapshot(now, l.cfg.Leases)
 	observed.NoThirdVote = l.cfg.ThirdVote != nil && !l.cfg.ThirdVote(view)
-	commands := Step(l.cfg.Policy, view, observed, now, l.cfg.NewID)
+	commands := step(l.cfg.Policy, view, observed, now, l.cfg.NewID, l.last.news(view, observed))
+	l.last = lastRound{view.Index(), observed}
 	thought = time.Since(now)
 	proposed := 0
 	due := l.past.due(commands, now)

@@ -59,14 +59,24 @@ func (p Policy) Validate() error {
 //
 // Take the view before the snapshot (see observe.Leases.Grant).
 func Step(policy Policy, view *raftfsm.View, observed *observe.Snapshot, now time.Time, ids func() string) []*raftv1.Command {
+	return step(policy, view, observed, now, ids, nil)
+}
+
+// step is Step for the shares in news and those that are being promoted. Nil news means all shares.
+func step(policy Policy, view *raftfsm.View, observed *observe.Snapshot, now time.Time, ids func() string, news map[string]bool) []*raftv1.Command {
 	r := &round{policy: policy, view: view, obs: observed, now: now, ids: ids, batch: &raftv1.Transitions{}}
 	r.hosts()
 	r.purges()
 	r.removals()
 	for share := range view.Shares() {
-		r.share(share)
+		f := share.GetFencing()
+		if news == nil || news[share.GetId()] || f.GetPreparing() != nil || f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING {
+			r.share(share)
+		}
 	}
-	r.checkpoints()
+	if news == nil {
+		r.checkpoints()
+	}
 	r.drains()
 	return r.commands()
 }
