@@ -21,12 +21,12 @@ type Agent struct {
 	liveness *liveness   // whether the loops of the other parts go round
 	clones   *cloneGuard // whether a copy of this machine goes on in its place
 
-	storage *measured  // the datasets
-	pools   *hostPools // what is above and beside the replicas
-	workers *workers   // one for each replica
-	lease   *hostLease // the right to write, and its end
-	exports Exporter   // serves shares to clients
-	nfs     *nfsServer // whether that works
+	storage *hostStorage // the datasets
+	pools   *hostPools   // what is above and beside the replicas
+	workers *workers     // one for each replica
+	lease   *hostLease   // the right to write, and its end
+	exports Exporter     // serves shares to clients
+	nfs     *nfsServer   // whether that works
 
 	control  *controlLink      // calls to the control plane
 	renewer  *identity.Renewer // of the certificate for them; nil: no need

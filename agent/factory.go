@@ -16,7 +16,7 @@ import (
 // workerFactory makes the workers of replicas, and reports what they say.
 type workerFactory struct {
 	common   replicate.Config // what all workers have in common
-	storage  *measured
+	storage  *hostStorage
 	pools    *hostPools
 	surveys  map[string]*retention.Survey // by pool
 	lease    *hostLease
@@ -27,7 +27,7 @@ type workerFactory struct {
 }
 
 // newWorkerFactory takes what workers need from the other parts.
-func newWorkerFactory(cfg Config, storage *measured, exports Exporter, l *hostLease, p *hostPools, s *streams, nfs *nfsServer, r *reports, counters *metrics.Agent) (f *workerFactory, err error) {
+func newWorkerFactory(cfg Config, storage *hostStorage, exports Exporter, l *hostLease, p *hostPools, s *streams, nfs *nfsServer, r *reports, counters *metrics.Agent) (f *workerFactory, err error) {
 	f = &workerFactory{storage: storage, pools: p, surveys: map[string]*retention.Survey{}, lease: l, nfs: nfs, reports: r, counters: counters}
 	f.turns = make(turns, endpointsAtOnce)
 	for _, pool := range cfg.Pools {

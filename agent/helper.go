@@ -178,7 +178,7 @@ func RecallAdopted(ctx context.Context, cfg Config) error {
 		return err
 	}
 	cfg.Helper.Socket = ""
-	storage, err := openZFS(cfg)
+	storage, err := openZFS(cfg, nil)
 	if err != nil {
 		return err
 	}

@@ -123,11 +123,7 @@ func (l *hostLease) fenced(target lease.Target, err error) {
 
 // count counts an action that ended a right to write, or should have.
 func (l *hostLease) count(action string, err error) {
-	result := "ok"
-	if err != nil {
-		result = "failed"
-	}
-	l.actions.WithLabelValues(action, result).Inc()
+	l.actions.WithLabelValues(action, result(err)).Inc()
 }
 
 // follow asks for the right to write the shares that this host is to own, and for no other.

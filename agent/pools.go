@@ -29,7 +29,7 @@ type hostPools struct {
 	news, again signal
 }
 
-func newHostPools(cfg Config, storage *measured, exports Exporter, workers *workers, counters *metrics.Agent, news, again signal) (*hostPools, error) {
+func newHostPools(cfg Config, storage *hostStorage, exports Exporter, workers *workers, counters *metrics.Agent, news, again signal) (*hostPools, error) {
 	p := &hostPools{workers: workers, news: news, again: again, cadences: map[string]*cadence.Cadence{}, board: stream.NewBoard()}
 	var names []string
 	roots := map[string]string{}
@@ -88,7 +88,7 @@ func (p *hostPools) listed(replicaID string) []zfs.Version {
 // preparer makes pools ready for replicas.
 type preparer struct {
 	cfg     Config
-	storage *measured
+	storage *hostStorage
 	orphans *pools.Orphans
 }
 

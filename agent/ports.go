@@ -7,6 +7,7 @@ import (
 	"tarn/agent/cadence"
 	"tarn/agent/pools"
 	"tarn/agent/replicate"
+	"tarn/agent/retention"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -26,6 +27,7 @@ type Storage interface {
 	replicate.Engine
 	cadence.Engine
 	stream.Engine
+	retention.Reclaimer
 	pools.Inventory
 	pools.Surveyor
 	sharer

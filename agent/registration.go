@@ -25,7 +25,7 @@ const gib = float64(1 << 30)
 type registration struct {
 	cfg     Config
 	control *controlLink
-	storage *measured
+	storage *hostStorage
 	lease   *hostLease
 	pools   *hostPools
 	peers   *peers
@@ -79,8 +79,8 @@ func describePool(p PoolConfig, status zfs.PoolStatus) *tarnv1.Pool {
 
 // features are what the host can do, as share types can ask for it. A storage that does not answer can do nothing:
 // the host registers all the same, and again when it does.
-func (m *measured) features(ctx context.Context, cfg Config) map[string]string {
-	able, err := m.Capabilities(ctx)
+func (s *hostStorage) features(ctx context.Context, cfg Config) map[string]string {
+	able, err := s.Capabilities(ctx)
 	if err != nil {
 		cfg.Logger.Error("storage does not tell what it can do", "err", err)
 		return map[string]string{"storage_engine": cfg.Storage, standingFeature: "true"}

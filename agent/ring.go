@@ -135,7 +135,7 @@ func (p *ringPart) address(ctx context.Context) string {
 }
 
 // newRing prepares the host's part in the ring that cfg names; nil: in none.
-func newRing(cfg Config, peers *peers, storage *measured, registry *prometheus.Registry, counters *metrics.Agent, news signal) (*ringPart, error) {
+func newRing(cfg Config, peers *peers, storage *hostStorage, registry *prometheus.Registry, counters *metrics.Agent, news signal) (*ringPart, error) {
 	if cfg.Gossip.Bind == "" {
 		return nil, nil
 	}

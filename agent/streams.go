@@ -22,7 +22,7 @@ type streams struct {
 	live   *liveness
 }
 
-func newStreams(cfg Config, peers *peers, storage *measured, pools *hostPools, workers *workers, live *liveness, counters *metrics.Agent) (s *streams, err error) {
+func newStreams(cfg Config, peers *peers, storage *hostStorage, pools *hostPools, workers *workers, live *liveness, counters *metrics.Agent) (s *streams, err error) {
 	s = &streams{cfg: cfg, peers: peers, live: live}
 	if plain := cfg.Stream; plain.PlainListen != "" {
 		cfg.Logger.Warn("streams to trusted networks leave without TLS", "networks", plain.networks())

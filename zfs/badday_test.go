@@ -270,7 +270,7 @@ func TestProcesses(t *testing.T) {
 	n := make(chan string, 1000)
 	h := openWith(t, zfs.Config{
 		Pools: []string{src.Name, dst.Name}, UserProperties: []string{"tarn:role"},
-		Observe: func(c zfs.Call) { n <- c.Op },
+		Exited: func(c zfs.Call) { n <- c.Op },
 	})
 	ctx := t.Context()
 	caps, err := h.Capabilities(ctx)

@@ -20,7 +20,7 @@ const (
 	killGrace   = 5 * time.Second
 )
 
-// Call is one process that was run, for an Observer.
+// Call is one process that was run, for Config.Exited.
 type Call struct {
 	Op       string // "list", "receive", ...; "zpool list" for zpool(8)
 	Began    time.Time
@@ -42,7 +42,7 @@ type invocation struct {
 type runner struct {
 	zfs, zpool string
 	deadline   time.Duration
-	observe    func(Call)
+	exited     func(Call)
 	stuck      stuckTable
 	launcher   Launcher // nil: processes of this one
 	turns      *turns   // of all but streams; nil: no bound
@@ -173,14 +173,14 @@ func (r *runner) runToEnd(ctx context.Context, cmd *exec.Cmd, inv invocation) er
 }
 
 func (r *runner) note(inv invocation, began time.Time, err error) {
-	if r.observe == nil {
+	if r.exited == nil {
 		return
 	}
 	op := inv.op
 	if inv.pool {
 		op = "zpool " + op
 	}
-	r.observe(Call{Op: op, Began: began, Duration: time.Since(began), Err: err})
+	r.exited(Call{Op: op, Began: began, Duration: time.Since(began), Err: err})
 }
 
 // explain turns the end of a process into a classified error.

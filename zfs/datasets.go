@@ -51,7 +51,8 @@ func (h *Host) options(op, object string, props map[string]string) ([]string, er
 
 // Create makes a filesystem. Without canmount among props it gets canmount=noauto:
 // nothing appears in the tree of files that nobody asked for.
-func (h *Host) Create(ctx context.Context, name string, props map[string]string, parents bool) error {
+func (h *Host) Create(ctx context.Context, name string, props map[string]string, parents bool) (err error) {
+	defer h.cfg.Meter.Time("create", &err)()
 	if err := h.allow(ctx, "create", name); err != nil {
 		return err
 	}
@@ -102,7 +103,8 @@ func atRest(props map[string]string) map[string]string {
 }
 
 // Dataset gives one filesystem.
-func (h *Host) Dataset(ctx context.Context, name string) (Dataset, error) {
+func (h *Host) Dataset(ctx context.Context, name string) (_ Dataset, err error) {
+	defer h.cfg.Meter.Time("get", &err)()
 	list, err := h.describe(ctx, name, false)
 	if err != nil {
 		return Dataset{}, err
@@ -115,7 +117,8 @@ func (h *Host) Dataset(ctx context.Context, name string) (Dataset, error) {
 
 // Datasets gives root and all below it in name order, in one process (two on
 // zfs-fuse). Volumes are left out.
-func (h *Host) Datasets(ctx context.Context, root string) ([]Dataset, error) {
+func (h *Host) Datasets(ctx context.Context, root string) (_ []Dataset, err error) {
+	defer h.cfg.Meter.Time("list", &err)()
 	list, err := h.describe(ctx, root, true)
 	sort.Slice(list, func(i, j int) bool { return list[i].Name < list[j].Name })
 	return list, err
@@ -227,7 +230,8 @@ func (h *Host) propertyLists() []string {
 
 // Set writes local values; several in one transaction where the version can, else one
 // by one, natives first.
-func (h *Host) Set(ctx context.Context, name string, props map[string]string) error {
+func (h *Host) Set(ctx context.Context, name string, props map[string]string) (err error) {
+	defer h.cfg.Meter.Time("set", &err)()
 	if err := h.allow(ctx, "set", name); err != nil {
 		return err
 	}
@@ -324,7 +328,8 @@ func (h *Host) Get(ctx context.Context, name string, props ...string) (map[strin
 }
 
 // Destroy removes a filesystem that has no snapshots and no children.
-func (h *Host) Destroy(ctx context.Context, name string) error {
+func (h *Host) Destroy(ctx context.Context, name string) (err error) {
+	defer h.cfg.Meter.Time("destroy", &err)()
 	if err := h.allow(ctx, "destroy", name); err != nil {
 		return err
 	}
@@ -334,19 +339,20 @@ func (h *Host) Destroy(ctx context.Context, name string) error {
 	if h.isFuse() {
 		return h.destroyUnmounted(ctx, name)
 	}
-	_, err := h.run(ctx, "destroy", name, "destroy", name)
+	_, err = h.run(ctx, "destroy", name, "destroy", name)
 	return err
 }
 
 // Rename moves a filesystem with its children inside its pool. What is mounted is
 // mounted at the new place.
-func (h *Host) Rename(ctx context.Context, from, to string) error {
+func (h *Host) Rename(ctx context.Context, from, to string) (err error) {
+	defer h.cfg.Meter.Time("rename", &err)()
 	if err := errors.Join(h.allow(ctx, "rename", from), h.allow(ctx, "rename", to)); err != nil {
 		return err
 	}
 	if h.isFuse() {
 		return h.renameUnmounted(ctx, from, to)
 	}
-	_, err := h.run(ctx, "rename", from, "rename", from, to)
+	_, err = h.run(ctx, "rename", from, "rename", from, to)
 	return err
 }

@@ -15,7 +15,8 @@ const encryptionSince = 202
 // absolute path, 32 bytes): the key itself passes through nobody else's hands. A key
 // that is loaded already stays, whatever is in the file. ErrKey when the file is
 // missing, is no key or is another dataset's.
-func (h *Host) LoadKey(ctx context.Context, name, file string) error {
+func (h *Host) LoadKey(ctx context.Context, name, file string) (err error) {
+	defer h.cfg.Meter.Time("load_key", &err)()
 	if err := h.allow(ctx, "load-key", name); err != nil {
 		return err
 	}
@@ -25,7 +26,7 @@ func (h *Host) LoadKey(ctx context.Context, name, file string) error {
 	if !h.build.raw {
 		return &Error{Op: "load-key", Object: name, Class: ErrUnsupported, Text: "this version has no encryption"}
 	}
-	_, err := h.run(ctx, "load-key", name, "load-key", "-L", "file://"+file, name)
+	_, err = h.run(ctx, "load-key", name, "load-key", "-L", "file://"+file, name)
 	var e *Error
 	switch {
 	case !errors.As(err, &e) || strings.Contains(e.Text, "Key already loaded"):

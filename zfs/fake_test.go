@@ -178,7 +178,7 @@ func TestEnvironment(t *testing.T) {
 	cfg, dir := fake(t, "env >$dir/env; pwd >>$dir/env; exit 0")
 	var mu sync.Mutex
 	var calls []string
-	cfg.Observe = func(c zfs.Call) {
+	cfg.Exited = func(c zfs.Call) {
 		mu.Lock()
 		defer mu.Unlock()
 		calls = append(calls, c.Op)

@@ -26,7 +26,8 @@ func (h *Host) allowHold(ctx context.Context, op, tag string, snapshots []string
 
 // Hold puts one tag on all of snapshots, in one process. A snapshot that has the tag
 // already keeps it.
-func (h *Host) Hold(ctx context.Context, tag string, snapshots ...string) error {
+func (h *Host) Hold(ctx context.Context, tag string, snapshots ...string) (err error) {
+	defer h.cfg.Meter.Time("hold", &err)()
 	if err := h.allowHold(ctx, "hold", tag, snapshots); err != nil {
 		return err
 	}
@@ -59,11 +60,12 @@ func saysOf(text, name, what string) bool {
 }
 
 // Release takes a tag off all of snapshots that have it, in one process.
-func (h *Host) Release(ctx context.Context, tag string, snapshots ...string) error {
+func (h *Host) Release(ctx context.Context, tag string, snapshots ...string) (err error) {
+	defer h.cfg.Meter.Time("release", &err)()
 	if err := h.allowHold(ctx, "release", tag, snapshots); err != nil || len(snapshots) == 0 {
 		return err
 	}
-	_, err := h.run(ctx, "release", snapshots[0], append([]string{"release", tag}, snapshots...)...)
+	_, err = h.run(ctx, "release", snapshots[0], append([]string{"release", tag}, snapshots...)...)
 	var e *Error
 	if !errors.As(err, &e) {
 		return err

@@ -31,8 +31,10 @@ type Config struct {
 	// UserProperties that Dataset.User shows. Listings are quicker and one process
 	// less on old versions when they are named. nil: all.
 	UserProperties []string
-	// Observe, if set, is told of each process that ended. It must not block.
-	Observe func(Call)
+	// Meter is told of each operation, and Exited of each process that it took. Both are optional,
+	// and must not block.
+	Meter  Meter
+	Exited func(Call)
 	// Launcher starts the tools instead of this process. ZFS and Zpool are then its own
 	// choice. nil: none.
 	Launcher Launcher
@@ -83,7 +85,7 @@ func New(cfg Config) (*Host, error) {
 	if h.log == nil {
 		h.log = slog.New(slog.DiscardHandler)
 	}
-	h.deadline, h.observe, h.launcher = cmp.Or(cfg.Deadline, 2*time.Minute), cfg.Observe, cfg.Launcher
+	h.deadline, h.exited, h.launcher = cmp.Or(cfg.Deadline, 2*time.Minute), cfg.Exited, cfg.Launcher
 	if h.stall = cfg.ReceivePatience; h.stall <= 0 {
 		h.stall = receivePatience
 	}

@@ -11,14 +11,15 @@ import (
 )
 
 // Mount makes a filesystem's files reachable at its mountpoint.
-func (h *Host) Mount(ctx context.Context, name string) error {
+func (h *Host) Mount(ctx context.Context, name string) (err error) {
+	defer h.cfg.Meter.Time("mount", &err)()
 	if err := h.allow(ctx, "mount", name); err != nil {
 		return err
 	}
 	if h.isFuse() {
 		return h.mountFlagged(ctx, name)
 	}
-	_, err := h.run(ctx, "mount", name, "mount", name)
+	_, err = h.run(ctx, "mount", name, "mount", name)
 	return unlessMounted(err)
 }
 
@@ -36,11 +37,11 @@ func unlessMounted(err error) error {
 // a mount that Fence detached, or in another mount namespace. force asks the kernel to
 // try harder, which for ZFS on Linux means little: open files still win. On zfs-fuse it
 // asks for nothing, since a forced unmount wedges the daemon.
-func (h *Host) Unmount(ctx context.Context, name string, force bool) error {
+func (h *Host) Unmount(ctx context.Context, name string, force bool) (err error) {
+	defer h.cfg.Meter.Time("unmount", &err)()
 	if err := h.allow(ctx, "unmount", name); err != nil {
 		return err
 	}
-	var err error
 	if h.isFuse() {
 		err = h.unmountSettled(ctx, name)
 	} else {

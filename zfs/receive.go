@@ -33,7 +33,8 @@ const receivePatience = 10 * time.Minute
 // Nothing is mounted. A failure to mount is none. When ctx ends, zfs receive is killed
 // and waited for; what arrived stays if the receive is resumable. A Read of stream that
 // is in progress when Receive fails may outlast it until the caller closes the stream.
-func (h *Host) Receive(ctx context.Context, req ReceiveRequest, stream io.Reader) error {
+func (h *Host) Receive(ctx context.Context, req ReceiveRequest, stream io.Reader) (err error) {
+	defer h.cfg.Meter.Time("receive", &err)()
 	if _, _, err := h.allowSnapshot(ctx, "receive", req.Target); err != nil {
 		return err
 	}
@@ -284,13 +285,14 @@ func (h *Host) settleReceive(ctx context.Context, req ReceiveRequest, header Str
 
 // AbortReceive drops half-received state; ErrNotResumable when there is none. Of a full
 // stream the dataset goes with it.
-func (h *Host) AbortReceive(ctx context.Context, dataset string) error {
+func (h *Host) AbortReceive(ctx context.Context, dataset string) (err error) {
+	defer h.cfg.Meter.Time("abort_receive", &err)()
 	if err := h.allow(ctx, "receive", dataset); err != nil {
 		return err
 	}
 	if !h.build.resume {
 		return &Error{Op: "receive", Object: dataset, Class: ErrNotResumable, Text: "this version keeps none"}
 	}
-	_, err := h.run(ctx, "receive", dataset, "receive", "-A", dataset)
+	_, err = h.run(ctx, "receive", dataset, "receive", "-A", dataset)
 	return err
 }

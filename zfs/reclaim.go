@@ -10,7 +10,8 @@ import (
 // would free, by a dry run: nothing is changed. ErrUnsupported where the version has
 // none, and for more names than one command takes; held or cloned snapshots are
 // errors as for a destroy.
-func (h *Host) Reclaimable(ctx context.Context, dataset string, names ...string) (int64, error) {
+func (h *Host) Reclaimable(ctx context.Context, dataset string, names ...string) (_ int64, err error) {
+	defer h.cfg.Meter.Time("reclaimable", &err)()
 	for _, n := range names {
 		if _, _, err := h.allowSnapshot(ctx, "destroy", dataset+"@"+n); err != nil {
 			return 0, err

@@ -42,7 +42,7 @@ func TestManyStreamsAtOnce(t *testing.T) {
 func TestListingsAreShared(t *testing.T) {
 	pool := realzfs.NewPool(t, 256)
 	var processes atomic.Int64
-	h := openWith(t, zfs.Config{Pools: []string{pool.Name}, Observe: func(zfs.Call) { processes.Add(1) }})
+	h := openWith(t, zfs.Config{Pools: []string{pool.Name}, Exited: func(zfs.Call) { processes.Add(1) }})
 	var names []string
 	for i := range 8 {
 		names = append(names, fmt.Sprintf("%s/%d", pool.Name, i))

@@ -14,7 +14,8 @@ const (
 )
 
 // Snapshot takes all of names at one instant, or none.
-func (h *Host) Snapshot(ctx context.Context, names ...string) error {
+func (h *Host) Snapshot(ctx context.Context, names ...string) (err error) {
+	defer h.cfg.Meter.Time("snapshot", &err)()
 	total, seen := 0, map[string]bool{}
 	for _, full := range names {
 		ds, _, err := h.allowSnapshot(ctx, "snapshot", full)
@@ -35,7 +36,7 @@ func (h *Host) Snapshot(ctx context.Context, names ...string) error {
 	case total > commandLimit:
 		return &Error{Op: "snapshot", Object: names[0], Class: ErrInvalid, Text: fmt.Sprintf("%d names are too long for one command", len(names))}
 	}
-	_, err := h.run(ctx, "snapshot", names[0], append([]string{"snapshot"}, names...)...)
+	_, err = h.run(ctx, "snapshot", names[0], append([]string{"snapshot"}, names...)...)
 	return err
 }
 
@@ -53,7 +54,8 @@ func (h *Host) RenameSnapshot(ctx context.Context, dataset, from, to string) err
 // DestroySnapshots removes snapshots of one filesystem in one transaction, where the
 // version can: a held or cloned one fails them all. Names that do not exist are passed
 // over as long as one does.
-func (h *Host) DestroySnapshots(ctx context.Context, dataset string, names ...string) error {
+func (h *Host) DestroySnapshots(ctx context.Context, dataset string, names ...string) (err error) {
+	defer h.cfg.Meter.Time("destroy_snapshots", &err)()
 	for _, n := range names {
 		if _, _, err := h.allowSnapshot(ctx, "destroy", dataset+"@"+n); err != nil {
 			return err
@@ -154,7 +156,8 @@ func (h *Host) destroyOneByOne(ctx context.Context, dataset string, names []stri
 
 // Clone makes a writable filesystem of a snapshot. Without canmount among props it
 // gets canmount=noauto.
-func (h *Host) Clone(ctx context.Context, snapshot, name string, props map[string]string) error {
+func (h *Host) Clone(ctx context.Context, snapshot, name string, props map[string]string) (err error) {
+	defer h.cfg.Meter.Time("clone", &err)()
 	if _, _, err := h.allowSnapshot(ctx, "clone", snapshot); err != nil {
 		return err
 	}
@@ -174,11 +177,12 @@ func (h *Host) Clone(ctx context.Context, snapshot, name string, props map[strin
 
 // Promote gives the snapshot that a clone was made of, and all before it, to the
 // clone.
-func (h *Host) Promote(ctx context.Context, name string) error {
+func (h *Host) Promote(ctx context.Context, name string) (err error) {
+	defer h.cfg.Meter.Time("promote", &err)()
 	if err := h.allow(ctx, "promote", name); err != nil {
 		return err
 	}
-	_, err := h.run(ctx, "promote", name, "promote", name)
+	_, err = h.run(ctx, "promote", name, "promote", name)
 	return err
 }
 

@@ -8,7 +8,8 @@ import (
 
 // Versions lists snapshots and bookmarks of one filesystem by createtxg. Callers that
 // ask at the same time share a process. Names that ValidateSnapshot refuses are left out.
-func (h *Host) Versions(ctx context.Context, dataset string) ([]Version, error) {
+func (h *Host) Versions(ctx context.Context, dataset string) (_ []Version, err error) {
+	defer h.cfg.Meter.Time("versions", &err)()
 	if err := h.allow(ctx, "list", dataset); err != nil {
 		return nil, err
 	}
@@ -20,7 +21,8 @@ func (h *Host) Versions(ctx context.Context, dataset string) ([]Version, error) 
 }
 
 // VersionsBelow does so for root and all below it, in one process.
-func (h *Host) VersionsBelow(ctx context.Context, root string) (map[string][]Version, error) {
+func (h *Host) VersionsBelow(ctx context.Context, root string) (_ map[string][]Version, err error) {
+	defer h.cfg.Meter.Time("versions_below", &err)()
 	if err := h.allow(ctx, "list", root); err != nil {
 		return nil, err
 	}
@@ -30,7 +32,8 @@ func (h *Host) VersionsBelow(ctx context.Context, root string) (map[string][]Ver
 // Named gives the snapshots of these full names in their order, the zero Version for one
 // that is not there. It costs the same however many snapshots a filesystem has, and
 // callers that ask at the same time share a process.
-func (h *Host) Named(ctx context.Context, names ...string) ([]Version, error) {
+func (h *Host) Named(ctx context.Context, names ...string) (_ []Version, err error) {
+	defer h.cfg.Meter.Time("named", &err)()
 	for _, full := range names {
 		if _, _, err := h.allowSnapshot(ctx, "get", full); err != nil {
 			return nil, err

@@ -75,7 +75,7 @@ func (s *spawns) reset() map[string]int {
 // onPools opens a host on a new pool of its own.
 func (s *spawns) onPools(b testing.TB) (benchEngine, string) {
 	pool := realzfs.NewPool(b, 6<<10)
-	h, err := zfs.New(zfs.Config{Pools: []string{pool.Name}, UserProperties: Marks(), Observe: s.ended})
+	h, err := zfs.New(zfs.Config{Pools: []string{pool.Name}, UserProperties: Marks(), Exited: s.ended})
 	bench(b, err)
 	b.Cleanup(func() { _ = h.Close() })
 	return h, pool.Name

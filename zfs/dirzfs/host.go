@@ -29,6 +29,7 @@ type Pool struct {
 type Config struct {
 	Pools  []Pool
 	Logger *slog.Logger // required
+	Meter  zfs.Meter
 
 	// step is told where an operation is; tests end the process there.
 	step func(point string)
@@ -58,6 +59,7 @@ func (c Config) validate() error {
 // errors are *zfs.Error.
 type Host struct {
 	pools map[string]*pool
+	meter zfs.Meter
 }
 
 // Open locks the pools, creates what is missing, and finishes what a crash cut
@@ -66,7 +68,7 @@ func Open(cfg Config) (*Host, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	h := &Host{pools: map[string]*pool{}}
+	h := &Host{pools: map[string]*pool{}, meter: cfg.Meter}
 	for _, c := range cfg.Pools {
 		p, err := openPool(c, cfg.Logger.With("pool", c.Name), cfg)
 		if err != nil {
@@ -168,7 +170,8 @@ func (h *Host) Damage(context.Context, string) ([]zfs.Damage, error) { return ni
 func (h *Host) Shared(context.Context, string) (map[string][]string, error) { return nil, nil }
 
 // LoadKey fails: nothing is encrypted here.
-func (h *Host) LoadKey(_ context.Context, name, _ string) error {
+func (h *Host) LoadKey(_ context.Context, name, _ string) (err error) {
+	defer h.meter.Time("load_key", &err)()
 	return &zfs.Error{Op: "load-key", Object: name, Class: zfs.ErrUnsupported, Text: "a directory pool cannot encrypt"}
 }
 

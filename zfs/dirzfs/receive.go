@@ -27,7 +27,8 @@ const receiveWindow = 64 << 20
 // Receive reads one stream to its end. nil means that the snapshot is durable; the
 // files of a mounted filesystem show it then. A cut of ctx is noticed between
 // records: close the stream to interrupt a read.
-func (h *Host) Receive(ctx context.Context, req zfs.ReceiveRequest, stream io.Reader) error {
+func (h *Host) Receive(ctx context.Context, req zfs.ReceiveRequest, stream io.Reader) (err error) {
+	defer h.meter.Time("receive", &err)()
 	return h.on(ctx, "receive", req.Target, func(p *pool) error {
 		p.ops.Add(1)
 		defer p.ops.Done()
@@ -395,7 +396,8 @@ func (m meta) dropPartial(ds zfs.GUID) error {
 }
 
 // AbortReceive drops half-received state; zfs.ErrNotResumable when there is none.
-func (h *Host) AbortReceive(ctx context.Context, dataset string) error {
+func (h *Host) AbortReceive(ctx context.Context, dataset string) (err error) {
+	defer h.meter.Time("abort_receive", &err)()
 	return h.locked(ctx, "receive", dataset, func(p *pool, ds *datasetRec) error {
 		if err := p.notReceiving(ds); err != nil {
 			return err

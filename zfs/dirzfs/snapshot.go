@@ -15,7 +15,8 @@ import (
 // Snapshot takes all of names in one commit, or none. Each file is taken whole;
 // files that are written meanwhile may be of different moments. The snapshot of an
 // unmounted dataset is exact.
-func (h *Host) Snapshot(ctx context.Context, names ...string) error {
+func (h *Host) Snapshot(ctx context.Context, names ...string) (err error) {
+	defer h.meter.Time("snapshot", &err)()
 	if len(names) == 0 {
 		return nil
 	}
@@ -193,7 +194,8 @@ func (h *Host) RenameSnapshot(ctx context.Context, dataset, from, to string) err
 
 // DestroySnapshots removes snapshots of one filesystem, all or none. Names that do not
 // exist are passed over as long as one does.
-func (h *Host) DestroySnapshots(ctx context.Context, dataset string, names ...string) error {
+func (h *Host) DestroySnapshots(ctx context.Context, dataset string, names ...string) (err error) {
+	defer h.meter.Time("destroy_snapshots", &err)()
 	return h.locked(ctx, "destroy", dataset, func(p *pool, ds *datasetRec) error {
 		err := p.update(func(m meta) error {
 			var missing error
@@ -280,10 +282,11 @@ func (m meta) resizeNext(ds *datasetRec, gone *snapRec) error {
 
 // Reclaimable is the bytes of data that destroying exactly these snapshots of one
 // filesystem would free, holds and clones aside. Nothing is changed.
-func (h *Host) Reclaimable(ctx context.Context, dataset string, names ...string) (int64, error) {
+func (h *Host) Reclaimable(ctx context.Context, dataset string, names ...string) (_ int64, err error) {
+	defer h.meter.Time("reclaimable", &err)()
 	var freed int64
 	tried := false
-	err := h.change(ctx, "destroy", dataset, func(m meta, ds *datasetRec) error {
+	err = h.change(ctx, "destroy", dataset, func(m meta, ds *datasetRec) error {
 		before := store.Unused(m.tx)
 		for _, n := range names {
 			s, err := m.snapshot(ds, n)
