@@ -26,7 +26,7 @@ func (l *hostLease) end(replicaID string) (time.Duration, bool) {
 // leasedExports tells the exporter how long the addresses of one replica may last, and who waits for them.
 type leasedExports struct {
 	replicate.Exporter
-	turns              turns
+	slots              endpointSlots
 	lease              *hostLease
 	clients            *connections
 	shareID, replicaID string
@@ -35,7 +35,7 @@ type leasedExports struct {
 // Apply implements replicate.Exporter.
 func (e leasedExports) Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
 	if !readOnly && replicate.HasEndpoint(want) {
-		defer e.turns.take(ctx)()
+		defer e.slots.take(ctx)()
 		end, held := e.lease.end(e.replicaID)
 		if !held {
 			return nil, nil, errors.New("the lease has ended")
@@ -46,24 +46,24 @@ func (e leasedExports) Apply(ctx context.Context, mountpoint string, want *tarnv
 	return e.Exporter.Apply(ctx, mountpoint, want, readOnly)
 }
 
-// turns limits how many endpoints are made at once. Hundreds would keep the others from being renewed.
-type turns chan struct{}
+// endpointSlots limits how many endpoints are made at once. Hundreds would keep the others from being renewed.
+type endpointSlots chan struct{}
 
 const (
 	endpointsAtOnce = 8
-	// longestTurn keeps a file system that hangs from holding up the others.
-	longestTurn = 5 * time.Second
+	// slotTime keeps a file system that hangs from holding up the others.
+	slotTime = 5 * time.Second
 )
 
-// take waits for a turn or the end of ctx, and returns what ends the turn.
-func (t turns) take(ctx context.Context) (end func()) {
+// take waits for a slot or the end of ctx, and returns what frees the slot.
+func (t endpointSlots) take(ctx context.Context) (end func()) {
 	select {
 	case t <- struct{}{}:
 	case <-ctx.Done():
 		return func() {}
 	}
-	turn, end := context.WithTimeout(ctx, longestTurn)
-	context.AfterFunc(turn, func() { <-t })
+	held, end := context.WithTimeout(ctx, slotTime)
+	context.AfterFunc(held, func() { <-t })
 	return end
 }
 

@@ -97,7 +97,7 @@ func (a *Agent) stayAside(ctx context.Context) error {
 	a.cfg.Logger.Error("another life of this host goes on", "err", ErrAnotherLife, "next", a.clones.remedy())
 	return runAll(ctx, a.pools.Watch.Run, func(ctx context.Context) error { // pools may come back
 		for retired, sequence := false, uint64(1); ; sequence++ {
-			a.liveness.turn(loopReports)
+			a.liveness.beat(loopReports)
 			if !retired {
 				err := a.retire()
 				if retired = err == nil; err != nil {

@@ -23,13 +23,13 @@ type workerFactory struct {
 	nfs      *nfsServer
 	reports  *reports
 	counters *metrics.Agent
-	turns    turns
+	slots    endpointSlots
 }
 
 // newWorkerFactory takes what workers need from the other parts.
 func newWorkerFactory(cfg Config, storage *hostStorage, exports Exporter, l *hostLease, p *hostPools, s *streams, nfs *nfsServer, r *reports, counters *metrics.Agent) (f *workerFactory, err error) {
 	f = &workerFactory{storage: storage, pools: p, surveys: map[string]*retention.Survey{}, lease: l, nfs: nfs, reports: r, counters: counters}
-	f.turns = make(turns, endpointsAtOnce)
+	f.slots = make(endpointSlots, endpointsAtOnce)
 	for _, pool := range cfg.Pools {
 		f.surveys[pool.Name] = retention.NewSurvey(storage, cfg.root(pool.Name))
 	}
@@ -61,7 +61,7 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (*replicate.Worker, error) {
 	c := f.common
 	c.ReplicaID, c.ShareID, c.Pool = as.GetReplicaId(), as.GetShareId(), as.GetPool()
 	c.Cadence, c.Survey, c.Lease = cadence, f.surveys[as.GetPool()], ownLease{f.lease.Keeper, as.GetReplicaId()}
-	c.Exports = leasedExports{c.Exports, f.turns, f.lease, &f.nfs.clients, as.GetShareId(), as.GetReplicaId()}
+	c.Exports = leasedExports{c.Exports, f.slots, f.lease, &f.nfs.clients, as.GetShareId(), as.GetReplicaId()}
 	c.Lacks, c.Can = replicate.LacksOf(*able), able.StreamFlags()
 	return replicate.NewWorker(c)
 }

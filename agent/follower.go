@@ -46,7 +46,7 @@ type follower struct {
 // answers; one that is behind is not believed.
 func (f *follower) Run(ctx context.Context) error {
 	for failures := 0; ; {
-		f.live.turn(loopFollow)
+		f.live.beat(loopFollow)
 		err := f.poll(ctx, failures == 0)
 		switch {
 		case ctx.Err() != nil:
@@ -91,7 +91,7 @@ func (f *follower) begin(ctx context.Context, patience time.Duration) error {
 // enlist registers the host, as a part of this loop.
 func (f *follower) enlist(ctx context.Context) error {
 	f.live.rest(loopFollow) // the storage says what it can do
-	return f.host.register(ctx, func() { f.live.turn(loopFollow) })
+	return f.host.register(ctx, func() { f.live.beat(loopFollow) })
 }
 
 // poll asks once and acts on the answer. What follows a failure is the whole set.

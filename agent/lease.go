@@ -40,7 +40,7 @@ func newHostLease(cfg Config, control *controlLink, workers *workers, live *live
 	l.Keeper, err = lease.NewKeeper(lease.Config{
 		HostID: control.host, SessionID: control.session, Renewer: renewer{control, l}, Guard: guard,
 		Every: cfg.Lease.Renew, Margin: cfg.Lease.Margin, Logger: cfg.Logger,
-		Beat: live.turn, AnotherLife: clones.supersede,
+		Beat: live.beat, AnotherLife: clones.supersede,
 		Renewed: func(result string) {
 			counters.LeaseRenewals.WithLabelValues(result).Inc()
 			l.saved.changed.send()

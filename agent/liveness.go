@@ -12,7 +12,7 @@ import (
 	"tarn/agent/lease"
 )
 
-// Loops whose turning proves that the agent lives.
+// Loops whose beats prove that the agent lives.
 const (
 	loopWatch    = lease.BeatWatch
 	loopRenewals = lease.BeatRenewals
@@ -52,14 +52,14 @@ func newLiveness(cfg Config) *liveness {
 	}
 }
 
-// turn notes that a round of a loop begins.
-func (p *liveness) turn(loop string) {
+// beat notes that a round of a loop begins.
+func (p *liveness) beat(loop string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.began[loop], p.entered[loop] = p.now(), true
 }
 
-// expectOnly says that no loop but this is to turn any more.
+// expectOnly says that only this loop goes on.
 func (p *liveness) expectOnly(loop string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -67,7 +67,7 @@ func (p *liveness) expectOnly(loop string) {
 	clear(p.began)
 }
 
-// rest notes that a loop waits for what has no bound, until its next turn.
+// rest notes that a loop waits for what has no bound, until its next beat.
 func (p *liveness) rest(loop string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -17,14 +17,14 @@ func TestPulsesNameTheLoopThatStands(t *testing.T) {
 		if err := p.check(); !errors.Is(err, errNotAlive) || strings.Count(err.Error(), "not begun") != len(required)-i {
 			t.Errorf("before %s has begun: %v", loop, err)
 		}
-		p.turn(loop)
+		p.beat(loop)
 	}
 	for _, loop := range []string{loopWatch, loopRenewals, loopFollow, loopReports} {
-		p.turn(loop)
+		p.beat(loop)
 		for _, other := range []string{loopWatch, loopRenewals, loopFollow, loopReports} {
 			p.rest(other)
 		}
-		p.turn(loop)
+		p.beat(loop)
 		now = now.Add(p.limits[loop])
 		if err := p.check(); err != nil {
 			t.Errorf("%s within its time: %v", loop, err)

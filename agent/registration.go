@@ -175,9 +175,9 @@ func (r *registration) Run(ctx context.Context) error {
 	}
 }
 
-// register announces the host until the control plane has taken note. turn is told of
-// each attempt.
-func (r *registration) register(ctx context.Context, turn func()) error {
+// register announces the host until the control plane has taken note. It calls attempt before
+// each try.
+func (r *registration) register(ctx context.Context, attempt func()) error {
 	select {
 	case <-r.held.again: // this is it
 	default:
@@ -189,7 +189,7 @@ func (r *registration) register(ctx context.Context, turn func()) error {
 		}
 	}
 	for failures := 0; ; failures++ {
-		turn()
+		attempt()
 		resp, err := call(ctx, r.control, "Register", callTimeout, r.control.Register, &tarnv1.RegisterRequest{Host: host})
 		if r.control.registered.Load() == 0 { // later the answers to renewals count
 			r.lease.heed(ctx, err)

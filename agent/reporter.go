@@ -38,7 +38,7 @@ func (r *reporter) send(ctx context.Context) error {
 	full := true
 	var next time.Time // of the full report
 	for failing := false; ; {
-		r.live.turn(loopReports)
+		r.live.beat(loopReports)
 		select {
 		case <-ctx.Done():
 			return nil

@@ -76,7 +76,7 @@ func (s *streams) serve(ctx context.Context) error {
 		Protocols:         new(http.Protocols),
 	}
 	server.Protocols.SetHTTP1(true)
-	s.live.turn(loopStreams)
+	s.live.beat(loopStreams)
 	s.cfg.Logger.Info("serving streams", "addr", listener.Addr().String())
 	done := make(chan error, 1)
 	go func() { done <- server.ServeTLS(s.peers.callers.Listener(listener), "", "") }()

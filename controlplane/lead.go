@@ -34,7 +34,7 @@ func (n *Node) openLeader() error {
 		ThirdVote: n.quorum.ThirdVote,
 		Logger:    n.log,
 		Promoted:  n.failedOver,
-		Observe: func(took time.Duration, _ int) {
+		Measure: func(took time.Duration, _ int) {
 			n.counters.ReconcileDuration.WithLabelValues().Observe(took.Seconds())
 		},
 	})

@@ -229,7 +229,7 @@ func (n *Node) openAPI() error {
 		Policy:        n.policy(),
 		Policies:      n.policies,
 		Limit:         gate.RateLimit{PerSecond: n.cfg.API.RequestsPerSecond, Burst: n.cfg.API.Burst},
-		Observe:       n.observeRPC,
+		Measure:       n.measureRPC,
 		Audit:         n.audit,
 		Count:         n.count,
 		Placed:        func(took time.Duration) { n.counters.PlacementDuration.WithLabelValues().Observe(took.Seconds()) },

@@ -25,8 +25,8 @@ func (n *Node) registerMetrics() {
 	metrics.RegisterCertificate(n.registry, n.material.Dates)
 }
 
-// observeRPC counts a request; those that wait on purpose without their duration.
-func (n *Node) observeRPC(procedure, code string, took time.Duration) {
+// measureRPC counts a request; those that wait on purpose without their duration.
+func (n *Node) measureRPC(procedure, code string, took time.Duration) {
 	if procedure == tarnv1connect.AgentServiceAssignmentsProcedure {
 		n.counters.RPC.ObserveLongPoll(procedure, code)
 		return

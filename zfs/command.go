@@ -45,7 +45,7 @@ type runner struct {
 	exited     func(Call)
 	stuck      stuckTable
 	launcher   Launcher // nil: processes of this one
-	turns      *turns   // of all but streams; nil: no bound
+	queue      *queue   // of all but streams; nil: no bound
 }
 
 // environment is all that the tools see of the agent's. The path is for the helpers
@@ -119,7 +119,7 @@ func (r *runner) outputs(ctx context.Context, inv invocation) (stdout []byte, st
 	if err != nil {
 		return nil, "", err
 	}
-	give, err := r.turns.take(ctx, inv, r.deadline)
+	give, err := r.queue.take(ctx, inv, r.deadline)
 	if err != nil {
 		return nil, "", err
 	}

@@ -142,9 +142,9 @@ func (h *Host) find(ctx context.Context) (err error) {
 	if h.build, err = h.probe(ctx); err != nil {
 		return err
 	}
-	h.turns = newTurns(kernelTurns)
+	h.queue = newQueue(kernelAtOnce)
 	if !h.build.bookmarks {
-		h.turns = newTurns(fuseTurns)
+		h.queue = newQueue(fuseAtOnce)
 		h.sends, h.receives = newSlots("send", fuseStreams), newSlots("receive", fuseStreams)
 	}
 	h.log.Info("storage is ready", "engine", h.build.engine, "version", h.build.version, "zfs", h.zfs, "pools", h.pools)

@@ -14,9 +14,9 @@ import (
 // asked about one, and on ZFS a hundred holds need one transaction group instead of
 // a hundred.
 type together[R any] struct {
-	// run answers for all keys at once; a key without an answer gets the zero R.
-	run func(ctx context.Context, keys []string) ([]R, []error)
-	// limit is the most bytes of keys in one run.
+	// run answers for all names at once; a name without an answer gets the zero R.
+	run func(ctx context.Context, names []string) ([]R, []error)
+	// limit is the most bytes of names in one run.
 	limit int
 	// deadline of one run, which does not end with one of its callers.
 	deadline time.Duration
@@ -31,16 +31,16 @@ type together[R any] struct {
 
 // asked is one caller.
 type asked[R any] struct {
-	keys   []string
+	names  []string
 	answer []R
 	err    []error
 	done   chan struct{}
 }
 
-// do asks for keys and gives their answers in order. The end of ctx ends the wait,
+// do asks for names and gives their answers in order. The end of ctx ends the wait,
 // not the run.
-func (t *together[R]) do(ctx context.Context, keys ...string) ([]R, []error, error) {
-	a := &asked[R]{keys: keys, done: make(chan struct{})}
+func (t *together[R]) do(ctx context.Context, names ...string) ([]R, []error, error) {
+	a := &asked[R]{names: names, done: make(chan struct{})}
 	t.mu.Lock()
 	t.waiting = append(t.waiting, a)
 	lead := !t.running
@@ -122,7 +122,7 @@ func (t *together[R]) next() []*asked[R] {
 	defer t.mu.Unlock()
 	size, n := 0, 0
 	for n < len(t.waiting) {
-		for _, k := range t.waiting[n].keys {
+		for _, k := range t.waiting[n].names {
 			size += len(k) + 1
 		}
 		if n > 0 && size > t.limit {
@@ -142,18 +142,18 @@ func (t *together[R]) next() []*asked[R] {
 func (t *together[R]) answer(ctx context.Context, batch []*asked[R]) {
 	ctx, cancel := context.WithTimeout(ctx, t.deadline)
 	defer cancel()
-	at, keys := map[string]int{}, []string{}
+	at, names := map[string]int{}, []string{}
 	for _, a := range batch {
-		for _, k := range a.keys {
+		for _, k := range a.names {
 			if _, ok := at[k]; !ok {
-				at[k] = len(keys)
-				keys = append(keys, k)
+				at[k] = len(names)
+				names = append(names, k)
 			}
 		}
 	}
-	answers, errs := t.run(ctx, keys)
+	answers, errs := t.run(ctx, names)
 	for _, a := range batch {
-		for _, k := range a.keys {
+		for _, k := range a.names {
 			a.answer, a.err = append(a.answer, answers[at[k]]), append(a.err, errs[at[k]])
 		}
 		close(a.done)

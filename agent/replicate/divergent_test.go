@@ -108,7 +108,7 @@ func purgeUnpins(t *testing.T, on maker) {
 // learned.
 func judged(t *testing.T, h *testHost) []*tarnv1.RetentionVerdict {
 	t.Helper()
-	p, err := h.worker.newKeeper().Preview(t.Context(), h.want, nil)
+	p, err := h.worker.newPruner().Preview(t.Context(), h.want, nil)
 	check(t, err)
 	return p.GetSnapshots()
 }

@@ -6,7 +6,7 @@
 // Worker observes, executes, reports.
 //
 // Read from the top down: round.go is the loop, step.go and roles.go decide,
-// execute.go hands each action to the file that does it, observe.go reads the
+// execute.go hands each action to the file that does it, read.go reads the
 // facts, worker.go and state.go have what is remembered. References between the
 // files go in that direction.
 //

@@ -62,7 +62,7 @@ func (w *Worker) keepUp(ctx context.Context, pile bool) error {
 	if d, listed := seen.Datasets[w.l.dataset()]; listed && (w.surveyed(seen.Asked, versions) || w.remounted(d.Mounted, seen.Begun) || w.differs(d, seen.Begun)) {
 		w.Look()
 	}
-	found, idle, err := w.keeper.Idle(ctx, w.s.a, seen)
+	found, idle, err := w.pruner.Idle(ctx, w.s.a, seen)
 	if err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func (w *Worker) prune(ctx context.Context) error {
 	if err := w.settle(ctx); err != nil {
 		return err
 	}
-	done, err := w.keeper.Run(ctx, w.s.a, w.s.f.versions)
+	done, err := w.pruner.Run(ctx, w.s.a, w.s.f.versions)
 	w.askCatalog()
 	w.tell(done)
 	if err == nil {
@@ -146,7 +146,7 @@ func (w *Worker) settle(ctx context.Context) error {
 	if err != nil || !changed && !moved {
 		return err
 	}
-	w.keeper.HoldsChanged()
+	w.pruner.HoldsChanged()
 	return w.listVersions(ctx)
 }
 

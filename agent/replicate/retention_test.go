@@ -49,7 +49,7 @@ func bare(fs *memzfs.Host, replica string, role tarnv1.Role, peers ...*tarnv1.Pe
 		l:     layout{pool: testPool, base: testBase, share: "share", replica: replica}, log: slog.New(slog.DiscardHandler),
 		errorsOf: map[string]string{},
 	}
-	w.keeper = w.newKeeper()
+	w.pruner = w.newPruner()
 	w.s.a = &tarnv1.Assignment{
 		ReplicaId: replica, ShareId: "share", Epoch: 1, Role: role, Peers: peers, Keep: &tarnv1.KeepPolicy{Claims: []string{"other."}},
 	}
@@ -156,7 +156,7 @@ func TestRetentionNeverBreaksTheChain(t *testing.T) {
 			"prune source": func(t *rapid.T) {
 				// Some peers count as away at once: bookmarks take the place of their bases.
 				c.source.cfg.AwayBudget = rapid.SampledFrom([]time.Duration{time.Hour, 1}).Draw(t, "budget")
-				c.source.keeper = c.source.newKeeper()
+				c.source.pruner = c.source.newPruner()
 				prune(c.source)
 			},
 			"prune receiver": func(t *rapid.T) {
@@ -188,7 +188,7 @@ func TestUpkeepOfIdleReplicas(t *testing.T) {
 		for i := range 10 {
 			w := bare(fs, fmt.Sprintf("r%d", i), tarnv1.Role_ROLE_SECONDARY)
 			w.cfg.Survey = survey
-			w.keeper = w.newKeeper()
+			w.pruner = w.newPruner()
 			check(t, fs.Create(t.Context(), w.l.dataset(), nil, true))
 			check(t, fs.Snapshot(t.Context(), w.l.dataset()+"@tarn.1"))
 			check(t, fs.Hold(t.Context(), naming.HoldLast+w.cfg.ReplicaID, w.l.dataset()+"@tarn.1"))

@@ -141,7 +141,7 @@ func (w *Worker) refresh(ctx context.Context) error {
 	if !w.stale && !comparing || w.s.gone {
 		return nil
 	}
-	f, err := w.observe(ctx, w.l)
+	f, err := w.readFacts(ctx, w.l)
 	if err != nil {
 		w.s.opened = w.s.opened && !errors.Is(err, zfs.ErrPoolUnavailable) // it may be imported anew
 		return err

@@ -108,7 +108,7 @@ type Worker struct {
 	log   *slog.Logger
 	wake  chan struct{}
 
-	keeper  *retention.Keeper
+	pruner  *retention.Pruner
 	catalog catalog.Catalog
 
 	mu       sync.Mutex
@@ -179,12 +179,12 @@ func NewWorker(cfg Config) (*Worker, error) {
 		log: cfg.Logger.With("share", cfg.ShareID, "replica", cfg.ReplicaID),
 		s:   state{unlisted: cfg.Lacks.HoldList}, wake: make(chan struct{}, 1), failures: map[kind]*failure{}, errorsOf: map[string]string{}, stale: true,
 	}
-	w.keeper = w.newKeeper()
+	w.pruner = w.newPruner()
 	return w, nil
 }
 
-// newKeeper makes the retention of this replica.
-func (w *Worker) newKeeper() *retention.Keeper {
+// newPruner makes the retention of this replica.
+func (w *Worker) newPruner() *retention.Pruner {
 	return retention.New(retention.Config{
 		Engine: w.cfg.Engine, Replica: w.cfg.ReplicaID, Dataset: w.l.dataset(), Root: w.l.root(), Survey: w.cfg.Survey,
 		Catalog: &w.catalog, Recent: w.cfg.KeepRecent, Away: w.cfg.AwayBudget, Logger: w.log,
@@ -278,7 +278,7 @@ func (w *Worker) Preview(ctx context.Context, keep *tarnv1.KeepPolicy) (*tarnv1.
 	w.mu.Lock()
 	a := w.assigned
 	w.mu.Unlock()
-	return w.keeper.Preview(ctx, a, keep)
+	return w.pruner.Preview(ctx, a, keep)
 }
 
 // backingOff reports an action that failed a moment ago. One that failed in this round

@@ -10,7 +10,7 @@ import (
 
 // destroy removes a batch, whose GUIDs were read a moment ago, by exact names. If one of
 // it cannot go, the others go alone.
-func (k *Keeper) destroy(ctx context.Context, list []zfs.Version, o *Outcome) error {
+func (p *Pruner) destroy(ctx context.Context, list []zfs.Version, o *Outcome) error {
 	if len(list) == 0 {
 		return nil
 	}
@@ -18,12 +18,12 @@ func (k *Keeper) destroy(ctx context.Context, list []zfs.Version, o *Outcome) er
 	for i, v := range list {
 		names[i] = v.Name
 	}
-	if k.cfg.Engine.DestroySnapshots(ctx, k.cfg.Dataset, names...) != nil {
-		if err := k.destroyEach(ctx, list, o); err != nil {
+	if p.cfg.Engine.DestroySnapshots(ctx, p.cfg.Dataset, names...) != nil {
+		if err := p.destroyEach(ctx, list, o); err != nil {
 			return err
 		}
 	}
-	left, err := k.versions(ctx)
+	left, err := p.versions(ctx)
 	if err != nil {
 		return err
 	}
@@ -33,9 +33,9 @@ func (k *Keeper) destroy(ctx context.Context, list []zfs.Version, o *Outcome) er
 
 // destroyEach tries one after the other. What will not go is left alone for a while:
 // asking every minute again would cost a process each and change nothing.
-func (k *Keeper) destroyEach(ctx context.Context, list []zfs.Version, o *Outcome) error {
+func (p *Pruner) destroyEach(ctx context.Context, list []zfs.Version, o *Outcome) error {
 	for _, v := range list {
-		err := k.cfg.Engine.DestroySnapshots(ctx, k.cfg.Dataset, v.Name)
+		err := p.cfg.Engine.DestroySnapshots(ctx, p.cfg.Dataset, v.Name)
 		if err == nil || errors.Is(err, zfs.ErrNotExist) {
 			continue
 		}
@@ -44,15 +44,15 @@ func (k *Keeper) destroyEach(ctx context.Context, list []zfs.Version, o *Outcome
 		if reason == "error" {
 			return err
 		}
-		k.leaveAlone(v, err)
+		p.leaveAlone(v, err)
 	}
 	return nil
 }
 
 // leaveAlone keeps retention from a snapshot for a while.
-func (k *Keeper) leaveAlone(v zfs.Version, why error) {
-	k.refused[v.GUID] = refusal{until: time.Now().Add(refusedFor), why: why.Error()}
-	k.cfg.Logger.Warn("a snapshot that retention would remove stays", "snapshot", v.Name, "err", why)
+func (p *Pruner) leaveAlone(v zfs.Version, why error) {
+	p.refused[v.GUID] = refusal{until: time.Now().Add(refusedFor), why: why.Error()}
+	p.cfg.Logger.Warn("a snapshot that retention would remove stays", "snapshot", v.Name, "err", why)
 }
 
 // whyKept tells what keeps a snapshot from being destroyed; "error" is trouble.

@@ -31,13 +31,13 @@ func HoldsOn(ctx context.Context, engine HoldLister, v zfs.Version) ([]zfs.Hold,
 // tags lists the holds on snapshots, and which of them are older than a peer may be away.
 // Their age is by the calendar, since it has to outlive this process; a calendar that is
 // wrong makes a bookmark too early or too late, no more.
-func (k *Keeper) tags(ctx context.Context, versions zfs.History) (tags map[string][]string, late map[release]bool, err error) {
-	next, err := listHolds(ctx, k.cfg.Engine, versions, k.holds)
+func (p *Pruner) tags(ctx context.Context, versions zfs.History) (tags map[string][]string, late map[release]bool, err error) {
+	next, err := listHolds(ctx, p.cfg.Engine, versions, p.holds)
 	if err != nil {
 		return nil, nil, err
 	}
-	k.holds = next
-	tags, late = k.byName(versions, next)
+	p.holds = next
+	tags, late = p.byName(versions, next)
 	return tags, late, nil
 }
 
@@ -61,7 +61,7 @@ func listHolds(ctx context.Context, engine HoldLister, versions zfs.History, kno
 	return all, nil
 }
 
-func (k *Keeper) byName(versions zfs.History, all map[zfs.GUID]holds) (tags map[string][]string, late map[release]bool) {
+func (p *Pruner) byName(versions zfs.History, all map[zfs.GUID]holds) (tags map[string][]string, late map[release]bool) {
 	tags, late = map[string][]string{}, map[release]bool{}
 	for _, v := range versions {
 		if v.Kind != zfs.KindSnapshot {
@@ -69,7 +69,7 @@ func (k *Keeper) byName(versions zfs.History, all map[zfs.GUID]holds) (tags map[
 		}
 		for _, h := range all[v.GUID].list {
 			tags[v.Name] = append(tags[v.Name], h.Tag)
-			late[release{tag: h.Tag, name: v.Name}] = time.Since(h.Created) > k.cfg.Away
+			late[release{tag: h.Tag, name: v.Name}] = time.Since(h.Created) > p.cfg.Away
 		}
 	}
 	return tags, late

@@ -23,39 +23,39 @@ type Reclaimer interface {
 
 // Preview tells what retention would do under another policy, were it to run now. It
 // changes nothing.
-func (k *Keeper) Preview(ctx context.Context, a *tarnv1.Assignment, keep *tarnv1.KeepPolicy) (*tarnv1.RetentionPreview, error) {
-	k.mu.Lock()
-	last := k.last
-	k.mu.Unlock()
-	versions, err := new(catalog.Catalog).Read(ctx, k.cfg.Engine, k.cfg.Dataset) // the worker may be replacing the dataset
+func (p *Pruner) Preview(ctx context.Context, a *tarnv1.Assignment, keep *tarnv1.KeepPolicy) (*tarnv1.RetentionPreview, error) {
+	p.mu.Lock()
+	last := p.last
+	p.mu.Unlock()
+	versions, err := new(catalog.Catalog).Read(ctx, p.cfg.Engine, p.cfg.Dataset) // the worker may be replacing the dataset
 	if err != nil {
 		return nil, err
 	}
-	below, err := datasetsBelow(ctx, k.cfg.Engine, k.cfg.Root)
+	below, err := datasetsBelow(ctx, p.cfg.Engine, p.cfg.Root)
 	if err != nil {
 		return nil, err
 	}
-	held, err := listHolds(ctx, k.cfg.Engine, versions, nil)
+	held, err := listHolds(ctx, p.cfg.Engine, versions, nil)
 	if err != nil {
 		return nil, err
 	}
-	in := k.assigned(a, versions, Listing{clones: clonesAmong(below)}.clonesOf(k.cfg.Dataset), policyOf(keep))
+	in := p.assigned(a, versions, Listing{clones: clonesAmong(below)}.clonesOf(p.cfg.Dataset), policyOf(keep))
 	in.unknown, in.stuck = last.unknown, last.stuck
-	in.tags, in.late = k.byName(versions, held)
-	p := in.preview()
+	in.tags, in.late = p.byName(versions, held)
+	out := in.preview()
 	if !last.at.IsZero() {
-		p.LastRunAt = timestamppb.New(last.at)
+		out.LastRunAt = timestamppb.New(last.at)
 	}
-	p.FreedBytes = k.reclaimable(ctx, in.decide().destroy)
-	return p, nil
+	out.FreedBytes = p.reclaimable(ctx, in.decide().destroy)
+	return out, nil
 }
 
 // reclaimable is what would become free; -1 where nobody can tell.
-func (k *Keeper) reclaimable(ctx context.Context, list []zfs.Version) int64 {
+func (p *Pruner) reclaimable(ctx context.Context, list []zfs.Version) int64 {
 	if len(list) == 0 {
 		return 0
 	}
-	r, ok := k.cfg.Engine.(Reclaimer)
+	r, ok := p.cfg.Engine.(Reclaimer)
 	if !ok {
 		return -1
 	}
@@ -63,7 +63,7 @@ func (k *Keeper) reclaimable(ctx context.Context, list []zfs.Version) int64 {
 	for _, v := range list {
 		names = append(names, v.Name)
 	}
-	n, err := r.Reclaimable(ctx, k.cfg.Dataset, names...)
+	n, err := r.Reclaimable(ctx, p.cfg.Dataset, names...)
 	if err != nil {
 		return -1
 	}

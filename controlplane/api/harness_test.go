@@ -220,7 +220,7 @@ func newServerAt(t testing.TB, version uint32) *server {
 		Authority:  api.Authority{CA: ca, CAHash: ca.Hash(), Addresses: nobody},
 		Gossip:     ringOfTests{},
 		Reflection: true, Audit: s.auditor, Policies: s.policies, Behind: nobody, OtherRules: nobody,
-		Observe: func(string, string, time.Duration) {}, Count: func(string, string, int) {}, Placed: func(time.Duration) {},
+		Measure: func(string, string, time.Duration) {}, Count: func(string, string, int) {}, Placed: func(time.Duration) {},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -98,8 +98,8 @@ type Config struct {
 	Limit gate.RateLimit
 	// Audit is this node's audit file.
 	Audit gate.Auditor
-	// Observe is called once per request.
-	Observe func(procedure, code string, took time.Duration)
+	// Measure is called once per request.
+	Measure func(procedure, code string, took time.Duration)
 	// Count is told of decisions: "placement" placed, refused or conflict; "report"
 	// taken, stale, another_life or unknown_host; "lease" granted, revoked or refused.
 	Count func(what, result string, n int)
@@ -131,7 +131,7 @@ func (c *Config) check() error {
 	if err := c.Policy.Validate(); err != nil {
 		return err
 	}
-	if c.Policies == nil || c.Audit == nil || c.Observe == nil || c.Count == nil || c.Placed == nil || c.Behind == nil || c.OtherRules == nil || c.Authority.Addresses == nil {
+	if c.Policies == nil || c.Audit == nil || c.Measure == nil || c.Count == nil || c.Placed == nil || c.Behind == nil || c.OtherRules == nil || c.Authority.Addresses == nil {
 		return errors.New("api needs policies, an audit file, and all that it asks and tells")
 	}
 	return nil
@@ -151,7 +151,7 @@ func New(cfg Config) (http.Handler, error) {
 	}
 	c := &core{Config: cfg, placer: newPlacer(cfg.State, cfg.Soft), lives: observe.NewLives(secret)}
 	g := gate.New(gate.Config{
-		State: cfg.State, Policies: cfg.Policies, Limit: cfg.Limit, Audit: cfg.Audit, Observe: cfg.Observe, Logger: cfg.Logger,
+		State: cfg.State, Policies: cfg.Policies, Limit: cfg.Limit, Audit: cfg.Audit, Measure: cfg.Measure, Logger: cfg.Logger,
 		Behind: c.behind, Nodes: cfg.Nodes, Person: cfg.Person, Keystone: cfg.Keystone, KeystoneCache: cfg.KeystoneCache,
 	})
 	mount(mux, c, g)

@@ -27,8 +27,8 @@ type Config struct {
 	Limit RateLimit
 	// Audit is this node's audit file. Nil keeps none, which is for tests.
 	Audit Auditor
-	// Observe is called once per request.
-	Observe func(procedure, code string, took time.Duration)
+	// Measure is called once per request.
+	Measure func(procedure, code string, took time.Duration)
 	Logger  *slog.Logger
 	// Behind returns nil on a leader that has applied the whole log. On other nodes it returns
 	// the error that names the leader.
@@ -107,7 +107,7 @@ func (g *Gate) SeesAllProjects(who Caller) bool { return who.May(g.Policies.Poli
 func (g *Gate) Interceptors(admitted connect.Interceptor) connect.HandlerOption {
 	return connect.WithInterceptors(
 		g.log,
-		measuring{observe: g.Observe},
+		measuring{measure: g.Measure},
 		recovering{},
 		limiting{limits: newLimits(g.Limit)},
 		authorize{table: g.table, policies: g.Policies},

@@ -117,7 +117,7 @@ func requestID(given string) string {
 // measuring reports each call to the metrics hook.
 type measuring struct {
 	UnaryOnly
-	observe func(procedure, code string, took time.Duration)
+	measure func(procedure, code string, took time.Duration)
 }
 
 // WrapUnary implements connect.Interceptor.
@@ -129,7 +129,7 @@ func (m measuring) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 		if err != nil {
 			code = ToConnect(err, "").Code().String()
 		}
-		m.observe(req.Spec().Procedure, code, time.Since(begun))
+		m.measure(req.Spec().Procedure, code, time.Since(begun))
 		return res, err
 	}
 }

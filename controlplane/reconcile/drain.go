@@ -136,7 +136,7 @@ func (r *round) drainStep(shareID string, step schedule.DrainStep) {
 		r.replace(shareID, step.ReplicaID)
 	case schedule.DrainPromote:
 		share, _ := r.view.Share(shareID)
-		if !r.takeDrainTurn(share) {
+		if !r.admitDrain(share) {
 			return
 		}
 		r.propose(&raftv1.Command{Verb: &raftv1.Command_PromoteReplica{PromoteReplica: &raftv1.PromoteReplica{

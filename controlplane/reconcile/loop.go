@@ -41,8 +41,8 @@ type Config struct {
 	// Interval is the pause between two rounds over all shares: lags grow and hosts fall silent
 	// without an event. Rounds in between look only at what has changed. Default 500 ms.
 	Interval time.Duration
-	// Observe is called after every round with the time that Step took; nil for none.
-	Observe func(took time.Duration, commands int)
+	// Measure is called after every round with the time that Step took; nil for none.
+	Measure func(took time.Duration, commands int)
 	// Promoted is called with a share whose promotion has just ended; nil for none.
 	Promoted func(*tarnv1.Share)
 }
@@ -66,8 +66,8 @@ func NewLoop(cfg Config) (*Loop, error) {
 	if cfg.Interval < 0 {
 		return nil, errors.New("reconcile: the interval must be positive")
 	}
-	if cfg.Observe == nil {
-		cfg.Observe = func(time.Duration, int) {}
+	if cfg.Measure == nil {
+		cfg.Measure = func(time.Duration, int) {}
 	}
 	if cfg.Promoted == nil {
 		cfg.Promoted = func(*tarnv1.Share) {}
@@ -148,7 +148,7 @@ func (l *Loop) round(ctx context.Context, view *raftfsm.View) (thought time.Dura
 		proposed++
 		l.after(cmd, result)
 	}
-	l.cfg.Observe(thought, proposed)
+	l.cfg.Measure(thought, proposed)
 	return thought, nil
 }
 

@@ -39,7 +39,7 @@ func (r *round) prepare(s *shareFacts) {
 		r.cancel(s, p.GetOpId(), target.GetId(), "its target's host is silent", "")
 	case r.prepareForced(s, target):
 	case r.ready(s, target):
-		if r.turn(s) {
+		if r.mayStop(s) {
 			r.begin(s)
 		}
 	case r.timeUp(s):
@@ -116,7 +116,7 @@ func (r *round) preparingFor(s *shareFacts, detail bool) string {
 	target, _ := r.view.Replica(p.GetTargetReplicaId())
 	waits := r.forcedWaitsFor(s, target)
 	if target == nil || waits == "" && r.ready(s, target) {
-		if target != nil && !r.turn(s) {
+		if target != nil && !r.mayStop(s) {
 			return fmt.Sprintf("its turn: a host stops %d shares at a time", stopsAtOnce)
 		}
 		return "the leader to begin"

@@ -146,7 +146,7 @@ func TestClusterIsFoundAgain(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := again.Lock(); err == nil {
-		t.Error("two keepers of one cluster")
+		t.Error("two supervisors of one cluster")
 	}
 	release()
 	if release, err = again.Lock(); err != nil {

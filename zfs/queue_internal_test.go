@@ -14,12 +14,12 @@ import (
 func TestTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inv := invocation{op: "get", object: "p/a", args: []string{"get"}}
-		turns := newTurns(2)
+		queue := newQueue(2)
 		ended := make(chan time.Duration, 20)
 		begun, running := time.Now(), new(atomic.Int32)
 		for range 20 {
 			go func() {
-				give, err := turns.take(t.Context(), inv, time.Minute)
+				give, err := queue.take(t.Context(), inv, time.Minute)
 				if err != nil {
 					t.Error(err)
 					return
@@ -43,20 +43,20 @@ func TestTurns(t *testing.T) {
 		}
 
 		for range 2 {
-			if _, err := turns.take(t.Context(), inv, time.Minute); err != nil {
+			if _, err := queue.take(t.Context(), inv, time.Minute); err != nil {
 				t.Error(err)
 			}
 		}
 		at := time.Now()
-		if _, err := turns.take(t.Context(), inv, time.Minute); !errors.Is(err, ErrHung) || time.Since(at) != time.Minute {
+		if _, err := queue.take(t.Context(), inv, time.Minute); !errors.Is(err, ErrHung) || time.Since(at) != time.Minute {
 			t.Errorf("behind commands that hang: %v after %v", err, time.Since(at))
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if _, err := turns.take(ctx, inv, time.Minute); !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := queue.take(ctx, inv, time.Minute); !errors.Is(err, context.DeadlineExceeded) {
 			t.Error(err)
 		}
-		if _, err := turns.take(t.Context(), invocation{args: []string{"unmount", "p/a"}}, time.Minute); err != nil {
+		if _, err := queue.take(t.Context(), invocation{args: []string{"unmount", "p/a"}}, time.Minute); err != nil {
 			t.Errorf("an unmount waits: %v", err)
 		}
 	})
@@ -66,8 +66,8 @@ func TestTurns(t *testing.T) {
 // the next of them.
 func TestTurnBehindAHungPool(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := &Host{runner: runner{zfs: "/bin/false", deadline: time.Hour, turns: newTurns(1)}}
-		give, err := h.turns.take(t.Context(), invocation{op: "get", args: []string{"get"}}, time.Hour)
+		h := &Host{runner: runner{zfs: "/bin/false", deadline: time.Hour, queue: newQueue(1)}}
+		give, err := h.queue.take(t.Context(), invocation{op: "get", args: []string{"get"}}, time.Hour)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -13,25 +13,26 @@ import (
 // wait for a transaction group share it, so that the kernel's may be more than it has
 // processors.
 const (
-	fuseTurns   = 8
-	kernelTurns = 32
+	fuseAtOnce   = 8
+	kernelAtOnce = 32
 )
 
-// turns hand out who runs next, in the order of asking. The nil turns let everybody run.
+// queue limits how many commands run at once. They start in the order of asking. A nil queue has
+// no limit.
 // Safe for concurrent use.
-type turns struct {
+type queue struct {
 	free chan struct{}
 
 	mu    sync.Mutex
-	given time.Time // when somebody's began last
+	given time.Time // when the last command started
 }
 
-func newTurns(n int) *turns { return &turns{free: make(chan struct{}, n)} }
+func newQueue(n int) *queue { return &queue{free: make(chan struct{}, n)} }
 
-// take waits for a turn for as long as others get theirs, and gives up, with ErrHung, when
-// nobody did for patience: then every command that runs hangs.
-func (t *turns) take(ctx context.Context, inv invocation, patience time.Duration) (give func(), err error) {
-	if t == nil || inv.urgent() || isAlone(ctx) {
+// take waits for as long as other commands start. It returns ErrHung if none did for patience,
+// because then every command that runs hangs.
+func (q *queue) take(ctx context.Context, inv invocation, patience time.Duration) (give func(), err error) {
+	if q == nil || inv.urgent() || isAlone(ctx) {
 		return func() {}, nil
 	}
 	asked := time.Now()
@@ -39,16 +40,16 @@ func (t *turns) take(ctx context.Context, inv invocation, patience time.Duration
 	defer timer.Stop()
 	for {
 		select {
-		case t.free <- struct{}{}:
-			t.mu.Lock()
-			defer t.mu.Unlock()
-			t.given = time.Now()
-			return func() { <-t.free }, nil
+		case q.free <- struct{}{}:
+			q.mu.Lock()
+			defer q.mu.Unlock()
+			q.given = time.Now()
+			return func() { <-q.free }, nil
 		case <-ctx.Done():
 			return nil, inv.refuse(ctx.Err(), "it waited for its turn")
 		case <-timer.C:
 		}
-		left := patience - time.Since(t.last(asked))
+		left := patience - time.Since(q.last(asked))
 		if left <= 0 {
 			return nil, inv.refuse(ErrHung, fmt.Sprintf("not run: no command of this host came to an end in %v", patience))
 		}
@@ -56,11 +57,11 @@ func (t *turns) take(ctx context.Context, inv invocation, patience time.Duration
 	}
 }
 
-func (t *turns) last(asked time.Time) time.Time {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.given.After(asked) {
-		return t.given
+func (q *queue) last(asked time.Time) time.Time {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.given.After(asked) {
+		return q.given
 	}
 	return asked
 }

@@ -16,15 +16,15 @@ const (
 // counted, so that it holds up no others.
 type moves struct{ preparing, stopping map[string]int }
 
-// turn reports that the share's owner may be told to stop now. After the preparation's time it
+// mayStop reports that the share's owner may be told to stop now. After the preparation's time it
 // may in any case.
-func (r *round) turn(s *shareFacts) bool {
+func (r *round) mayStop(s *shareFacts) bool {
 	owner, _ := r.view.Replica(s.owner())
 	return r.moving().stopping[owner.GetHostId()] < stopsAtOnce || r.timeUp(s)
 }
 
-// takeDrainTurn reports that a drain may begin the share's promotion now, and counts it.
-func (r *round) takeDrainTurn(share *tarnv1.Share) bool {
+// admitDrain reports that a drain may begin the share's promotion now, and counts it.
+func (r *round) admitDrain(share *tarnv1.Share) bool {
 	owner, _ := r.view.Replica(share.GetFencing().GetOwnerReplicaId())
 	preparing := r.moving().preparing
 	preparing[owner.GetHostId()]++

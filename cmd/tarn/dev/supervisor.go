@@ -11,11 +11,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// keeper is the name under which the process that keeps the cluster is remembered.
-const keeper = "keeper"
+// supervisor names the run file of the process that restarts the nodes. Released builds wrote it.
+const supervisor = "keeper"
 
-// Lock makes this process the cluster's keeper until release is called; a second
-// keeper is refused.
+// Lock makes this process the cluster's supervisor until release is called; a second
+// supervisor is refused.
 func (c *Cluster) Lock() (release func(), err error) {
 	f, err := os.OpenFile(filepath.Join(c.dir, "dev.lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
@@ -27,23 +27,23 @@ func (c *Cluster) Lock() (release func(), err error) {
 	}
 	started, _, err := procState(os.Getpid())
 	if err == nil {
-		err = writeJSON(c.runFile(keeper), process{PID: os.Getpid(), Started: started})
+		err = writeJSON(c.runFile(supervisor), process{PID: os.Getpid(), Started: started})
 	}
 	if err != nil {
 		f.Close()
-		return nil, fmt.Errorf("remember the cluster's keeper: %w", err)
+		return nil, fmt.Errorf("remember the cluster's supervisor: %w", err)
 	}
 	return func() { f.Close() }, nil
 }
 
-// Down ends the keeper, if there is one, and every node. Keepers end the nodes themselves.
+// Down ends the supervisor, if there is one, and every node. A supervisor ends the nodes themselves.
 func (c *Cluster) Down(ctx context.Context) error {
-	p := c.process(keeper)
+	p := c.process(supervisor)
 	// A stopped process cannot act on the signal that ends it.
 	if err := errors.Join(ignoreDone(p.signal(syscall.SIGTERM)), ignoreDone(p.signal(syscall.SIGCONT))); err != nil {
-		return fmt.Errorf("end the cluster's keeper: %w", err)
+		return fmt.Errorf("end the cluster's supervisor: %w", err)
 	}
-	if err := c.gone(ctx, keeper); err != nil {
+	if err := c.gone(ctx, supervisor); err != nil {
 		return err
 	}
 	return c.TerminateAll(ctx)

@@ -20,7 +20,7 @@ const testPool, testRoot, testDataset = "tank", "tank/tarn", "tank/tarn/me"
 type rig struct {
 	t      *testing.T
 	fs     *memzfs.Host
-	keeper *Keeper
+	pruner *Pruner
 	a      *tarnv1.Assignment
 }
 
@@ -31,7 +31,7 @@ func newRig(t *testing.T, peers ...string) *rig {
 	for _, id := range peers {
 		a.Peers = append(a.Peers, &tarnv1.Peer{ReplicaId: id, HostId: "h"})
 	}
-	return &rig{t: t, fs: fs, a: a, keeper: New(Config{
+	return &rig{t: t, fs: fs, a: a, pruner: New(Config{
 		Engine: fs, Replica: "me", Dataset: testDataset, Root: testRoot, Recent: 1, Away: time.Hour, Logger: slog.New(slog.DiscardHandler),
 	})}
 }
@@ -45,7 +45,7 @@ func (r *rig) snapshots(names ...string) {
 func (r *rig) run() Outcome {
 	r.t.Helper()
 	_, list, _ := r.fs.Peek(testDataset)
-	o, err := r.keeper.Run(r.t.Context(), r.a, list)
+	o, err := r.pruner.Run(r.t.Context(), r.a, list)
 	check(r.t, err)
 	return o
 }

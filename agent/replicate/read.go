@@ -12,8 +12,8 @@ import (
 	"tarn/zfs"
 )
 
-// observe reads everything anew.
-func (w *Worker) observe(ctx context.Context, l layout) (facts, error) {
+// readFacts reads everything anew.
+func (w *Worker) readFacts(ctx context.Context, l layout) (facts, error) {
 	var f facts
 	var err error
 	if f.ds, err = w.dataset(ctx, l.dataset()); err == nil && f.ds == nil {
@@ -32,13 +32,13 @@ func (w *Worker) observe(ctx context.Context, l layout) (facts, error) {
 		}
 		f.base = w.baseOfHalf(ctx, f.ds.ResumeToken)
 	}
-	if err := w.observeStaging(ctx, l, &f); err != nil {
+	if err := w.readStaging(ctx, l, &f); err != nil {
 		return f, err
 	}
-	if err := w.observeFormer(ctx, &f); err != nil {
+	if err := w.readFormer(ctx, &f); err != nil {
 		return f, err
 	}
-	return f, w.observeAsides(ctx, l, &f)
+	return f, w.readAsides(ctx, l, &f)
 }
 
 func (w *Worker) listVersions(ctx context.Context) error {
@@ -176,7 +176,7 @@ func ignoresWrites(as tarnv1.Role, role string) bool {
 	return as == tarnv1.Role_ROLE_DELETING
 }
 
-func (w *Worker) observeStaging(ctx context.Context, l layout, f *facts) error {
+func (w *Worker) readStaging(ctx context.Context, l layout, f *facts) error {
 	var err error
 	if f.staging, err = w.dataset(ctx, l.staging()); err != nil || f.staging == nil || f.staging.ResumeToken != "" {
 		return err
@@ -193,7 +193,7 @@ func (w *Worker) observeStaging(ctx context.Context, l layout, f *facts) error {
 	return nil
 }
 
-func (w *Worker) observeAsides(ctx context.Context, l layout, f *facts) error {
+func (w *Worker) readAsides(ctx context.Context, l layout, f *facts) error {
 	list, err := w.cfg.Engine.Datasets(ctx, l.divergents())
 	if errors.Is(err, zfs.ErrNotExist) {
 		return nil
@@ -223,9 +223,9 @@ func (s *state) needsFormer(ds *zfs.Dataset) bool {
 	return ds == nil && !s.a.GetEstablished() || s.a.GetRole() == tarnv1.Role_ROLE_RELEASING
 }
 
-// observeFormer looks at the dataset that is to be taken over, or the name that this
+// readFormer looks at the dataset that is to be taken over, or the name that this
 // one is to be given back under.
-func (w *Worker) observeFormer(ctx context.Context, f *facts) error {
+func (w *Worker) readFormer(ctx context.Context, f *facts) error {
 	from := w.s.a.GetManagedFrom()
 	if !w.s.needsFormer(f.ds) || zfs.ValidateDataset(from) != nil {
 		return nil

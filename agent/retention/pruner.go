@@ -46,7 +46,7 @@ type HoldLister interface {
 	Holds(ctx context.Context, snapshot string) ([]zfs.Hold, error)
 }
 
-// Config of a Keeper. Engine, Replica, Dataset, Root and Logger are required.
+// Config of a Pruner. Engine, Replica, Dataset, Root and Logger are required.
 type Config struct {
 	Engine  Engine
 	Replica string // id
@@ -65,10 +65,10 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// Keeper decides which snapshots of one replica stay, and removes the others. Its methods
+// Pruner decides which snapshots of one replica stay, and removes the others. Its methods
 // are for one goroutine, but for Preview, which is safe beside them. Nothing that it
 // remembers changes a decision: after a restart it only lists more, once.
-type Keeper struct {
+type Pruner struct {
 	cfg  Config
 	born time.Time // for the monotonic clock
 
@@ -114,8 +114,8 @@ type Outcome struct {
 	Refused []string
 }
 
-// New returns the keeper of one replica. It does nothing by itself.
-func New(cfg Config) *Keeper {
+// New returns the pruner of one replica. It does nothing by itself.
+func New(cfg Config) *Pruner {
 	cfg.Catalog = cmp.Or(cfg.Catalog, new(catalog.Catalog))
 	if cfg.Recent <= 0 {
 		cfg.Recent = defaultRecent
@@ -123,19 +123,19 @@ func New(cfg Config) *Keeper {
 	if cfg.Away <= 0 {
 		cfg.Away = defaultAway
 	}
-	return &Keeper{cfg: cfg, born: time.Now(), refused: map[zfs.GUID]refusal{}}
+	return &Pruner{cfg: cfg, born: time.Now(), refused: map[zfs.GUID]refusal{}}
 }
 
 // Idle reports whether a run would have nothing to do, by the catalog and the clones in a listing
 // of the pool. The outcome is complete if it has not.
-func (k *Keeper) Idle(ctx context.Context, a *tarnv1.Assignment, seen Listing) (o Outcome, idle bool, err error) {
+func (p *Pruner) Idle(ctx context.Context, a *tarnv1.Assignment, seen Listing) (o Outcome, idle bool, err error) {
 	now := time.Now()
-	if now.Sub(k.listed) > refusedFor {
+	if now.Sub(p.listed) > refusedFor {
 		// As many holds as before may be others' by now.
-		k.holds, k.listed = nil, now
+		p.holds, p.listed = nil, now
 	}
-	o.Left = k.cfg.Catalog.Versions()
-	in, err := k.gather(ctx, a, o.Left, seen.clonesOf(k.cfg.Dataset), now)
+	o.Left = p.cfg.Catalog.Versions()
+	in, err := p.gather(ctx, a, o.Left, seen.clonesOf(p.cfg.Dataset), now)
 	if err != nil {
 		return o, false, err
 	}
@@ -143,134 +143,134 @@ func (k *Keeper) Idle(ctx context.Context, a *tarnv1.Assignment, seen Listing) (
 	if !v.idle() {
 		return o, false, nil
 	}
-	k.conclude(in, v, &o)
+	p.conclude(in, v, &o)
 	return o, true, nil
 }
 
-// HoldsChanged tells the keeper that holds were set or released by others than itself.
-func (k *Keeper) HoldsChanged() { k.holds = nil }
+// HoldsChanged tells the pruner that holds were set or released by others than itself.
+func (p *Pruner) HoldsChanged() { p.holds = nil }
 
 // Run removes what does not have to stay. versions are the dataset's, listed a moment ago.
 // Bookmarks are made first, then holds are released, then snapshots are destroyed: a crash
 // in between leaves too much, never too little. The outcome of a run that failed says how
 // far it got.
-func (k *Keeper) Run(ctx context.Context, a *tarnv1.Assignment, versions zfs.History) (Outcome, error) {
+func (p *Pruner) Run(ctx context.Context, a *tarnv1.Assignment, versions zfs.History) (Outcome, error) {
 	o, now := Outcome{Left: versions}, time.Now()
-	clones, err := k.clones(ctx, now)
+	clones, err := p.clones(ctx, now)
 	if err != nil {
 		return o, err
 	}
-	in, err := k.gather(ctx, a, versions, clones, now)
+	in, err := p.gather(ctx, a, versions, clones, now)
 	if err != nil {
 		return o, err
 	}
 	v := in.decide()
 	if len(v.release)+len(v.convert) > 0 {
 		// What is let go of is decided on holds of this moment.
-		k.holds = nil
-		if in.tags, in.late, err = k.tags(ctx, versions); err != nil {
+		p.holds = nil
+		if in.tags, in.late, err = p.tags(ctx, versions); err != nil {
 			return o, err
 		}
 		v = in.decide()
 	}
-	if v, err = k.convert(ctx, in, v); err != nil {
+	if v, err = p.convert(ctx, in, v); err != nil {
 		return o, err
 	}
-	k.conclude(in, v, &o)
-	if err := k.letGo(ctx, v, &o); err != nil {
+	p.conclude(in, v, &o)
+	if err := p.letGo(ctx, v, &o); err != nil {
 		return o, err
 	}
 	if len(v.release)+len(v.convert)+len(v.cursors) > 0 {
 		// That took its time: what is destroyed is looked at again.
-		if versions, err = k.versions(ctx); err != nil {
+		if versions, err = p.versions(ctx); err != nil {
 			return o, err
 		}
 	}
-	return o, k.destroy(ctx, still(v.destroy, versions), &o)
+	return o, p.destroy(ctx, still(v.destroy, versions), &o)
 }
 
-func (k *Keeper) versions(ctx context.Context) (zfs.History, error) {
-	return k.cfg.Catalog.Read(ctx, k.cfg.Engine, k.cfg.Dataset)
+func (p *Pruner) versions(ctx context.Context) (zfs.History, error) {
+	return p.cfg.Catalog.Read(ctx, p.cfg.Engine, p.cfg.Dataset)
 }
 
 // clones are the datasets that stand on snapshots of this one, by the snapshot's name.
-func (k *Keeper) clones(ctx context.Context, now time.Time) (map[string][]string, error) {
-	if k.cfg.Survey == nil {
+func (p *Pruner) clones(ctx context.Context, now time.Time) (map[string][]string, error) {
+	if p.cfg.Survey == nil {
 		return nil, nil
 	}
-	seen, err := k.cfg.Survey.Since(ctx, now.Add(-surveyAge))
-	return seen.clonesOf(k.cfg.Dataset), err
+	seen, err := p.cfg.Survey.Since(ctx, now.Add(-surveyAge))
+	return seen.clonesOf(p.cfg.Dataset), err
 }
 
 // assigned is what the assignment says about retention here.
-func (k *Keeper) assigned(a *tarnv1.Assignment, versions zfs.History, clones map[string][]string, p policy) input {
+func (p *Pruner) assigned(a *tarnv1.Assignment, versions zfs.History, clones map[string][]string, rules policy) input {
 	in := input{
-		versions: versions, self: k.cfg.Replica, protected: Protected(a), fixed: fixed(a), users: users(a),
-		following: a.GetRole() == tarnv1.Role_ROLE_SECONDARY, recent: k.cfg.Recent,
-		policy: p, now: k.now(versions.Newest().Creation), clones: clones,
+		versions: versions, self: p.cfg.Replica, protected: Protected(a), fixed: fixed(a), users: users(a),
+		following: a.GetRole() == tarnv1.Role_ROLE_SECONDARY, recent: p.cfg.Recent,
+		policy: rules, now: p.now(versions.Newest().Creation), clones: clones,
 	}
-	for _, p := range a.GetPeers() {
-		in.peers = append(in.peers, p.GetReplicaId())
+	for _, peer := range a.GetPeers() {
+		in.peers = append(in.peers, peer.GetReplicaId())
 	}
 	return in
 }
 
 // now is the time to which the ages of snapshots are counted.
-func (k *Keeper) now(newest time.Time) time.Time {
+func (p *Pruner) now(newest time.Time) time.Time {
 	now := time.Now()
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.calendar.now(newest, now.Round(0), now.Sub(k.born))
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.calendar.now(newest, now.Round(0), now.Sub(p.born))
 }
 
 // gather reads what retention follows from.
-func (k *Keeper) gather(ctx context.Context, a *tarnv1.Assignment, versions zfs.History, clones map[string][]string, now time.Time) (input, error) {
-	in := k.assigned(a, versions, clones, policyOf(a.GetKeep()))
+func (p *Pruner) gather(ctx context.Context, a *tarnv1.Assignment, versions zfs.History, clones map[string][]string, now time.Time) (input, error) {
+	in := p.assigned(a, versions, clones, policyOf(a.GetKeep()))
 	var err error
-	if in.tags, in.late, err = k.tags(ctx, versions); err != nil {
+	if in.tags, in.late, err = p.tags(ctx, versions); err != nil {
 		return in, err
 	}
 	known := map[string]bool{in.self: true}
 	for _, p := range in.peers {
 		known[p] = true
 	}
-	in.unknown, in.stuck = k.unknown.note(owners(versions, in.tags), known, now), map[zfs.GUID]string{}
-	for guid, r := range k.refused {
+	in.unknown, in.stuck = p.unknown.note(owners(versions, in.tags), known, now), map[zfs.GUID]string{}
+	for guid, r := range p.refused {
 		if now.Before(r.until) {
 			in.stuck[guid] = r.why
 		} else {
-			delete(k.refused, guid)
+			delete(p.refused, guid)
 		}
 	}
 	return in, nil
 }
 
 // conclude sums up what stays.
-func (k *Keeper) conclude(in input, v verdict, o *Outcome) {
+func (p *Pruner) conclude(in input, v verdict, o *Outcome) {
 	now := time.Now()
 	o.Holds, o.Retained = holdKinds(in.tags), retained(in, v, now)
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.last = lastRun{at: now, unknown: in.unknown, stuck: in.stuck}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.last = lastRun{at: now, unknown: in.unknown, stuck: in.stuck}
 }
 
 // convert makes bookmarks in the place of bases of peers that are away. Where there can
 // be none, as on a pool without that feature, the snapshots and their holds stay, and
 // what else there is to do is decided anew.
-func (k *Keeper) convert(ctx context.Context, in input, v verdict) (verdict, error) {
+func (p *Pruner) convert(ctx context.Context, in input, v verdict) (verdict, error) {
 	before := len(in.stuck)
 	for _, c := range v.convert {
 		for _, replica := range c.replicas {
-			err := k.cfg.Engine.Bookmark(ctx, c.of.FullName(), k.cfg.Dataset+"#"+naming.Cursor(c.of.GUID, replica))
+			err := p.cfg.Engine.Bookmark(ctx, c.of.FullName(), p.cfg.Dataset+"#"+naming.Cursor(c.of.GUID, replica))
 			if errors.Is(err, zfs.ErrUnsupported) {
-				k.leaveAlone(c.of, err)
+				p.leaveAlone(c.of, err)
 				in.stuck[c.of.GUID] = err.Error()
 				break
 			}
 			if err != nil {
 				return v, fmt.Errorf("bookmark for a peer that is away: %w", err)
 			}
-			k.cfg.Logger.Info("a peer is away: a bookmark takes its snapshot's place", "peer", replica, "snapshot", c.of.Name)
+			p.cfg.Logger.Info("a peer is away: a bookmark takes its snapshot's place", "peer", replica, "snapshot", c.of.Name)
 		}
 	}
 	if len(in.stuck) > before {
@@ -280,16 +280,16 @@ func (k *Keeper) convert(ctx context.Context, in input, v verdict) (verdict, err
 }
 
 // letGo releases holds and removes cursors. What has gone by now is let go of.
-func (k *Keeper) letGo(ctx context.Context, v verdict, o *Outcome) error {
+func (p *Pruner) letGo(ctx context.Context, v verdict, o *Outcome) error {
 	for _, r := range v.release {
-		err := k.cfg.Engine.Release(ctx, r.tag, k.cfg.Dataset+"@"+r.name)
+		err := p.cfg.Engine.Release(ctx, r.tag, p.cfg.Dataset+"@"+r.name)
 		if err != nil && !errors.Is(err, zfs.ErrNotExist) {
 			return fmt.Errorf("release hold: %w", err)
 		}
 	}
 	o.Unknown = v.stale
 	for _, c := range v.cursors {
-		err := k.cfg.Engine.DestroyBookmark(ctx, c.FullName())
+		err := p.cfg.Engine.DestroyBookmark(ctx, c.FullName())
 		if err != nil && !errors.Is(err, zfs.ErrNotExist) {
 			return fmt.Errorf("remove forgotten cursor: %w", err)
 		}
