@@ -98,6 +98,7 @@ func (f *workerFactory) failed() { f.counters.WorkerRestarts.WithLabelValues("er
 
 // left implements factory: what is known of the replica is dropped.
 func (f *workerFactory) left(as *tarnv1.Assignment) {
+	f.lease.Forget(as.GetReplicaId())
 	f.reports.forget(as.GetReplicaId())
 	f.counters.Forget(as.GetShareId(), as.GetReplicaId())
 }

@@ -39,6 +39,13 @@ func TestEnginesCountTheirOperations(t *testing.T) {
 				t.Errorf("%s: %s is counted %v times as failed, with the error %v", engine, op, n, err)
 			}
 		}
+		if engine != StorageDir {
+			continue
+		}
+		// The embedded storage lists a dataset to find a name.
+		if _, err := s.Named(ctx, "tank@a"); err != nil || testutil.ToFloat64(counters.StorageCommands.WithLabelValues("versions", "ok")) != 0 {
+			t.Errorf("a part of an operation is counted: %v", err)
+		}
 	}
 }
 

@@ -52,7 +52,7 @@ func (h *Host) options(op, object string, props map[string]string) ([]string, er
 // Create makes a filesystem. Without canmount among props it gets canmount=noauto:
 // nothing appears in the tree of files that nobody asked for.
 func (h *Host) Create(ctx context.Context, name string, props map[string]string, parents bool) (err error) {
-	defer h.cfg.Meter.Time("create", &err)()
+	defer h.cfg.Meter.Time(&ctx, "create", &err)()
 	if err := h.allow(ctx, "create", name); err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func atRest(props map[string]string) map[string]string {
 
 // Dataset gives one filesystem.
 func (h *Host) Dataset(ctx context.Context, name string) (_ Dataset, err error) {
-	defer h.cfg.Meter.Time("get", &err)()
+	defer h.cfg.Meter.Time(&ctx, "get", &err)()
 	list, err := h.describe(ctx, name, false)
 	if err != nil {
 		return Dataset{}, err
@@ -118,7 +118,7 @@ func (h *Host) Dataset(ctx context.Context, name string) (_ Dataset, err error) 
 // Datasets gives root and all below it in name order, in one process (two on
 // zfs-fuse). Volumes are left out.
 func (h *Host) Datasets(ctx context.Context, root string) (_ []Dataset, err error) {
-	defer h.cfg.Meter.Time("list", &err)()
+	defer h.cfg.Meter.Time(&ctx, "list", &err)()
 	list, err := h.describe(ctx, root, true)
 	sort.Slice(list, func(i, j int) bool { return list[i].Name < list[j].Name })
 	return list, err
@@ -231,7 +231,7 @@ func (h *Host) propertyLists() []string {
 // Set writes local values; several in one transaction where the version can, else one
 // by one, natives first.
 func (h *Host) Set(ctx context.Context, name string, props map[string]string) (err error) {
-	defer h.cfg.Meter.Time("set", &err)()
+	defer h.cfg.Meter.Time(&ctx, "set", &err)()
 	if err := h.allow(ctx, "set", name); err != nil {
 		return err
 	}
@@ -329,7 +329,7 @@ func (h *Host) Get(ctx context.Context, name string, props ...string) (map[strin
 
 // Destroy removes a filesystem that has no snapshots and no children.
 func (h *Host) Destroy(ctx context.Context, name string) (err error) {
-	defer h.cfg.Meter.Time("destroy", &err)()
+	defer h.cfg.Meter.Time(&ctx, "destroy", &err)()
 	if err := h.allow(ctx, "destroy", name); err != nil {
 		return err
 	}
@@ -346,7 +346,7 @@ func (h *Host) Destroy(ctx context.Context, name string) (err error) {
 // Rename moves a filesystem with its children inside its pool. What is mounted is
 // mounted at the new place.
 func (h *Host) Rename(ctx context.Context, from, to string) (err error) {
-	defer h.cfg.Meter.Time("rename", &err)()
+	defer h.cfg.Meter.Time(&ctx, "rename", &err)()
 	if err := errors.Join(h.allow(ctx, "rename", from), h.allow(ctx, "rename", to)); err != nil {
 		return err
 	}

@@ -16,7 +16,7 @@ const encryptionSince = 202
 // that is loaded already stays, whatever is in the file. ErrKey when the file is
 // missing, is no key or is another dataset's.
 func (h *Host) LoadKey(ctx context.Context, name, file string) (err error) {
-	defer h.cfg.Meter.Time("load_key", &err)()
+	defer h.cfg.Meter.Time(&ctx, "load_key", &err)()
 	if err := h.allow(ctx, "load-key", name); err != nil {
 		return err
 	}

@@ -27,7 +27,7 @@ func (h *Host) allowHold(ctx context.Context, op, tag string, snapshots []string
 // Hold puts one tag on all of snapshots, in one process. A snapshot that has the tag
 // already keeps it.
 func (h *Host) Hold(ctx context.Context, tag string, snapshots ...string) (err error) {
-	defer h.cfg.Meter.Time("hold", &err)()
+	defer h.cfg.Meter.Time(&ctx, "hold", &err)()
 	if err := h.allowHold(ctx, "hold", tag, snapshots); err != nil {
 		return err
 	}
@@ -61,7 +61,7 @@ func saysOf(text, name, what string) bool {
 
 // Release takes a tag off all of snapshots that have it, in one process.
 func (h *Host) Release(ctx context.Context, tag string, snapshots ...string) (err error) {
-	defer h.cfg.Meter.Time("release", &err)()
+	defer h.cfg.Meter.Time(&ctx, "release", &err)()
 	if err := h.allowHold(ctx, "release", tag, snapshots); err != nil || len(snapshots) == 0 {
 		return err
 	}

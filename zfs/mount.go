@@ -12,7 +12,7 @@ import (
 
 // Mount makes a filesystem's files reachable at its mountpoint.
 func (h *Host) Mount(ctx context.Context, name string) (err error) {
-	defer h.cfg.Meter.Time("mount", &err)()
+	defer h.cfg.Meter.Time(&ctx, "mount", &err)()
 	if err := h.allow(ctx, "mount", name); err != nil {
 		return err
 	}
@@ -38,7 +38,7 @@ func unlessMounted(err error) error {
 // try harder, which for ZFS on Linux means little: open files still win. On zfs-fuse it
 // asks for nothing, since a forced unmount wedges the daemon.
 func (h *Host) Unmount(ctx context.Context, name string, force bool) (err error) {
-	defer h.cfg.Meter.Time("unmount", &err)()
+	defer h.cfg.Meter.Time(&ctx, "unmount", &err)()
 	if err := h.allow(ctx, "unmount", name); err != nil {
 		return err
 	}

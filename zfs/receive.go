@@ -34,7 +34,7 @@ const receivePatience = 10 * time.Minute
 // and waited for; what arrived stays if the receive is resumable. A Read of stream that
 // is in progress when Receive fails may outlast it until the caller closes the stream.
 func (h *Host) Receive(ctx context.Context, req ReceiveRequest, stream io.Reader) (err error) {
-	defer h.cfg.Meter.Time("receive", &err)()
+	defer h.cfg.Meter.Time(&ctx, "receive", &err)()
 	if _, _, err := h.allowSnapshot(ctx, "receive", req.Target); err != nil {
 		return err
 	}
@@ -286,7 +286,7 @@ func (h *Host) settleReceive(ctx context.Context, req ReceiveRequest, header Str
 // AbortReceive drops half-received state; ErrNotResumable when there is none. Of a full
 // stream the dataset goes with it.
 func (h *Host) AbortReceive(ctx context.Context, dataset string) (err error) {
-	defer h.cfg.Meter.Time("abort_receive", &err)()
+	defer h.cfg.Meter.Time(&ctx, "abort_receive", &err)()
 	if err := h.allow(ctx, "receive", dataset); err != nil {
 		return err
 	}

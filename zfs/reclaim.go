@@ -11,7 +11,7 @@ import (
 // none, and for more names than one command takes; held or cloned snapshots are
 // errors as for a destroy.
 func (h *Host) Reclaimable(ctx context.Context, dataset string, names ...string) (_ int64, err error) {
-	defer h.cfg.Meter.Time("reclaimable", &err)()
+	defer h.cfg.Meter.Time(&ctx, "reclaimable", &err)()
 	for _, n := range names {
 		if _, _, err := h.allowSnapshot(ctx, "destroy", dataset+"@"+n); err != nil {
 			return 0, err

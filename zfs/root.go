@@ -17,7 +17,7 @@ type RootDir struct {
 
 // SetRoot gives the root directory of a mounted filesystem its owner, group and mode.
 func (h *Host) SetRoot(ctx context.Context, name string, want RootDir) (err error) {
-	defer h.cfg.Meter.Time("set_root", &err)()
+	defer h.cfg.Meter.Time(&ctx, "set_root", &err)()
 	if err := h.allow(ctx, "set root directory", name); err != nil {
 		return err
 	}

@@ -135,7 +135,7 @@ type sendStream struct {
 // Send starts a stream. It returns when the first bytes are there or zfs has refused.
 // The stream is a Filer. When ctx ends, so does it.
 func (h *Host) Send(ctx context.Context, req SendRequest) (_ Stream, err error) {
-	defer h.cfg.Meter.Time("send", &err)()
+	defer h.cfg.Meter.Time(&ctx, "send", &err)()
 	inv, names, err := h.sendInvocation(ctx, req)
 	if err != nil {
 		return nil, err

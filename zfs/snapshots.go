@@ -15,7 +15,7 @@ const (
 
 // Snapshot takes all of names at one instant, or none.
 func (h *Host) Snapshot(ctx context.Context, names ...string) (err error) {
-	defer h.cfg.Meter.Time("snapshot", &err)()
+	defer h.cfg.Meter.Time(&ctx, "snapshot", &err)()
 	total, seen := 0, map[string]bool{}
 	for _, full := range names {
 		ds, _, err := h.allowSnapshot(ctx, "snapshot", full)
@@ -55,7 +55,7 @@ func (h *Host) RenameSnapshot(ctx context.Context, dataset, from, to string) err
 // version can: a held or cloned one fails them all. Names that do not exist are passed
 // over as long as one does.
 func (h *Host) DestroySnapshots(ctx context.Context, dataset string, names ...string) (err error) {
-	defer h.cfg.Meter.Time("destroy_snapshots", &err)()
+	defer h.cfg.Meter.Time(&ctx, "destroy_snapshots", &err)()
 	for _, n := range names {
 		if _, _, err := h.allowSnapshot(ctx, "destroy", dataset+"@"+n); err != nil {
 			return err
@@ -157,7 +157,7 @@ func (h *Host) destroyOneByOne(ctx context.Context, dataset string, names []stri
 // Clone makes a writable filesystem of a snapshot. Without canmount among props it
 // gets canmount=noauto.
 func (h *Host) Clone(ctx context.Context, snapshot, name string, props map[string]string) (err error) {
-	defer h.cfg.Meter.Time("clone", &err)()
+	defer h.cfg.Meter.Time(&ctx, "clone", &err)()
 	if _, _, err := h.allowSnapshot(ctx, "clone", snapshot); err != nil {
 		return err
 	}
@@ -178,7 +178,7 @@ func (h *Host) Clone(ctx context.Context, snapshot, name string, props map[strin
 // Promote gives the snapshot that a clone was made of, and all before it, to the
 // clone.
 func (h *Host) Promote(ctx context.Context, name string) (err error) {
-	defer h.cfg.Meter.Time("promote", &err)()
+	defer h.cfg.Meter.Time(&ctx, "promote", &err)()
 	if err := h.allow(ctx, "promote", name); err != nil {
 		return err
 	}

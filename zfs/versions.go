@@ -9,7 +9,7 @@ import (
 // Versions lists snapshots and bookmarks of one filesystem by createtxg. Callers that
 // ask at the same time share a process. Names that ValidateSnapshot refuses are left out.
 func (h *Host) Versions(ctx context.Context, dataset string) (_ []Version, err error) {
-	defer h.cfg.Meter.Time("versions", &err)()
+	defer h.cfg.Meter.Time(&ctx, "versions", &err)()
 	if err := h.allow(ctx, "list", dataset); err != nil {
 		return nil, err
 	}
@@ -22,7 +22,7 @@ func (h *Host) Versions(ctx context.Context, dataset string) (_ []Version, err e
 
 // VersionsBelow does so for root and all below it, in one process.
 func (h *Host) VersionsBelow(ctx context.Context, root string) (_ map[string][]Version, err error) {
-	defer h.cfg.Meter.Time("versions_below", &err)()
+	defer h.cfg.Meter.Time(&ctx, "versions_below", &err)()
 	if err := h.allow(ctx, "list", root); err != nil {
 		return nil, err
 	}
@@ -33,7 +33,7 @@ func (h *Host) VersionsBelow(ctx context.Context, root string) (_ map[string][]V
 // that is not there. It costs the same however many snapshots a filesystem has, and
 // callers that ask at the same time share a process.
 func (h *Host) Named(ctx context.Context, names ...string) (_ []Version, err error) {
-	defer h.cfg.Meter.Time("named", &err)()
+	defer h.cfg.Meter.Time(&ctx, "named", &err)()
 	for _, full := range names {
 		if _, _, err := h.allowSnapshot(ctx, "get", full); err != nil {
 			return nil, err

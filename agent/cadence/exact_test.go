@@ -18,6 +18,7 @@ type lateEngine struct {
 	pending int64
 	shown   int64
 	snaps   []zfs.Version
+	taken   uint64
 	syncs   int
 	lists   int
 	changed time.Time // of the snapshots, to the second; zero: the engine does not tell
@@ -72,7 +73,8 @@ func (l *lateEngine) Snapshot(_ context.Context, names ...string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	_, name, err := zfs.ValidateSnapshot(names[0])
-	n := uint64(len(l.snaps) + 1)
+	l.taken++ // a GUID does not come again after a rollback
+	n := l.taken
 	l.snaps = append(l.snaps, zfs.Version{Kind: zfs.KindSnapshot, Dataset: testRoot + "/r", Name: name, GUID: zfs.GUID(n), CreateTXG: n})
 	l.pending, l.shown = 0, 0
 	return err

@@ -141,11 +141,6 @@ func (k *Keeper) Want(shares []Share) {
 	news := k.holder.Want(shares)
 	k.heard = true
 	k.announce()
-	for id := range k.changed {
-		if _, wanted := k.holder.wanted[id]; !wanted {
-			delete(k.changed, id)
-		}
-	}
 	k.mu.Unlock()
 	k.guardEnded(context.Background())
 	if news {
@@ -186,7 +181,7 @@ func (k *Keeper) Held(shareID, replicaID string, epoch uint64) bool {
 }
 
 // Changed returns a channel that is closed when a replica is gained or lost next. Take it
-// before asking Held, or a change in between is missed, and anew after each Want.
+// before asking Held, or a change in between is missed.
 func (k *Keeper) Changed(replicaID string) <-chan struct{} {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -194,6 +189,13 @@ func (k *Keeper) Changed(replicaID string) <-chan struct{} {
 		k.changed[replicaID] = make(chan struct{})
 	}
 	return k.changed[replicaID]
+}
+
+// Forget closes the channel of a replica that has left the host.
+func (k *Keeper) Forget(replicaID string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.wake(replicaID)
 }
 
 // Deadline returns the instant of the Keeper's clock at which the first of the

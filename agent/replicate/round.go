@@ -104,6 +104,10 @@ func (w *Worker) adopt() {
 	if w.s.mayCome(old) {
 		w.s.wantPull, w.s.caughtUp = true, false
 	}
+	if final := zfs.GUID(a.GetFinalGuid()); final != 0 && final != zfs.GUID(old.GetFinalGuid()) {
+		_, here := w.s.f.versions.Find(final)
+		w.s.wantPull = w.s.wantPull || !here // nobody can write until it is here, and the feed may be pausing
+	}
 	clear(w.failures) // what was wrong may be right now
 }
 

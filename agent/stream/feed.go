@@ -165,8 +165,8 @@ func (f *Feed) idle() []string {
 	return hosts
 }
 
-// manyHeads is the size of a full answer after which the feed pauses. Each new follower needs a
-// full answer, and those that come during the pause share one.
+// manyHeads is the size of an answer for a new follower after which the feed pauses. Each new
+// follower needs a full answer, and those that come during the pause share one.
 const manyHeads = 100
 
 // follow polls one host until nobody is interested any more.
@@ -193,7 +193,7 @@ func (f *Feed) follow(ctx context.Context, host string) {
 		failures = 0
 		f.tell(host, a, begun, time.Now())
 		req.Boot, req.Since = a.Boot, a.Generation
-		if a.Full && len(a.Heads) >= manyHeads {
+		if fresh && len(a.Heads) >= manyHeads {
 			pause(ctx, 1)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 // Clone makes a filesystem that starts from a snapshot. Its files come into being
 // with its first mount; until then it costs nothing.
 func (h *Host) Clone(ctx context.Context, snapshot, name string, props map[string]string) (err error) {
-	defer h.meter.Time("clone", &err)()
+	defer h.meter.Time(&ctx, "clone", &err)()
 	return h.on(ctx, "clone", snapshot, func(p *pool) error {
 		if !p.has(name) {
 			return fmt.Errorf("%w: %q is not in the pool of %s", zfs.ErrInvalid, name, snapshot)
@@ -35,7 +35,7 @@ func (h *Host) Clone(ctx context.Context, snapshot, name string, props map[strin
 // Promote makes a clone the owner of the snapshot it came from, of the earlier
 // ones and of the bookmarks up to it; the former owner becomes a clone of it.
 func (h *Host) Promote(ctx context.Context, name string) (err error) {
-	defer h.meter.Time("promote", &err)()
+	defer h.meter.Time(&ctx, "promote", &err)()
 	return h.on(ctx, "promote", name, func(p *pool) error {
 		list, unlock, err := p.lock(ctx, func(m meta) ([]*datasetRec, error) { return m.withOwner(name) })
 		defer unlock()

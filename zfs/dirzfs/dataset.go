@@ -18,7 +18,7 @@ import (
 
 // Create makes a filesystem. It is mounted only if props say canmount=on.
 func (h *Host) Create(ctx context.Context, name string, props map[string]string, parents bool) (err error) {
-	defer h.meter.Time("create", &err)()
+	defer h.meter.Time(&ctx, "create", &err)()
 	return h.on(ctx, "create", name, func(p *pool) error {
 		return p.create(ctx, name, props, func(m meta, clean map[string]string) error {
 			if parents {
@@ -100,7 +100,7 @@ func (p *pool) makeHead(ds *datasetRec) error {
 // Destroy removes a filesystem that has no snapshots, bookmarks aside, and no
 // children.
 func (h *Host) Destroy(ctx context.Context, name string) (err error) {
-	defer h.meter.Time("destroy", &err)()
+	defer h.meter.Time(&ctx, "destroy", &err)()
 	return h.locked(ctx, "destroy", name, func(p *pool, ds *datasetRec) error {
 		if err := p.view(func(m meta) error { return m.destroyable(ds) }); err != nil {
 			return err
@@ -172,7 +172,7 @@ func (m meta) deleteDataset(ds *datasetRec) error {
 // Rename moves a filesystem with its children inside the pool. Mounted ones move
 // their mountpoint, and must not be in use.
 func (h *Host) Rename(ctx context.Context, from, to string) (err error) {
-	defer h.meter.Time("rename", &err)()
+	defer h.meter.Time(&ctx, "rename", &err)()
 	return h.on(ctx, "rename", from, func(p *pool) error {
 		if err := p.renamable(from, to); err != nil {
 			return err

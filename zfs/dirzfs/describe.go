@@ -9,7 +9,7 @@ import (
 
 // Dataset gives one filesystem as it is now. Written is measured by a walk.
 func (h *Host) Dataset(ctx context.Context, name string) (d zfs.Dataset, err error) {
-	defer h.meter.Time("get", &err)()
+	defer h.meter.Time(&ctx, "get", &err)()
 	err = h.on(ctx, "get", name, func(p *pool) error {
 		d, err = p.describe(ctx, name, p.written)
 		return err
@@ -21,7 +21,7 @@ func (h *Host) Dataset(ctx context.Context, name string) (d zfs.Dataset, err err
 // cannot be read, or not be brought for want of space: Dataset says why, and the others of
 // the pool go on.
 func (h *Host) Datasets(ctx context.Context, root string) (list []zfs.Dataset, err error) {
-	defer h.meter.Time("list", &err)()
+	defer h.meter.Time(&ctx, "list", &err)()
 	err = h.on(ctx, "list", root, func(p *pool) error {
 		var all []*datasetRec
 		if err := p.view(func(m meta) (err error) { all, err = m.below(root); return err }); err != nil {

@@ -170,8 +170,8 @@ func (h *Host) Damage(context.Context, string) ([]zfs.Damage, error) { return ni
 func (h *Host) Shared(context.Context, string) (map[string][]string, error) { return nil, nil }
 
 // LoadKey fails: nothing is encrypted here.
-func (h *Host) LoadKey(_ context.Context, name, _ string) (err error) {
-	defer h.meter.Time("load_key", &err)()
+func (h *Host) LoadKey(ctx context.Context, name, _ string) (err error) {
+	defer h.meter.Time(&ctx, "load_key", &err)()
 	return &zfs.Error{Op: "load-key", Object: name, Class: zfs.ErrUnsupported, Text: "a directory pool cannot encrypt"}
 }
 

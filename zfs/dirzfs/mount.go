@@ -89,7 +89,7 @@ func rename(from, to string) error {
 
 // Mount makes a filesystem's files reachable at its mountpoint.
 func (h *Host) Mount(ctx context.Context, name string) (err error) {
-	defer h.meter.Time("mount", &err)()
+	defer h.meter.Time(&ctx, "mount", &err)()
 	return h.on(ctx, "mount", name, func(p *pool) error { return p.mount(ctx, name) })
 }
 
@@ -177,7 +177,7 @@ func (p *pool) moveToMountpoint(ds *datasetRec) error {
 //
 // Holders are looked for in /proc: an ordinary user sees only processes of its own.
 func (h *Host) Unmount(ctx context.Context, name string, force bool) (err error) {
-	defer h.meter.Time("unmount", &err)()
+	defer h.meter.Time(&ctx, "unmount", &err)()
 	return h.locked(ctx, "unmount", name, func(p *pool, ds *datasetRec) error { return p.unmountLocked(ctx, ds, force) })
 }
 
@@ -295,7 +295,7 @@ func (p *pool) copyHead(ctx context.Context, ds *datasetRec, to string) (*indexC
 // SetRoot gives the root directory of a mounted filesystem its owner, group and mode. An
 // ordinary user can only set the mode: all files of this storage are that user's.
 func (h *Host) SetRoot(ctx context.Context, name string, want zfs.RootDir) (err error) {
-	defer h.meter.Time("set_root", &err)()
+	defer h.meter.Time(&ctx, "set_root", &err)()
 	return h.locked(ctx, "set root directory", name, func(p *pool, ds *datasetRec) error {
 		if !p.isMounted(ds) {
 			return zfs.ErrNotMounted

@@ -134,7 +134,7 @@ func (h *Host) Get(ctx context.Context, name string, props ...string) (out map[s
 // Set writes local values. A quota below what is used is zfs.ErrNoSpace; a
 // changed readonly leaves the files as they are.
 func (h *Host) Set(ctx context.Context, name string, props map[string]string) (err error) {
-	defer h.meter.Time("set", &err)()
+	defer h.meter.Time(&ctx, "set", &err)()
 	return h.changeProperties(ctx, "set", name, func(m meta, ds *datasetRec) error {
 		clean, err := m.p.checkProperties(name, props)
 		if err != nil {

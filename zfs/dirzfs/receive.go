@@ -28,7 +28,7 @@ const receiveWindow = 64 << 20
 // files of a mounted filesystem show it then. A cut of ctx is noticed between
 // records: close the stream to interrupt a read.
 func (h *Host) Receive(ctx context.Context, req zfs.ReceiveRequest, stream io.Reader) (err error) {
-	defer h.meter.Time("receive", &err)()
+	defer h.meter.Time(&ctx, "receive", &err)()
 	return h.on(ctx, "receive", req.Target, func(p *pool) error {
 		p.ops.Add(1)
 		defer p.ops.Done()
@@ -397,7 +397,7 @@ func (m meta) dropPartial(ds zfs.GUID) error {
 
 // AbortReceive drops half-received state; zfs.ErrNotResumable when there is none.
 func (h *Host) AbortReceive(ctx context.Context, dataset string) (err error) {
-	defer h.meter.Time("abort_receive", &err)()
+	defer h.meter.Time(&ctx, "abort_receive", &err)()
 	return h.locked(ctx, "receive", dataset, func(p *pool, ds *datasetRec) error {
 		if err := p.notReceiving(ds); err != nil {
 			return err

@@ -134,7 +134,7 @@ type sender struct {
 
 // Send starts a stream. The snapshot cannot be destroyed until it is closed.
 func (h *Host) Send(ctx context.Context, req zfs.SendRequest) (_ zfs.Stream, err error) {
-	defer h.meter.Time("send", &err)()
+	defer h.meter.Time(&ctx, "send", &err)()
 	pl, release, err := h.plan(ctx, req)
 	if err != nil {
 		return nil, err

@@ -16,7 +16,7 @@ import (
 // files that are written meanwhile may be of different moments. The snapshot of an
 // unmounted dataset is exact.
 func (h *Host) Snapshot(ctx context.Context, names ...string) (err error) {
-	defer h.meter.Time("snapshot", &err)()
+	defer h.meter.Time(&ctx, "snapshot", &err)()
 	if len(names) == 0 {
 		return nil
 	}
@@ -195,7 +195,7 @@ func (h *Host) RenameSnapshot(ctx context.Context, dataset, from, to string) err
 // DestroySnapshots removes snapshots of one filesystem, all or none. Names that do not
 // exist are passed over as long as one does.
 func (h *Host) DestroySnapshots(ctx context.Context, dataset string, names ...string) (err error) {
-	defer h.meter.Time("destroy_snapshots", &err)()
+	defer h.meter.Time(&ctx, "destroy_snapshots", &err)()
 	return h.locked(ctx, "destroy", dataset, func(p *pool, ds *datasetRec) error {
 		err := p.update(func(m meta) error {
 			var missing error
@@ -283,7 +283,7 @@ func (m meta) resizeNext(ds *datasetRec, gone *snapRec) error {
 // Reclaimable is the bytes of data that destroying exactly these snapshots of one
 // filesystem would free, holds and clones aside. Nothing is changed.
 func (h *Host) Reclaimable(ctx context.Context, dataset string, names ...string) (_ int64, err error) {
-	defer h.meter.Time("reclaimable", &err)()
+	defer h.meter.Time(&ctx, "reclaimable", &err)()
 	var freed int64
 	tried := false
 	err = h.change(ctx, "destroy", dataset, func(m meta, ds *datasetRec) error {

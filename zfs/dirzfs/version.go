@@ -17,7 +17,7 @@ import (
 
 // Versions lists snapshots and bookmarks of one filesystem by createtxg.
 func (h *Host) Versions(ctx context.Context, dataset string) (list []zfs.Version, err error) {
-	defer h.meter.Time("versions", &err)()
+	defer h.meter.Time(&ctx, "versions", &err)()
 	err = h.read(ctx, "list", dataset, func(m meta, ds *datasetRec) error {
 		list, err = m.versions(ds)
 		return err
@@ -27,7 +27,7 @@ func (h *Host) Versions(ctx context.Context, dataset string) (list []zfs.Version
 
 // VersionsBelow does so for root and all below it, in one read of the pool.
 func (h *Host) VersionsBelow(ctx context.Context, root string) (_ map[string][]zfs.Version, err error) {
-	defer h.meter.Time("versions_below", &err)()
+	defer h.meter.Time(&ctx, "versions_below", &err)()
 	out := map[string][]zfs.Version{}
 	return out, h.read(ctx, "list", root, func(m meta, _ *datasetRec) error {
 		list, err := m.below(root)
@@ -71,7 +71,7 @@ func (m meta) versions(ds *datasetRec) ([]zfs.Version, error) {
 // Named gives the snapshots of these full names in their order, the zero Version for
 // one that is not there.
 func (h *Host) Named(ctx context.Context, names ...string) (_ []zfs.Version, err error) {
-	defer h.meter.Time("named", &err)()
+	defer h.meter.Time(&ctx, "named", &err)()
 	found := make([]zfs.Version, len(names))
 	for i, full := range names {
 		ds, _, err := zfs.ValidateSnapshot(full)
@@ -93,7 +93,7 @@ func (h *Host) Named(ctx context.Context, names ...string) (_ []zfs.Version, err
 
 // Hold adds a tag to snapshots, all or none; a tag that is there already is fine.
 func (h *Host) Hold(ctx context.Context, tag string, snapshots ...string) (err error) {
-	defer h.meter.Time("hold", &err)()
+	defer h.meter.Time(&ctx, "hold", &err)()
 	return h.eachHold(ctx, "hold", tag, snapshots, func(s *snapRec) {
 		if s.Holds == nil {
 			s.Holds = map[string]int64{}
@@ -106,7 +106,7 @@ func (h *Host) Hold(ctx context.Context, tag string, snapshots ...string) (err e
 
 // Release removes a tag; a tag that is not there is fine.
 func (h *Host) Release(ctx context.Context, tag string, snapshots ...string) (err error) {
-	defer h.meter.Time("release", &err)()
+	defer h.meter.Time(&ctx, "release", &err)()
 	return h.eachHold(ctx, "release", tag, snapshots, func(s *snapRec) { delete(s.Holds, tag) })
 }
 
