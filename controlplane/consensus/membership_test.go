@@ -4,6 +4,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -151,10 +152,24 @@ func TestOnlyTheLeaderSaysWhoIsAMember(t *testing.T) {
 	}
 }
 
+// heardByLeader waits until every follower has answered. A write needs only one of two, and a
+// removal is refused while the other one is not known to be there.
+func (c *cluster) heardByLeader() {
+	c.t.Helper()
+	eventually(c.t, "the leader could do without any one server", func() bool {
+		n := c.leader().node
+		servers, err := n.Servers()
+		return err == nil && !slices.ContainsFunc(servers, func(s Server) bool {
+			return n.checkQuorumWithout(servers, s.ID, n.raft.Load().CurrentTerm()) != nil
+		})
+	})
+}
+
 func TestRemovedLeaderEndsForGood(t *testing.T) {
 	c := three(t)
 	c.write("a")
 	gone := c.leader()
+	c.heardByLeader()
 	if err := gone.node.RemoveServer(t.Context(), gone.node.ID()); err != nil && !errors.Is(err, ErrUnknownOutcome) {
 		t.Fatal(err)
 	}
