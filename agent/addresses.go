@@ -99,6 +99,18 @@ func (l *hostLease) ends() map[string]time.Duration {
 	return ends
 }
 
+// endpointsOf returns the replica of each mountpoint that is served at an endpoint.
+func endpointsOf(ctx context.Context, exports Exporter) (map[string]string, error) {
+	all, err := exports.List(ctx)
+	replicas := map[string]string{}
+	for _, e := range all {
+		if e.Replica != "" {
+			replicas[e.Mountpoint] = e.Replica
+		}
+	}
+	return replicas, err
+}
+
 // maxTags of a host fit into one capability.
 const maxTags = 30
 

@@ -128,7 +128,7 @@ func (s *nfsServer) report(replicaID string) *tarnv1.ReplicaReport {
 // tell puts the server's trouble into what is said of an active replica: nobody can write it.
 func (s *nfsServer) tell(r *tarnv1.ReplicaReport) *tarnv1.ReplicaReport {
 	err := s.trouble()
-	if err == nil || r.GetObservedRole() != tarnv1.Role_ROLE_ACTIVE || len(r.GetExports()) == 0 {
+	if err == nil || r.GetObservedRole() != tarnv1.Role_ROLE_ACTIVE || !s.workers.exportedByHost(r) {
 		return r
 	}
 	r.Writable = false

@@ -56,3 +56,15 @@ func TestHungNFSServerIsNoticed(t *testing.T) {
 	p.await(t, replica, "served again", writable) // it is asked again
 	eventually(t, "ready", func() bool { return h.Ready() == nil })
 }
+
+func TestShareNetworksDoNotNeedTheHostsServer(t *testing.T) {
+	w := newWorkers(Config{})
+	w.units["tenant"] = &unit{assignment: &tarnv1.Assignment{Exports: &tarnv1.Exports{ShareServer: &tarnv1.Endpoint{}}}}
+	s := &nfsServer{workers: w, err: context.DeadlineExceeded}
+	for id, want := range map[string]bool{"tenant": true, "other": false} {
+		r := &tarnv1.ReplicaReport{ReplicaId: id, ObservedRole: tarnv1.Role_ROLE_ACTIVE, Writable: true, Exports: []*tarnv1.ReportedExport{{}}}
+		if s.tell(r).GetWritable() != want {
+			t.Errorf("writable is not %v: %v", want, r)
+		}
+	}
+}

@@ -45,6 +45,9 @@ func newHostPools(cfg Config, storage *hostStorage, exports Exporter, workers *w
 		}
 	}
 	p.orphans = &pools.Orphans{Storage: storage, Exports: exports, Roots: roots, Replicas: workers, Wake: workers.changed, Told: news.send, Log: cfg.Logger}
+	if len(cfg.Interfaces) > 0 {
+		p.orphans.Endpoints = func(ctx context.Context) (map[string]string, error) { return endpointsOf(ctx, exports) }
+	}
 	p.Watch = &pools.Watch{
 		Inventory: storage, Names: names, Every: cfg.ReportInterval, Prepare: (&preparer{cfg, storage, p.orphans}).prepare,
 		Changed: p.changed, Log: cfg.Logger,

@@ -302,11 +302,16 @@ func (w *workers) mountedAt(mountpoint string) *tarnv1.Assignment {
 	return nil
 }
 
-// exporting reports that clients may reach a share of this host.
+// exporting reports that clients may reach a share through the host's own server.
 func (w *workers) exporting() bool {
 	return slices.ContainsFunc(w.assignments(), func(as *tarnv1.Assignment) bool {
-		return len(w.report(as.GetReplicaId()).GetExports()) > 0
+		return w.exportedByHost(w.report(as.GetReplicaId()))
 	})
+}
+
+// exportedByHost is false for a replica of a share network, which has a server of its own.
+func (w *workers) exportedByHost(r *tarnv1.ReplicaReport) bool {
+	return len(r.GetExports()) > 0 && w.assignment(r.GetReplicaId()).GetExports().GetShareServer() == nil
 }
 
 // Datasets implements pools.Replicas.

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"testing"
 
+	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
 
 	raftv1 "tarn/proto/tarn/raft/v1"
@@ -79,6 +80,74 @@ func TestReleasedAddressRests(t *testing.T) {
 			t.Errorf("got %v, want .%c", got, want)
 		}
 		n.do(n.promised("s", nil))
+	}
+}
+
+// With l3 the next host would announce the address without asking who has it.
+func TestAddressIsReservedUntilItsHostHasDroppedIt(t *testing.T) {
+	n := connected(t)
+	n.do(&tarnv1.AddressPool{Id: "q", Name: "one", Tag: "front", Prefix: "10.9.0.1/32"})
+	n.replicated("a", "readable")
+	n.share("b", "readable")
+	with := func(id, key, value string) any {
+		return n.promised(id, map[string]string{specReplicationType: "readable", key: value}, key)
+	}
+	applies := func(replica string, revision uint64) {
+		n.move(&raftv1.Transitions{Replicas: []*raftv1.ReplicaTransition{{Id: replica, AppliedAccessRevision: &revision}}})
+	}
+	n.do(with("a", specAddress, "10.9.0.1"))
+	taken := n.getShare("a").GetAccessRevision()
+	n.do(with("a", "other", "x"))
+	n.do(with("a", specAddressPool, "one")) // its own former address
+	n.do(with("a", specAddressPool, "front"))
+	applies("a-r1", taken)
+	applies("a-r2", n.getShare("a").GetAccessRevision())
+	n.refused(FailedPrecondition, "extra_specs."+specAddress, with("b", specAddress, "10.9.0.1"))
+	n.refused(ResourceExhausted, "", with("b", specAddressPool, "one"))
+	if len(restored(t, dump(t, n.f.View())).View().reservedAgainst(nil)) != 1 {
+		t.Error("a snapshot forgets the reservation")
+	}
+	applies("a-r1", n.getShare("a").GetAccessRevision())
+	n.do(with("b", specAddress, "10.9.0.1"))
+}
+
+func inNetwork(id, network string) *raftv1.CreateShare {
+	c := newShare(id, "readable")
+	c.Share.ShareNetworkId = network
+	return c
+}
+
+func TestReleasedAddressOfASubnetRests(t *testing.T) {
+	n := connected(t)
+	for i, want := range []string{"10.1.0.1 10.1.0.2", "10.1.0.3 10.1.0.4", "10.1.0.5 10.1.0.6", "10.1.0.1 10.1.0.2"} {
+		id := fmt.Sprint("s", i)
+		n.do(inNetwork(id, "blue"))
+		if got := n.getShare(id).GetServiceAddress().GetAddress() + " " + n.getReplica(id+"-r1").GetShareServer().GetAddress(); got != want {
+			t.Errorf("share and server %d have %s, want %s", i, got, want)
+		}
+		n.do(&raftv1.DeleteShare{Id: id, Force: true})
+	}
+}
+
+// A drain replaces a replica within its zone. Clients that are mounted there must keep the address.
+func TestNewSubnetTakesNoAddressAway(t *testing.T) {
+	n := connected(t)
+	third := host(3) // in the zone of h1
+	third.Capabilities = map[string]string{vlanTags: "front"}
+	n.do(&raftv1.RegisterHost{Host: third})
+	n.do(inNetwork("s", "blue"))
+	n.available("s-r1")
+	blue, _ := n.f.View().ShareNetwork("blue")
+	blue = proto.CloneOf(blue)
+	for i, zone := range []string{"z1", "z2"} {
+		blue.Subnets = append(blue.Subnets, &tarnv1.Subnet{Id: zone, AvailabilityZone: zone, Cidr: fmt.Sprintf("10.2.%d.0/24", i), Tag: "front", SegmentationId: uint32(8 + i)})
+	}
+	n.do(blue)
+	for i, want := range map[int]string{2: "z1", 3: "b"} {
+		n.secondary("s", i)
+		if got := subnetOf(n.getReplica(fmt.Sprint("s-r", i))); got != want {
+			t.Errorf("the replica on h%d is in subnet %s, want %s", i, got, want)
+		}
 	}
 }
 

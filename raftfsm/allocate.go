@@ -7,6 +7,7 @@ import (
 	"iter"
 	"net/netip"
 	"regexp"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -14,7 +15,9 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// An address is used while a share or a replica has it. There is no other record of that.
+// An address is used while a share or a replica has it. There is no other record of that. An address
+// of a pool that a share has given up stays reserved until its host has dropped it: with l3 nothing
+// else would keep two hosts from announcing it.
 
 func addressPoolOf(s *tarnv1.Share) string { return s.GetServiceAddress().GetPoolId() }
 
@@ -49,6 +52,7 @@ func (tx *txn) connectShare(share *tarnv1.Share, r *tarnv1.Replica, h *tarnv1.Ho
 	if err := tx.address(share, sub); err != nil {
 		return err
 	}
+	tx.noteAddress(share, addressPoolOf(share), share.GetServiceAddress().GetAddress())
 	return tx.connectReplica(share, r, h)
 }
 
@@ -62,7 +66,7 @@ func (tx *txn) connectReplica(share *tarnv1.Share, r *tarnv1.Replica, h *tarnv1.
 	if !ok {
 		return nil
 	}
-	sub := SubnetIn(n, zone)
+	sub := tx.s.subnetFor(share, n, zone)
 	for other := range tx.s.ReplicasInSubnet(sub.GetId()) {
 		if other.GetHostId() == h.GetId() {
 			r.ShareServer = other.GetShareServer()
@@ -75,10 +79,22 @@ func (tx *txn) connectReplica(share *tarnv1.Share, r *tarnv1.Replica, h *tarnv1.
 	if !ok {
 		return refuse(ResourceExhausted, "share_network", "subnet %s has no free address for a share server", sub.GetCidr())
 	}
+	tx.noteAddress(share, sub.GetId(), address)
 	r.ShareServer = &tarnv1.ReplicaServer{
 		Id: derivedID(sub.GetId() + h.GetId()), ShareNetworkId: n.GetId(), SubnetId: sub.GetId(), Address: address, CreatedAt: tx.now,
 	}
 	return nil
+}
+
+// subnetFor returns the subnet for a new replica in a zone, or nil. The subnet of the share's
+// address wins where the share is served in it already, so that the address can follow.
+func (s *state) subnetFor(share *tarnv1.Share, n *tarnv1.ShareNetwork, zone string) *tarnv1.Subnet {
+	for r := range s.replicasOf(share.GetId()) {
+		if r.GetAvailabilityZone() == zone && subnetOf(r) == addressPoolOf(share) {
+			return Subnet(n, subnetOf(r))
+		}
+	}
+	return SubnetIn(n, zone)
 }
 
 // derivedID is a UUID of version 8.
@@ -98,7 +114,35 @@ func (tx *txn) readdress(old, next *tarnv1.Share) *Error {
 	if err := tx.address(next, Subnet(n, subnetOf(owner))); err != nil {
 		return err
 	}
+	if had := old.GetServiceAddress(); had != nil && n == nil {
+		next.FormerAddresses = slices.DeleteFunc(append(next.FormerAddresses, had.GetAddress()),
+			func(a string) bool { return a == next.GetServiceAddress().GetAddress() })
+	}
 	return tx.checkFollows(next)
+}
+
+// freeFormerAddresses ends their reservation when the owner has applied the share's exports. Every
+// owner before it has stopped.
+func (tx *txn) freeFormerAddresses(r *tarnv1.Replica) {
+	s, _ := tx.s.Share(r.GetShareId())
+	if len(s.GetFormerAddresses()) > 0 && r.GetId() == s.GetFencing().GetOwnerReplicaId() && r.GetAppliedAccessRevision() >= s.GetAccessRevision() {
+		next := changeShare(s)
+		next.FormerAddresses = nil
+		tx.storeShare(next)
+	}
+}
+
+// reservedAgainst returns the former addresses that a share cannot have, each with its share's id.
+func (s *state) reservedAgainst(share *tarnv1.Share) map[string]string {
+	reserved := map[string]string{}
+	for other := range s.shares.from(shareReleasing, &tarnv1.Share{}, func(*tarnv1.Share) bool { return true }) {
+		if other.GetId() != share.GetId() && share.GetShareNetworkId() == "" {
+			for _, a := range other.GetFormerAddresses() {
+				reserved[a] = other.GetId()
+			}
+		}
+	}
+	return reserved
 }
 
 // address sets the service address of a share, from sub if that is not nil.
@@ -118,7 +162,12 @@ func (tx *txn) address(share *tarnv1.Share, sub *tarnv1.Subnet) *Error {
 
 // allocate leaves a share the address that it has, if that is as it is asked for.
 func (tx *txn) allocate(share *tarnv1.Share, id, name string, from space) *Error {
-	has, used := share.GetServiceAddress(), tx.s.usedIn(id)
+	has, used, reserved := share.GetServiceAddress(), tx.s.usedIn(id), tx.s.reservedAgainst(share)
+	for a := range reserved {
+		if parsed, _ := netip.ParseAddr(a); from.has(parsed) {
+			used[a] = true
+		}
+	}
 	wanted, _ := netip.ParseAddr(share.GetExtraSpecs()[specAddress])
 	address, ok := wanted.String(), true
 	switch {
@@ -128,6 +177,9 @@ func (tx *txn) allocate(share *tarnv1.Share, id, name string, from space) *Error
 		address, ok = from.free(used)
 	case !from.has(wanted):
 		return refuse(InvalidArgument, "extra_specs."+specAddress, "%s is not in the ranges of %s", address, name)
+	case reserved[address] != "":
+		return refuse(FailedPrecondition, "extra_specs."+specAddress,
+			"the host of share %s has not confirmed that it dropped %s; try again, or see `tarn share show %[1]s`", reserved[address], address)
 	case used[address]:
 		return refuse(AlreadyExists, "extra_specs."+specAddress, "%s is in use; choose another address", address)
 	}
@@ -149,11 +201,15 @@ func withoutFormerAddress(share *tarnv1.Share, all []*tarnv1.ExportLocation) []*
 	return all
 }
 
-// noteAddress tells its pool of the address that a share has got in place of another, or of none.
-func (tx *txn) noteAddress(old, next *tarnv1.ServiceAddress) {
-	if p, ok := tx.s.AddressPool(next.GetPoolId()); ok && old.GetAddress() != next.GetAddress() {
+// noteAddress tells a pool, or a subnet of the share's network, which address it has given out last.
+func (tx *txn) noteAddress(share *tarnv1.Share, id, address string) {
+	if n, ok := tx.s.ShareNetwork(share.GetShareNetworkId()); ok && Subnet(n, id) != nil {
+		n = proto.CloneOf(n)
+		Subnet(n, id).LastAddress = address
+		mutable(tx.own, &tx.s.networks).put(n)
+	} else if p, ok := tx.s.AddressPool(id); ok {
 		p = proto.CloneOf(p)
-		p.LastAddress = next.GetAddress()
+		p.LastAddress = address
 		mutable(tx.own, &tx.s.addressPools).put(p)
 	}
 }

@@ -56,7 +56,7 @@ func (s *state) WantedPool(share *tarnv1.Share) (*tarnv1.AddressPool, *Error) {
 func (s *state) Unreachable(share *tarnv1.Share) func(h *tarnv1.Host, zone string) string {
 	if n, ok := s.ShareNetwork(share.GetShareNetworkId()); ok {
 		return func(h *tarnv1.Host, zone string) string {
-			if sub := SubnetIn(n, zone); sub != nil {
+			if sub := s.subnetFor(share, n, zone); sub != nil {
 				return lacksSubnet(h, sub)
 			}
 			return fmt.Sprintf("the share network has no subnet in zone %q", zone)

@@ -65,6 +65,7 @@ const (
 	shareBySnapshot = 3
 	sharePublic     = 4
 	shareByAddress  = 5
+	shareReleasing  = 6
 
 	replicaByShare  = 1
 	replicaByHost   = 2
@@ -114,7 +115,8 @@ func (s *state) initRecords(own *token) {
 		sparse(by((*tarnv1.Share).GetSnapshotId, (*tarnv1.Share).GetId),
 			func(r *tarnv1.Share) bool { return r.GetSnapshotId() != "" }),
 		sparse(by((*tarnv1.Share).GetId), (*tarnv1.Share).GetIsPublic),
-		sparse(by(addressPoolOf, (*tarnv1.Share).GetId), func(r *tarnv1.Share) bool { return r.GetServiceAddress() != nil }))
+		sparse(by(addressPoolOf, (*tarnv1.Share).GetId), func(r *tarnv1.Share) bool { return r.GetServiceAddress() != nil }),
+		sparse(by((*tarnv1.Share).GetId), func(r *tarnv1.Share) bool { return len(r.GetFormerAddresses()) > 0 }))
 	s.replicas = newTable(own,
 		by((*tarnv1.Replica).GetId),
 		by((*tarnv1.Replica).GetShareId, (*tarnv1.Replica).GetId),

@@ -34,6 +34,7 @@ func (tx *txn) moveReplica(t *raftv1.ReplicaTransition) bool {
 		s = tx.settleSize(s, next, next.GetAppliedSizeGib())
 	}
 	tx.purgeRules(s)
+	tx.freeFormerAddresses(next)
 	return true
 }
 

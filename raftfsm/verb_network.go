@@ -3,6 +3,7 @@ package raftfsm
 import (
 	"cmp"
 	"iter"
+	"net/netip"
 	"slices"
 
 	tarnv1 "tarn/proto/tarn/v1"
@@ -68,6 +69,7 @@ func SubnetIn(n *tarnv1.ShareNetwork, zone string) (found *tarnv1.Subnet) {
 
 func subnetSpace(sub *tarnv1.Subnet) space {
 	s, _ := parseSpace("", sub.GetCidr(), sub.GetGateway(), sub.GetRanges()) // checked when it was stored
+	s.last, _ = netip.ParseAddr(sub.GetLastAddress())
 	return s
 }
 
@@ -91,7 +93,8 @@ func (tx *txn) putShareNetwork(n *tarnv1.ShareNetwork) (*tarnv1.ShareNetwork, *E
 	}
 	n.Status, n.Revision, n.CreatedAt = "active", tx.s.index, cmp.Or(old.GetCreatedAt(), tx.now)
 	for _, sub := range n.GetSubnets() {
-		if Subnet(old, sub.GetId()) != nil {
+		was := Subnet(old, sub.GetId())
+		if sub.LastAddress = was.GetLastAddress(); was != nil {
 			continue
 		}
 		if err := tx.checkNewSubnet(old, sub); err != nil {

@@ -50,7 +50,6 @@ func (tx *txn) createShare(c *raftv1.CreateShare) (*tarnv1.Share, *Error) {
 	if err := tx.connectShare(share, replica, host); err != nil {
 		return nil, err
 	}
-	tx.noteAddress(nil, share.GetServiceAddress())
 	tx.storeNewShare(share, replica, host)
 	return share, nil
 }
@@ -170,7 +169,7 @@ func (s *state) domainOf(r *tarnv1.Replica) string {
 func (tx *txn) storeNewShare(s *tarnv1.Share, r *tarnv1.Replica, h *tarnv1.Host) {
 	s.CreatedAt, s.UpdatedAt = tx.now, nil
 	s.PendingSizeGib, s.AccessRevision, s.RootRevision = 0, 0, tx.firstRoot(s, r)
-	s.ResizeStatus = tarnv1.Status_STATUS_AVAILABLE
+	s.ResizeStatus, s.FormerAddresses = tarnv1.Status_STATUS_AVAILABLE, nil
 	clearShareOutput(s)
 	s.Fencing = &tarnv1.Fencing{
 		Epoch: 1, Phase: tarnv1.FencingPhase_FENCING_PHASE_ACTIVE, OwnerReplicaId: r.GetId(),

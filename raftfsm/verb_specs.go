@@ -52,7 +52,9 @@ func (tx *txn) setShareSpecs(c *raftv1.SetShareSpecs) (*tarnv1.Share, *Error) {
 	if specsDiffer(old, next, specSquash, specAddress, specAddressPool) || old.GetReplicationType() != next.GetReplicationType() {
 		next.AccessRevision = tx.s.index // hosts apply the rules again
 	}
-	tx.noteAddress(old.GetServiceAddress(), next.GetServiceAddress())
+	if now := next.GetServiceAddress(); now.GetAddress() != old.GetServiceAddress().GetAddress() {
+		tx.noteAddress(next, now.GetPoolId(), now.GetAddress())
+	}
 	next = tx.saveShare(old, next)
 	if old.GetReplicationType() != next.GetReplicationType() {
 		tx.recast(next)

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 
+	"tarn/agent/export"
 	"tarn/agent/netns"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -139,6 +140,17 @@ func (h *Host) serve(ctx context.Context, kind string, at *tarnv1.Endpoint, moun
 func (h *Host) Remove(ctx context.Context, mountpoint string) error {
 	err := h.leave(ctx, mountpoint)
 	return cmp.Or(h.Server.Remove(ctx, mountpoint), err)
+}
+
+// List returns the exports of the host's own server, and then the members of the endpoints.
+func (h *Host) List(ctx context.Context) ([]export.Export, error) {
+	all, err := h.Server.List(ctx)
+	for _, e := range h.all() {
+		for mountpoint, m := range e.state().Members {
+			all = append(all, export.Export{Mountpoint: mountpoint, Replica: m.Replica})
+		}
+	}
+	return all, err
 }
 
 // leave takes a mountpoint from all endpoints but some.

@@ -41,6 +41,8 @@ type Export struct {
 	Name string `json:"name,omitempty"`
 	// Twice says that another server exports it, too.
 	Twice bool `json:"twice,omitempty"`
+	// Replica is set in the lists of endpoints, which have nothing but this and Mountpoint.
+	Replica string `json:"replica,omitempty"`
 }
 
 func (e Export) path() string { return cmp.Or(e.Name, e.Mountpoint) }

@@ -28,7 +28,7 @@ const (
 type Attachment struct {
 	Namespace Namespace
 	Address   netip.Prefix
-	// Interface is the name of a link in Parent.
+	// Interface is the name of a link in Parent. Outside of the host that must be a VLAN.
 	Parent    Namespace
 	Interface string
 	// Routed: the host forwards the packets, and Interface only says which address is the host's.
@@ -119,6 +119,8 @@ func (a Attachment) forwarding() error {
 func (a Attachment) addUplink(parent netlink.Link, inside any) (err error) {
 	attrs := netlink.LinkAttrs{Name: newLink, ParentIndex: parent.Attrs().Index, Namespace: inside, MTU: a.MTU, TxQLen: -1}
 	switch {
+	case a.Parent != Host && parent.Type() != "vlan": // outside of VLANs only the configured prefixes are allowed
+		return errors.New("its share server is not on a VLAN")
 	case a.MTU > parent.Attrs().MTU:
 		return fmt.Errorf("the subnet's MTU is larger than that of %s: ip link set %[1]s mtu %d", a.Interface, a.MTU)
 	case a.VLAN != 0:

@@ -39,7 +39,9 @@ type Orphans struct {
 	Wake     <-chan struct{}           // has Run look again
 	Told     func()                    // hears that there may be something new to Tell
 	Leased   func(dataset string) bool // it may be written now; nil: none may
-	Log      *slog.Logger
+	// Endpoints returns the replica of each mountpoint that has an address of its own. Optional.
+	Endpoints func(context.Context) (map[string]string, error)
+	Log       *slog.Logger
 
 	mu    sync.Mutex
 	found map[string]int
@@ -118,7 +120,7 @@ func (o *Orphans) Run(ctx context.Context) error {
 // Sweep looks through all pools once.
 func (o *Orphans) Sweep(ctx context.Context) error {
 	found, told := map[string]int{}, map[string]bool{}
-	var problems []error
+	problems := []error{o.closeEndpoints(ctx)}
 	var copies []*tarnv1.DivergentCopy
 	var unknown []*tarnv1.UnknownReplica
 	swept, under := true, o.Replicas.Revision()
@@ -155,6 +157,22 @@ func (o *Orphans) Sweep(ctx context.Context) error {
 	o.found, o.told, o.copies, o.unknown, o.swept, o.under = found, told, copies, unknown, swept, under
 	o.mu.Unlock()
 	return errors.Join(problems...)
+}
+
+// closeEndpoints ends those of replicas that have left the host. A replica whose dataset was lost
+// cannot do that itself, and its address and VLAN may be given out again.
+func (o *Orphans) closeEndpoints(ctx context.Context) error {
+	if o.Endpoints == nil {
+		return nil
+	}
+	replicas, err := o.Endpoints(ctx)
+	roots := slices.Collect(maps.Values(o.Roots))
+	for mountpoint, id := range replicas {
+		if !slices.ContainsFunc(roots, func(root string) bool { return o.Replicas.Tended(path.Join(root, id)) }) {
+			err = errors.Join(err, o.Exports.Remove(ctx, mountpoint))
+		}
+	}
+	return err
 }
 
 // isReplica tells a replica's own dataset from staging, divergent copies and

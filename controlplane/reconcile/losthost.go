@@ -79,7 +79,7 @@ func (r *round) successor(s *shareFacts) ShareForecast {
 			refusals = append(refusals, r.hostName(rep)+": "+f.Obstacle)
 			continue
 		}
-		if out.Target == nil || f.Loss.GetKeptAge().AsDuration() < out.Loss.GetKeptAge().AsDuration() {
+		if out.Target == nil || r.cost(s, rep, f.Loss) < r.cost(s, out.Target, out.Loss) {
 			out.Target, out.Forecast = rep, f
 		}
 	}
@@ -90,6 +90,16 @@ func (r *round) successor(s *shareFacts) ShareForecast {
 		}
 	}
 	return out
+}
+
+// cost ranks the replicas that could take over by their age. One that the share's address cannot
+// follow to wins only if it is newer by more than the RPO.
+func (r *round) cost(s *shareFacts, rep *tarnv1.Replica, loss *tarnv1.LossReport) time.Duration {
+	age := loss.GetKeptAge().AsDuration()
+	if r.view.ReplicaUnreachable(s.Share, rep) != "" {
+		age += s.GetRpo().AsDuration()
+	}
+	return age
 }
 
 // running is a share that is promoted already: that goes on, under its own number.

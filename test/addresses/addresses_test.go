@@ -57,6 +57,26 @@ func TestAddressFollowsTheShare(t *testing.T) {
 	}
 }
 
+func TestAddressOutlastsOtherChanges(t *testing.T) {
+	s := served(t, "embedded")
+	s.tarn("share set web -e revert_to_snapshot_support=true -e create_share_from_snapshot_support=true -e snapshot_support=true")
+	s.tarn("snapshot create web --name before --wait")
+	s.must(s.write("", address+"/web/later"))
+	s.tarn("share revert web before --yes --wait")
+	s.reads("", file)
+	if s.read("", address+"/web/later") == nil {
+		t.Error("the address serves what was reverted")
+	}
+
+	s.tarn("share delete web --soft --wait")
+	if s.read("", file) == nil {
+		t.Error("a share that is deleted softly is served")
+	}
+	s.refuses("share create b --size 1 --type gold --address "+address, "is in use")
+	s.tarn("share restore web")
+	s.reads("", file)
+}
+
 func TestIPv6(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "embedded")

@@ -19,6 +19,10 @@ func TestShareServersComeAndGo(t *testing.T) {
 	s.share("web", "--type tenants --share-network blue")
 	s.says("share show web", `locations +192.168.1.1:/web\n +192.168.1.2:/\S+\nMount`)
 	s.says("share-server list", `agent1 +active +192.168.1.2 +blue.*\n.*agent2 +active +192.168.1.3`)
+	s.says("share-server show "+s.replica("web", "agent1").GetShareServer().GetId(), `192.168.1.2`)
+	s.tarn("share-network set blue --description ours")
+	s.says("share-network show blue", `(?s)ours.*192.168.1.0/24`)
+	s.says("share-network list", `blue`)
 	s.must(s.write("tenant", "192.168.1.1/web/f"))
 	s.promote("web", "agent2")
 	s.must(s.read("tenant", "192.168.1.1/web/f"))
@@ -73,4 +77,53 @@ func TestFenceClassKernelEndsAShareServer(t *testing.T) {
 	s.force("web", "agent2")
 	s.must(s.heldBy("192.168.1.2"))
 	s.must(s.heldBy("192.168.1.1", "agent2"))
+}
+
+func TestHostSaysWhatShareNetworksNeed(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "embedded", func(cfg map[string]any) {
+		cfg["interface"] = []map[string]any{{"name": "eth0", "tags": []string{"front"}}}
+	})
+	s.says("host show agent1", `share_servers=needs share_networks = true`)
+	s.tarn("share-network create blue")
+	s.tarn("share-network subnet add blue --cidr 192.168.1.0/24 --tag front")
+	s.refuses("share create web --size 1 --type tenants --share-network blue", "driver_handles_share_servers|share servers")
+}
+
+// The secondary of a dr share has no server until it is promoted.
+func TestDisasterRecoveryInAShareNetwork(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "embedded")
+	s.machine("tenant", "192.168.1.200/24")
+	s.tarn("share-network create blue")
+	s.tarn("share-network subnet add blue --cidr 192.168.1.0/24 --tag front")
+	s.share("web", "--type tenants --share-network blue -e replication_type=dr")
+	s.says("share-server list", `agent2 +inactive`)
+	s.must(s.write("tenant", "192.168.1.1/web/f"))
+	s.promote("web", "agent2")
+	s.must(s.read("tenant", "192.168.1.1/web/f"))
+	s.must(s.heldBy("192.168.1.2"))
+}
+
+// No worker knows the mountpoint of a dataset that was lost while the agent did not run.
+func TestShareServerGoesAfterItsDataWereLost(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "embedded")
+	s.tarn("share-network create blue")
+	s.tarn("share-network subnet add blue --cidr 192.168.1.0/24 --tag front")
+	s.share("web", "--type tenants --share-network blue")
+	secondary := s.replica("web", "agent2")
+	s.eventually(func() error { return s.heldBy("192.168.1.3", "agent2") })
+	s.must(s.Kill(t.Context(), "agent2"))
+	s.configure("agent2", func(cfg map[string]any) {
+		cfg["pool"].([]map[string]any)[0]["path"] = s.dir + "/empty"
+	})
+	s.tarn("replica delete --yes " + secondary.GetId())
+	s.must(s.Start("agent2"))
+	s.eventually(func() error {
+		if left := s.endpoints("agent2"); len(left) > 0 {
+			return fmt.Errorf("left: %v", left)
+		}
+		return nil
+	})
 }

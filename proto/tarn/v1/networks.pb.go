@@ -346,8 +346,10 @@ type Subnet struct {
 	Mtu uint32 `protobuf:"varint,7,opt,name=mtu,proto3" json:"mtu,omitempty"`
 	// Of the hosts' interfaces.
 	Tag string `protobuf:"bytes,8,opt,name=tag,proto3" json:"tag,omitempty"`
-	// Output only.
-	CreatedAt     *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
+	// Output only, as all that follow.
+	CreatedAt *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
+	// The address that was given out last. The next one follows it.
+	LastAddress   string `protobuf:"bytes,10,opt,name=last_address,json=lastAddress,proto3" json:"last_address,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -443,6 +445,13 @@ func (x *Subnet) GetCreatedAt() *timestamppb.Timestamp {
 		return x.CreatedAt
 	}
 	return nil
+}
+
+func (x *Subnet) GetLastAddress() string {
+	if x != nil {
+		return x.LastAddress
+	}
+	return ""
 }
 
 // ShareServer serves the replicas that one host has in one subnet.
@@ -1046,7 +1055,7 @@ const file_tarn_v1_networks_proto_rawDesc = "" +
 	"created_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x129\n" +
 	"\n" +
 	"updated_at\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\tupdatedAt\x12\x1a\n" +
-	"\brevision\x18\t \x01(\x04R\brevision\"\x93\x02\n" +
+	"\brevision\x18\t \x01(\x04R\brevision\"\xb6\x02\n" +
 	"\x06Subnet\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
 	"\x11availability_zone\x18\x02 \x01(\tR\x10availabilityZone\x12\x12\n" +
@@ -1057,7 +1066,9 @@ const file_tarn_v1_networks_proto_rawDesc = "" +
 	"\x03mtu\x18\a \x01(\rR\x03mtu\x12\x10\n" +
 	"\x03tag\x18\b \x01(\tR\x03tag\x129\n" +
 	"\n" +
-	"created_at\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\"\xd3\x02\n" +
+	"created_at\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12!\n" +
+	"\flast_address\x18\n" +
+	" \x01(\tR\vlastAddress\"\xd3\x02\n" +
 	"\vShareServer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +

@@ -1601,8 +1601,10 @@ type Share struct {
 	ShareNetworkId string          `protobuf:"bytes,251,opt,name=share_network_id,json=shareNetworkId,proto3" json:"share_network_id,omitempty"`
 	// Output only, for operators: that of the active replica.
 	ShareServerId string `protobuf:"bytes,252,opt,name=share_server_id,json=shareServerId,proto3" json:"share_server_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Output only: addresses of pools that the share has given up, and that its host may still have.
+	FormerAddresses []string `protobuf:"bytes,253,rep,name=former_addresses,json=formerAddresses,proto3" json:"former_addresses,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Share) Reset() {
@@ -1920,6 +1922,13 @@ func (x *Share) GetShareServerId() string {
 		return x.ShareServerId
 	}
 	return ""
+}
+
+func (x *Share) GetFormerAddresses() []string {
+	if x != nil {
+		return x.FormerAddresses
+	}
+	return nil
 }
 
 // Serving is what the leader knows of a share's being served.
@@ -7456,7 +7465,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	" \x01(\x04R\brevision\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa0\x0f\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcc\x0f\n" +
 	"\x05Share\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
@@ -7505,7 +7514,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\aserving\x18\x96\x01 \x01(\v2\x10.tarn.v1.ServingR\aserving\x12A\n" +
 	"\x0fservice_address\x18\xfa\x01 \x01(\v2\x17.tarn.v1.ServiceAddressR\x0eserviceAddress\x12)\n" +
 	"\x10share_network_id\x18\xfb\x01 \x01(\tR\x0eshareNetworkId\x12'\n" +
-	"\x0fshare_server_id\x18\xfc\x01 \x01(\tR\rshareServerId\x1a;\n" +
+	"\x0fshare_server_id\x18\xfc\x01 \x01(\tR\rshareServerId\x12*\n" +
+	"\x10former_addresses\x18\xfd\x01 \x03(\tR\x0fformerAddresses\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
