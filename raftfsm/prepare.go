@@ -87,6 +87,10 @@ func (tx *txn) beginPromotion(c *raftv1.BeginPromotion) (*tarnv1.Replica, *Error
 	if !ok {
 		return nil, missing("share_id", "share", c.GetShareId())
 	}
+	if f := s.GetFencing(); fencing(s) && f.GetOpId() == c.GetOpId() {
+		target, _ := tx.s.Replica(f.GetTargetReplicaId())
+		return target, nil // a repetition
+	}
 	if p := preparing(s); p == nil || p.GetOpId() != c.GetOpId() {
 		return nil, refuse(FailedPrecondition, "op_id", "promotion %q is not being prepared on the share", c.GetOpId())
 	}

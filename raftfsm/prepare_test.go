@@ -170,7 +170,9 @@ func TestLateBeginningStopsNobody(t *testing.T) {
 	}
 	n.do(prepareOf("s-r2", "third"))
 	n.refused(FailedPrecondition, "op_id", late[0])
-	n.do(n.f.View().Beginning(n.getShare("s"), durationpb.New(time.Minute)).GetBeginPromotion())
+	begin := n.f.View().Beginning(n.getShare("s"), durationpb.New(time.Minute)).GetBeginPromotion()
+	n.do(begin)
+	n.do(begin)
 	if f := n.getShare("s").GetFencing(); f.GetOpId() != "third" || f.GetTargetReplicaId() != "s-r2" || f.GetQuiesceUntil() == nil {
 		t.Errorf("begun: %v", f)
 	}

@@ -82,9 +82,8 @@ func (w *Worker) remounted(mounted bool, begun time.Time) bool {
 // surveyed puts a listing into the catalog. It reports that somebody else has taken or destroyed
 // the newest snapshot.
 func (w *Worker) surveyed(asked catalog.Moment, versions zfs.History) bool {
-	head := w.catalog.Versions().Newest().GUID
 	w.catalog.Put(asked, versions)
-	return !w.s.pulling && w.catalog.Versions().Newest().GUID != head
+	return !w.s.pulling && w.catalog.Versions().Newest().GUID != w.s.f.versions.Newest().GUID
 }
 
 // differs reports that somebody else changed the dataset, or put another one in its place, by a
