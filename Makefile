@@ -60,10 +60,13 @@ deb: build $(TOOLS)/nfpm-$(NFPM_VERSION) ## Build the Debian package into DIST.
 demo: build ## Start a cluster of real processes and walk through what tarn does.
 	./$(TARN) demo --storage $(STORAGE) $(if $(KEEP),--keep) $(if $(SCRAPE),--scrape $(SCRAPE)) $(if $(PACE),--pace $(PACE))
 
-# What go test would vet, vet has seen. Tests wait more than they compute: two packages a processor.
+# What go test would vet, vet has seen. Tests wait more than they compute: two packages a processor,
+# the longest first. Without GORACE each process that a test starts sleeps for a second at its end.
+LONGEST := ./agent/replicate ./zfs ./controlplane ./zfs/dirzfs ./test/adoption ./agent ./test/deploy
 .PHONY: test
 test: deps vet lint arch $(TOOLS)/nfpm-$(NFPM_VERSION) ## All checks and tests with the race detector.
-	go test -race -vet=off -timeout 30m -p $$((2 * $$(getconf _NPROCESSORS_ONLN))) $(GOTESTFLAGS) $$(go list ./... | grep -v '^tarn/test') ./test/adoption ./test/divergence ./test/deploy
+	GORACE=atexit_sleep_ms=0 go test -race -vet=off -timeout 30m -p $$((2 * $$(getconf _NPROCESSORS_ONLN))) $(GOTESTFLAGS) \
+	  $(LONGEST) $$(go list ./... | grep -v '^tarn/test') ./test/divergence
 
 .PHONY: shorttest
 shorttest: ## Tests in short mode, without the race detector.

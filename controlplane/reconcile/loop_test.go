@@ -164,7 +164,7 @@ func BenchmarkStep(b *testing.B) {
 	observed := w.soft.Snapshot(w.now, w.leases)
 	b.ResetTimer()
 	for range b.N {
-		if n := len(Step(w.policy, w.fsm.View(), observed, w.now, w.id)); n != 0 {
+		if n := len(Step(w.policy, w.fsm.View(), observed, w.now, w.id, nil)); n != 0 {
 			b.Fatalf("%d commands", n)
 		}
 	}

@@ -57,13 +57,9 @@ func (p Policy) Validate() error {
 // drains. It returns none if nothing is to be done. now is the wall clock, for times in the
 // commands. Durations are measured with observed.Now. ids returns new ids.
 //
+// Step looks at the shares in news and at those that are being promoted. Nil news means all shares.
 // Take the view before the snapshot (see observe.Leases.Grant).
-func Step(policy Policy, view *raftfsm.View, observed *observe.Snapshot, now time.Time, ids func() string) []*raftv1.Command {
-	return step(policy, view, observed, now, ids, nil)
-}
-
-// step is Step for the shares in news and those that are being promoted. Nil news means all shares.
-func step(policy Policy, view *raftfsm.View, observed *observe.Snapshot, now time.Time, ids func() string, news map[string]bool) []*raftv1.Command {
+func Step(policy Policy, view *raftfsm.View, observed *observe.Snapshot, now time.Time, ids func() string, news map[string]bool) []*raftv1.Command {
 	r := &round{policy: policy, view: view, obs: observed, now: now, ids: ids, batch: &raftv1.Transitions{}}
 	r.hosts()
 	r.purges()
