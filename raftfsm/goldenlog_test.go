@@ -19,10 +19,10 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// TestGoldenLog2: a log that the release of command version 2 wrote is applied for ever,
-// with the same outcomes: their hash stands at the file's end.
-func TestGoldenLog2(t *testing.T) {
-	goldenLog(t, 2, 1, func() []*raft.Log {
+// TestGoldenLogOfPromotions: a log of the released version is applied for ever with the same outcomes. Their
+// hash stands at the file's end.
+func TestGoldenLogOfPromotions(t *testing.T) {
+	goldenLog(t, "promotions", Version6, 1, func() []*raft.Log {
 		world := busyWorld(t)
 		world.promoteAll()
 		world.try(&raftv1.DeleteShare{Id: "nope"})
@@ -30,9 +30,9 @@ func TestGoldenLog2(t *testing.T) {
 	})
 }
 
-// TestGoldenLog3 has keys, and a forced promotion that is given back.
-func TestGoldenLog3(t *testing.T) {
-	f := goldenLog(t, 3, 1, func() []*raft.Log {
+// TestGoldenLogOfRepetitions has keys, and a forced promotion that is given back.
+func TestGoldenLogOfRepetitions(t *testing.T) {
+	f := goldenLog(t, "repetitions", Version6, 1, func() []*raft.Log {
 		world := busyWorld(t)
 		for range 2 {
 			world.keyed("alice", "k1", describe("rep", "hers"))
@@ -45,7 +45,7 @@ func TestGoldenLog3(t *testing.T) {
 		world.try(&raftv1.CancelPromotion{ShareId: "rep", OpId: "back"})
 		return world.log
 	})
-	const path = "testdata/version3.snap"
+	const path = "testdata/repetitions.snap"
 	if *update {
 		if err := os.WriteFile(path, dump(t, f.View()), 0o644); err != nil {
 			t.Fatal(err)
@@ -56,17 +56,17 @@ func TestGoldenLog3(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := dump(t, f.View()); !bytes.Equal(got, want) || !bytes.Equal(dump(t, restored(t, want).View()), want) {
-		t.Error("the log of version 3 ends in another snapshot than when it was made")
+		t.Error("the log ends in another snapshot than when it was made")
 	}
 	if v := f.View(); v.outcomes.len() != 3 || fencing(shareOf(t, v, "rep")) || shareOf(t, v, "rep").GetFencing().GetEpoch() != 2 {
 		t.Errorf("%d outcomes, %v", v.outcomes.len(), shareOf(t, v, "rep").GetFencing())
 	}
 }
 
-// TestGoldenLog4 is of a restored cluster; it has planned promotions with a time, and a
+// TestGoldenLogOfRestored is of a restored cluster; it has planned promotions with a time, and a
 // decision about an unknown replica.
-func TestGoldenLog4(t *testing.T) {
-	f := goldenLog(t, 4, RestoredGap, func() []*raft.Log {
+func TestGoldenLogOfRestored(t *testing.T) {
+	f := goldenLog(t, "restored", Version6, RestoredGap, func() []*raft.Log {
 		world := busyWorld(t)
 		world.gap += RestoredGap
 		given := func(c *raftv1.PromoteReplica) *raftv1.PromoteReplica {
@@ -88,9 +88,9 @@ func TestGoldenLog4(t *testing.T) {
 	}
 }
 
-// TestGoldenLog5 has waits for leases that get longer and shorter.
-func TestGoldenLog5(t *testing.T) {
-	f := goldenLog(t, 5, 1, func() []*raft.Log {
+// TestGoldenLogOfLeaseWait has waits for leases that get longer and shorter.
+func TestGoldenLogOfLeaseWait(t *testing.T) {
+	f := goldenLog(t, "leasewait", Version6, 1, func() []*raft.Log {
 		world := busyWorld(t)
 		world.do(leaseWait(time.Minute, 0))
 		world.try(leaseWait(time.Second, 0))
@@ -105,7 +105,7 @@ func TestGoldenLog5(t *testing.T) {
 // TestGoldenLog6 has promotions that the leader takes back: one that is planned, and one that
 // somebody has forced meanwhile, which stays.
 func TestGoldenLog6(t *testing.T) {
-	f := goldenLog(t, 6, 1, func() []*raft.Log {
+	f := goldenLog(t, "version6", Version6, 1, func() []*raft.Log {
 		world := busyWorld(t)
 		world.do(&raftv1.PromoteReplica{Id: "rep-r2", OpId: "calm", Mode: planned, ExpectedEpoch: 1})
 		world.do(&raftv1.CancelPromotion{ShareId: "rep", OpId: "calm", UnlessForced: true})
@@ -121,7 +121,7 @@ func TestGoldenLog6(t *testing.T) {
 
 // TestGoldenLog7 has shares with extra specs of their own, and others that change.
 func TestGoldenLog7(t *testing.T) {
-	f := goldenLog(t, 7, 1, func() []*raft.Log {
+	f := goldenLog(t, "version7", Version7, 1, func() []*raft.Log {
 		world := busyWorld(t)
 		world.gap += 2 // the first entries of every golden log: revisions are indexes
 		world.do(&raftv1.UpdateShare{Id: "rep", SetMetadata: map[string]string{"a": "b"}})
@@ -168,9 +168,9 @@ func shareOf(t *testing.T, v *View, id string) *tarnv1.Share {
 
 // goldenLog replays the log of a command version, of which first is the index of the first
 // entry; with -update it is made anew.
-func goldenLog(t *testing.T, version uint32, first uint64, build func() []*raft.Log) *FSM {
+func goldenLog(t *testing.T, name string, version uint32, first uint64, build func() []*raft.Log) *FSM {
 	t.Helper()
-	path := fmt.Sprintf("testdata/version%d.log", version)
+	path := "testdata/" + name + ".log"
 	if *update {
 		n := newNode(t)
 		n.do(&raftv1.InitCluster{ClusterId: "c"})
