@@ -53,6 +53,7 @@ func TestZFSConfigNamesPools(t *testing.T) {
 func TestConfigProblemsNameKeyAndLine(t *testing.T) {
 	for _, c := range []struct{ change, with, want string }{
 		{`name = "h1"`, `nam = "h1"`, `line 2: unknown key "nam"`},
+		{`[[pool]]`, "[gossip] # comment\nbnid = 1\n[[pool]]", `line 9: unknown key "gossip.bnid"`},
 		{`name = "h1"`, `name = "h@1"`, `name is "h@1"`},
 		{`data_dir = "/var/lib/tarn"`, ``, "data_dir is required"},
 		{`advertise = "10.0.0.1:7410"`, ``, `advertise is "0.0.0.0:7410", want host:port that others can reach`},

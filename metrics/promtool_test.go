@@ -2,6 +2,7 @@ package metrics
 
 import (
 	"encoding/json"
+	"errors"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -179,8 +180,42 @@ func TestDashboardUsesOnlyOurNames(t *testing.T) {
 		}
 		for _, target := range p.Targets {
 			check(t, p.Title, target.Expr, names)
+			if regexp.MustCompile(`\[(\d+s|[1-3]m)\]`).MatchString(target.Expr) {
+				t.Errorf("panel %q has too few samples at a scrape a minute: %s", p.Title, target.Expr)
+			}
 		}
 	}
+}
+
+// What only the leader knows is shown as unknown without one, and not as 0.
+func TestDashboardIsNotGreenWithoutALeader(t *testing.T) {
+	data, err := os.ReadFile("dashboards/tarn.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var board struct {
+		Panels []struct {
+			Targets []struct{ Expr string }
+		}
+	}
+	if err := json.Unmarshal(data, &board); err != nil {
+		t.Fatal(err)
+	}
+	var checks []any
+	for _, p := range board.Panels[1:7] {
+		for at, want := range map[string]int{"0m": 0, "1m": -1} {
+			expr := strings.ReplaceAll(p.Targets[0].Expr, "$share", ".*")
+			checks = append(checks, map[string]any{"expr": expr, "eval_time": at, "exp_samples": []any{map[string]any{"value": want}}})
+		}
+	}
+	test, err := yaml.Marshal(map[string]any{"tests": []any{map[string]any{
+		"interval": "1m", "input_series": []any{map[string]any{"series": "tarn_raft_is_leader", "values": "1 0"}}, "promql_expr_test": checks,
+	}}})
+	dir := t.TempDir()
+	if err := errors.Join(err, os.WriteFile(filepath.Join(dir, "test.yml"), test, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	promtool(t, dir, "", "test", "rules", "test.yml")
 }
 
 // Dashboards' expressions are also parsed by promtool, as rules.

@@ -20,6 +20,9 @@ var (
 	HasFlag       = hasFlag
 )
 
+// HasLZ4 tells what readFeatures found of a pool.
+func (f poolFeatures) HasLZ4() bool { return f.lz4 }
+
 // Record is one record of a listing.
 type Record = record
 

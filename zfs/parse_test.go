@@ -135,8 +135,9 @@ func TestSmallParsers(t *testing.T) {
 	if p := pools["p"]; err != nil || p.GUID != 9940455299572879884 || p.Size != 504<<20 || p.Free != 503<<20 || len(pools) != 1 {
 		t.Errorf("%+v, %v", pools, err)
 	}
-	features := zfs.ReadFeatures("a\tfeature@bookmarks\tactive\na\tfeature@encryption\tdisabled\nb\tfeature@bookmarks\tenabled\n")
-	if len(features) != 2 {
+	features := zfs.ReadFeatures("a\tfeature@bookmarks\tactive\na\tfeature@encryption\tdisabled\nb\tfeature@bookmarks\tenabled\n" +
+		"a\tfeature@lz4_compress\tactive\nb\tfeature@lz4_compress\tdisabled\n")
+	if len(features) != 2 || !features["a"].HasLZ4() || features["b"].HasLZ4() {
 		t.Errorf("%+v", features)
 	}
 }

@@ -36,6 +36,9 @@ func TestFoundAndServe(t *testing.T) {
 		if _, err := m.node.ReadIndex(t.Context()); !errors.As(err, &not) {
 			t.Fatalf("follower reads: %v", err)
 		}
+		if s := m.node.Stats(); s.Voters != 3 {
+			t.Fatalf("a follower's stats %+v", s)
+		}
 	}
 	if s := leader.node.Stats(); s.State != "Leader" || s.Voters != 3 || len(s.FollowersSeen) != 2 || s.AppliedIndex != index {
 		t.Fatalf("stats %+v", s)

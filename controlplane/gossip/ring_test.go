@@ -357,3 +357,21 @@ func TestConfigRefusals(t *testing.T) {
 		}
 	}
 }
+
+// A former leader that is cut off from Raft still says that it leads.
+func TestLeaderOfTheHighestTermIsKnownToAll(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		hosts := ring(t, newMemNet(), 4)
+		for i, term := range []uint64{2, 5, 0} {
+			meta := hosts[i].cfg.Meta
+			meta.Role, meta.APIAddress, meta.Leads = RoleControl, hosts[i].addr, term
+			if err := hosts[i].SetMeta(meta); err != nil {
+				t.Fatal(err)
+			}
+		}
+		within(t, 5*time.Second, "the agent knows the nodes and their leader", func() bool {
+			nodes, leader := hosts[3].ControlNodes()
+			return len(nodes) == 3 && leader == hosts[1].addr
+		})
+	})
+}

@@ -79,6 +79,12 @@ type cluster struct {
 
 func start(t *testing.T, o dev.Options) *cluster {
 	t.Helper()
+	return run(t, create(t, o))
+}
+
+// create writes the files of a cluster, and starts nothing.
+func create(t *testing.T, o dev.Options) *dev.Cluster {
+	t.Helper()
 	if os.Getenv("TARN_E2E") == "" {
 		t.Skip("skipped: takes minutes; run make e2e")
 	}
@@ -86,7 +92,7 @@ func start(t *testing.T, o dev.Options) *cluster {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return run(t, processes)
+	return processes
 }
 
 // run starts a cluster and waits until it is ready.

@@ -2,8 +2,10 @@ package e2e
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -38,7 +40,7 @@ type act struct {
 	settled time.Duration // of simulated time
 }
 
-// An operator's night: hosts and leaders are lost one at a time and come back. What a real
+// An operator's night: pools, hosts and leaders are lost one at a time and come back. What a real
 // cluster says is recorded and played to the real rules, scraped every 5 s and once a minute:
 // every alert comes in time, none for nothing, all end.
 func TestAlertsOfANight(t *testing.T) {
@@ -55,13 +57,24 @@ func TestAlertsOfANight(t *testing.T) {
 	well := func(ctx context.Context) error { return errors.Join(n.allWell(ctx, 2), n.fenced(ctx)) }
 
 	n.act("all is well", well)
+	pool := filepath.Join(n.Dir(), "nodes", follower, "pools")
+	n.rename(pool, pool+".away")
+	writeFile(t, filepath.Join(active.GetObserved().GetMountpoint(), "meanwhile"), "in no copy yet")
+	n.act("the copy's pool is lost", func(ctx context.Context) error { return errors.Join(n.pools(ctx, false), behind(copied.GetId())(ctx)) },
+		"TarnPoolUnhealthy", "TarnReplicaLagging", "TarnRPOMissed")
+	n.rename(pool+".away", pool)
+	n.act("the pool is back", func(ctx context.Context) error { return errors.Join(well(ctx), n.pools(ctx, true)) })
 	n.kill(follower)
+	late := make([]byte, 1<<20)
+	_, _ = rand.Read(late) // never fails
+	writeFile(t, filepath.Join(active.GetObserved().GetMountpoint(), "late"), string(late))
 	lost := []string{"TarnHostDown", "TarnProcessDown", "TarnReplicaLagging", "TarnRPOMissed"}
 	n.act("the copy's host is lost", behind(copied.GetId()), lost...)
 	leader, err := n.leader(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
+	n.eventually(time.Minute, "metrics and replica agree on the lag", func(ctx context.Context) error { return n.sameLag(ctx, leader, copied.GetId()) })
 	n.kill(leader)
 	n.act("the leader is lost, too", behind(copied.GetId()), lost...)
 	n.start(leader, follower)
@@ -105,6 +118,34 @@ func (n *night) start(nodes ...string) {
 			n.t.Fatal(err)
 		}
 	}
+}
+
+func (n *night) rename(from, to string) {
+	n.t.Helper()
+	if err := os.Rename(from, to); err != nil {
+		n.t.Fatal(err)
+	}
+}
+
+// pools is nil when all pools are healthy, or when one is not.
+func (n *night) pools(ctx context.Context, healthy bool) error {
+	const pools = 3 // the second agent has two
+	leader, err := n.leader(ctx)
+	if err == nil && (sumOf(n.scrape(leader), "tarn_pool_healthy", "") == pools) != healthy {
+		err = fmt.Errorf("that all pools are healthy is not %v", healthy)
+	}
+	return err
+}
+
+// sameLag is nil when a copy lacks a mebibyte, and the leader's page has the figures of the API.
+func (n *night) sameLag(ctx context.Context, leader, id string) error {
+	r, err := n.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: id})
+	page, seen := n.scrape(leader), r.GetObserved()
+	bytes, snapshots := sumOf(page, "tarn_replica_lag_bytes", id), sumOf(page, "tarn_replica_lag_snapshots", id)
+	if err == nil && (bytes < 1<<20 || bytes != float64(seen.GetLagBytes()) || snapshots != float64(seen.GetLagSnapshots())) {
+		err = fmt.Errorf("the page has %v bytes in %v snapshots, the API %v", bytes, snapshots, seen)
+	}
+	return err
 }
 
 // act records until the cluster is in the state that it stays in.

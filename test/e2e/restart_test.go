@@ -47,6 +47,26 @@ func TestRestart(t *testing.T) {
 	}
 }
 
+// A host that has never registered knows one other agent, and nothing of the control plane.
+func TestAnyMemberOfTheRingIsEnough(t *testing.T) {
+	c := &cluster{Cluster: create(t, dev.Options{Servers: 1, Agents: 2, Zones: 2}), t: t}
+	t.Cleanup(c.end)
+	c.forgetControlPlane("agent2")
+	member, _ := c.Node("agent1")
+	file := filepath.Join(c.Dir(), "config", "agent2.toml")
+	ring := regexp.MustCompile(`(?m)^ +join = .*$`)
+	writeFile(t, file, ring.ReplaceAllString(readText(t, file), fmt.Sprintf("join = [%q]", member.Gossip())))
+	for _, n := range c.Nodes() {
+		if err := c.Start(n.Name); err != nil {
+			t.Fatal(err)
+		}
+		c.eventually(time.Minute, n.Name+" is ready", func(ctx context.Context) error {
+			_, err := get(ctx, "http://"+n.Admin()+"/readyz") // an agent is when it has its assignments
+			return err
+		})
+	}
+}
+
 // forgetControlPlane leaves an agent only the members of the gossip ring to join.
 func (c *cluster) forgetControlPlane(agent string) {
 	c.t.Helper()
