@@ -302,7 +302,7 @@ func TestAdminPortIsBounded(t *testing.T) {
 	h := newHarness(t, 1)
 	h.leader()
 	addr := h.nodes[0].cfg.AdminSocket.Addr().String()
-	limit := identity.AdminLimits().StrangersPerHost
+	limit := identity.AdminLimits().AnonymousPerHost
 	dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 9)}}
 	const opened = 100
 	ended := make(chan struct{}, opened)

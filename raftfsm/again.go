@@ -2,6 +2,7 @@ package raftfsm
 
 import (
 	"maps"
+	"slices"
 
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -11,9 +12,12 @@ import (
 // open is as it is. A request is held to these rules before it is planned, and its command
 // again when it is applied.
 
-// SameShare says if asked, with the dataset that it takes over, if any, made old.
+// SameShare says if asked, with the dataset that it takes over, if any, made old. Type and
+// network may be given by name.
 func (v *View) SameShare(old, asked *tarnv1.Share, from string) bool {
-	return sameShare(old, asked) && v.sameManaged(old.GetId(), from)
+	n, _ := v.ShareNetwork(old.GetShareNetworkId())
+	inNetwork := slices.Contains([]string{"", n.GetId(), n.GetName()}, asked.GetShareNetworkId())
+	return sameShare(old, asked) && inNetwork && v.sameManaged(old.GetId(), from)
 }
 
 // sameShare does not look at the place: it may have been chosen anew.

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// Launcher starts zfs(8) and zpool(8), and does what else of ZFS takes rights, for a Host
-// in a process that has none. It is the other side's to check what it is asked for.
+// Launcher runs zfs(8), zpool(8) and other privileged operations for a Host without privileges. The
+// privileged side must check every request.
 type Launcher interface {
 	// Launch starts "zfs" or "zpool" with these files as its standard input (nil for
 	// none), output and errors, of which it keeps nothing.
@@ -39,8 +39,9 @@ type ExitStatus string
 
 func (e ExitStatus) Error() string { return string(e) }
 
-// Command is zfs(8) or zpool(8) as a Host would start it: for a Launcher's other side. It
-// refuses what tarn never runs; whatever else the caller allows it has to check itself.
+// Command builds the zfs(8) or zpool(8) command for the privileged side of a Launcher. It refuses
+// forced or recursive destroys and rollbacks, forced receives and property streams. All other checks
+// are the caller's.
 func Command(tool string, args []string) (*exec.Cmd, error) {
 	path, err := findTool("", tool)
 	if err != nil {

@@ -56,9 +56,9 @@ func validateVersion(full, sep string) (dataset, name string, err error) {
 	return dataset, name, nil
 }
 
-// ValidateSnapshotName checks what follows @ or #: one component, which may have spaces
-// too. tarn gives no such names, but other people do, and ZFS counts what was written
-// since their snapshots: who does not see one takes data for replicated that are not.
+// ValidateSnapshotName checks the part after @ or #. Spaces are allowed, so that other people's
+// snapshots are listed. Dataset.Written counts from the newest snapshot, so a missing one would hide
+// data that are not replicated.
 func ValidateSnapshotName(name string) error {
 	if err := validateLength(name); err != nil {
 		return err

@@ -22,17 +22,16 @@ const lastWrites = 5
 // a receiver that takes nothing.
 const receivePatience = 10 * time.Minute
 
-// Receive reads one stream to its end. The first record is looked at before zfs sees
-// it: streams with properties, clones, volumes and other snapshots than the expected
-// one are refused (ErrStreamRefused). The rest is copied with io.Copy into a pipe of
-// 1 MiB: a reader with WriteTo may splice into the Inlet that it is given, and a Filer
-// of a pipe is spliced from. A zfs receive that takes nothing of what waits for it is
-// ended after Config.ReceivePatience (ErrStalled); a stream that brings nothing is not
-// its business.
+// Receive reads one stream to its end. It checks the first record before zfs sees it, and returns
+// ErrStreamRefused for properties, clones, volumes and an unexpected snapshot. The rest is copied
+// with io.Copy into a pipe of 1 MiB. A reader with WriteTo may splice into the Inlet that it is
+// given, and a Filer of a pipe is spliced from.
 //
-// Nothing is mounted. A failure to mount is none. When ctx ends, zfs receive is killed
-// and waited for; what arrived stays if the receive is resumable. A Read of stream that
-// is in progress when Receive fails may outlast it until the caller closes the stream.
+// A zfs receive that takes no data for Config.ReceivePatience is ended with ErrStalled. The caller
+// must detect a stalled source. Receive mounts nothing, and ignores a failed mount.
+//
+// When ctx ends, zfs receive is killed and waited for. What arrived stays if the receive is
+// resumable. After a failure, a Read of stream may go on until the caller closes the stream.
 func (h *Host) Receive(ctx context.Context, req ReceiveRequest, stream io.Reader) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "receive", &err)()
 	if _, _, err := h.allowSnapshot(ctx, "receive", req.Target); err != nil {

@@ -7,12 +7,12 @@ import (
 	"os"
 )
 
-// Screen copies a stream from one file to another, through the kernel if both are pipes,
-// and closes to. It is for a Launcher's other side, which must not believe that the caller
-// looked: what Host.Receive refuses because of its first record (ErrStreamRefused, as
-// properties and clones of other data) goes no further, not even in part, nor what judge
-// refuses besides, and head is told first, with nil or why. What follows the first record can
-// do no more than fail.
+// Screen checks the first record of a stream, copies the stream if it passes, and closes to. It
+// refuses what Host.Receive refuses with ErrStreamRefused, and what judge rejects. head gets the
+// verdict before any byte is written. Later records can only make the receive fail. The kernel
+// copies the bytes if both files are pipes.
+//
+// The privileged side of a Launcher uses Screen, because it cannot trust its caller.
 func Screen(to, from *os.File, judge func(StreamHeader) error, head func(error)) (err error) {
 	defer func() { err = errors.Join(err, to.Close()) }()
 	defer growPipe(to)()

@@ -79,11 +79,9 @@ func (s *slots) lock(i int) (unlock func(), ok bool) {
 	return func() { _ = f.Close() }, true
 }
 
-// Alone is called before zfs(8) runs with these arguments, by whoever starts it. Where
-// zfs-fuse needs that, it waits until no other command of this machine mounts something,
-// and settles what the command is going to unmount, for at most a second per filesystem,
-// or unmounts what has to be unmounted for it.
-// Everywhere else it does nothing. after has to be called when the command has ended.
+// Alone lets one command at a time mount on zfs-fuse, across the machine. It also prepares the
+// filesystems that the command will unmount, for at most a second each. Call it before zfs(8) runs
+// with args, and call after when that has ended. With the kernel module it does nothing.
 func Alone(ctx context.Context, args []string) (after func(), err error) {
 	if KernelModule() || !mountsSomething(args) {
 		return func() {}, nil

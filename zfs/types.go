@@ -163,8 +163,8 @@ type Filer interface {
 	File() *os.File
 }
 
-// Inlet is what Receive has a stream written into. Who splices into its File tells of the
-// bytes with Gave, as Write does by itself.
+// Inlet is the pipe into zfs receive. Code that splices into File must report the bytes with Gave.
+// Write does that itself.
 type Inlet interface {
 	io.Writer
 	Filer

@@ -60,7 +60,8 @@ func (c *Catalog) Read(ctx context.Context, storage Lister, dataset string) (zfs
 	return c.Versions(), nil
 }
 
-// Put takes a whole listing in.
+// Put replaces the listing, unless the stored one was asked for later. Snapshots that were added
+// with a later moment stay.
 func (c *Catalog) Put(asked Moment, list zfs.History) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -74,7 +75,7 @@ func (c *Catalog) Put(asked Moment, list zfs.History) {
 	}
 }
 
-// Add takes a new snapshot in, which was looked up by its name.
+// Add records one new snapshot, unless the stored listing was asked for later.
 func (c *Catalog) Add(asked Moment, v zfs.Version) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

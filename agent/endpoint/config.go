@@ -36,7 +36,8 @@ type Server interface {
 	Run(ctx context.Context) error
 }
 
-// Interface is one of the host on which it may have endpoints: [[interface]] in agent.toml.
+// Interface is a network interface on which the host may make endpoints: [[interface]] in
+// agent.toml.
 type Interface struct {
 	Name string `toml:"name"`
 	// Tags by which address pools and subnets ask for it.
@@ -64,7 +65,7 @@ type Config struct {
 	Open func(Place) (Server, error)
 	// FenceServers lets the address of a share server expire with the last lease of its shares.
 	FenceServers bool
-	// Clock is that of the ends of leases.
+	// Clock returns the present time of the clock that ends of leases are given in.
 	Clock  func() time.Duration
 	Logger *slog.Logger
 }

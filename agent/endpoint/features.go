@@ -35,7 +35,7 @@ func (h *Host) Features(context.Context) (map[string]string, error) {
 	return all, nil
 }
 
-// NoInterface is what a host lacks that is not configured for endpoints.
+// NoInterface is the reason that a host reports when agent.toml has no [[interface]].
 const NoInterface = "needs an [[interface]] in agent.toml"
 
 // Lacking returns the capabilities of a host that can have no endpoints, for a reason.

@@ -180,7 +180,8 @@ type Status struct {
 // maxClients bounds those of an answer. Further ones find the next owner by themselves, later.
 const maxClients = 10_000
 
-// Renew lets addresses last until the ends of the leases of their replicas; 0 is no end.
+// Renew extends each address to the end of its replicas' leases. ends is by replica id, and 0 is no
+// end. It returns a Status for each replica whose endpoint is broken or has clients.
 func (h *Host) Renew(_ context.Context, ends map[string]time.Duration) (all []Status, _ error) {
 	endpoints, room := h.all(), maxClients
 	for i, broken := range renewAll(endpoints, ends) {

@@ -10,8 +10,8 @@ import (
 	"tarn/agent/export"
 )
 
-// Severer takes replicas from their clients for a dead-man, with nothing but what is on disk.
-// Safe for concurrent use.
+// Severer cuts clients off from replicas. It uses only files on disk, so the dead-man needs no agent
+// for it. Safe for concurrent use.
 type Severer struct {
 	dataDir string
 	shared  sync.Map // *export.Severer of the host's server and of each share server, by directory

@@ -28,7 +28,8 @@ const (
 type Attachment struct {
 	Namespace Namespace
 	Address   netip.Prefix
-	// Interface is the name of a link in Parent. Outside of the host that must be a VLAN.
+	// Parent is the namespace that has the link named Interface. Unless Parent is Host, that link must
+	// be a VLAN.
 	Parent    Namespace
 	Interface string
 	// Routed: the host forwards the packets, and Interface only says which address is the host's.
@@ -96,7 +97,7 @@ func (a Attachment) Connect() error {
 // Settings of the kernel that Routed needs.
 const forward4, forward6 = "net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding"
 
-// Forwarding returns those of the two that are on.
+// Forwarding returns the names of the IPv4 and IPv6 forwarding settings that are on.
 func Forwarding() []string {
 	return slices.DeleteFunc([]string{forward4, forward6}, func(key string) bool {
 		on, err := os.ReadFile("/proc/sys/" + strings.ReplaceAll(key, ".", "/"))
@@ -187,7 +188,8 @@ func (n Namespace) Disconnect() error {
 	return errors.Join(err, n.eachLink(netlink.LinkSetDown))
 }
 
-// Supported tries, apart from all networks, what attachments need without and with a VLAN.
+// Supported tests in a scratch namespace whether this process can make the links of an attachment.
+// It returns one error for plain links and one for VLANs.
 func Supported() (plain, vlan error) {
 	try := func(a Attachment) error {
 		return inNew(func() error {

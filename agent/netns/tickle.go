@@ -26,8 +26,9 @@ func (a Attachment) Clients(port uint16) (all []string) {
 	return all
 }
 
-// Tickle ends the connections that clients had to the port on another host. Each gets an ACK with
-// wrong numbers and answers with the right ones, which the kernel here answers with a reset.
+// Tickle resets the connections that clients still have to the address's former host, so that they
+// connect again sooner. It sends each client an ACK with wrong numbers. The kernel answers the
+// client's reply with a reset.
 func (a Attachment) Tickle(port uint16, clients []string) {
 	if len(clients) == 0 {
 		return

@@ -92,8 +92,8 @@ func before(ctx context.Context, e Properties, d zfs.Dataset) (was, error) {
 	return out, nil
 }
 
-// Former returns the name of a dataset before it was taken over, and the NAME=VALUE that put its
-// properties back; "" for other datasets.
+// Former returns the name that a dataset had before its adoption, or "" if it was not adopted. The
+// assignments are NAME=VALUE pairs that restore its properties.
 func Former(d zfs.Dataset) (name string, assignments []string) {
 	before, _ := parseWas(local(d, markWas)) // a damaged mark is told when it is given back
 	for prop, value := range before.props {

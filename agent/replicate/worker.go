@@ -53,8 +53,8 @@ type Config struct {
 	Damage func(dataset string) error
 	// Hooks are optional.
 	Hooks Hooks
-	// Users names who keeps a mountpoint from being unmounted, but for the servers of
-	// Exports. withdrawn: it has been taken away from their clients. Optional.
+	// Users lists the processes and clients that block an unmount, except tarn's own NFS servers.
+	// withdrawn says that the export is removed already. Optional.
 	Users func(ctx context.Context, mountpoint string, withdrawn bool) ([]string, error)
 	// KeepRecent and AwayBudget are Recent and Away of retention.Config; optional.
 	KeepRecent int
@@ -76,7 +76,8 @@ type Lacks struct {
 	HoldList bool
 	// Resume: half a receive is lost when its stream breaks.
 	Resume bool
-	// ReceiveChecks: an increment is compared with what is there before it is asked for.
+	// ReceiveChecks: zfs receive does not check that an increment fits, so the worker compares snapshots
+	// before it pulls.
 	ReceiveChecks bool
 }
 

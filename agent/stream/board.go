@@ -24,14 +24,13 @@ type Head struct {
 	Frozen bool
 	// Dirty is the bytes written since; -1 unknown.
 	Dirty int64
-	// Froze is the bytes that the snapshot took in since the one before it, whose GUID
-	// is Previous; -1 unknown.
+	// Froze is the bytes that were written between the snapshot Previous and this one; -1 if unknown.
 	Froze    int64
 	Previous zfs.GUID
 	// Peers are the ids of the hosts that follow it.
 	Peers []string
-	// Resynced are the resyncs that the head serves, as generations by the replica that
-	// asked: it has all that was written before this host heard of them. Nobody changes it.
+	// Resynced has, by replica id, the latest resync generation that this snapshot satisfies: it has
+	// everything that was written before this host saw the request. Do not modify the map.
 	Resynced map[string]uint64
 }
 

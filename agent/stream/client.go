@@ -29,8 +29,8 @@ type ClientConfig struct {
 	MaxRate int64
 	// DialTimeout bounds connection and handshake. 0: 5 s.
 	DialTimeout time.Duration
-	// Refuse says why nothing is asked of a host, nil for any other; optional. Whom it
-	// refuses later has to be cut off with Sever.
+	// Refuse returns an error for a host that must not be contacted. Optional. When a host becomes
+	// refused, call Sever to end its running requests.
 	Refuse func(hostID string) error
 	// PlainNetworks are trusted: the bytes of a stream from a source in one of them
 	// may come without TLS, if the source agrees (PlainConfig).

@@ -24,15 +24,13 @@ func (s *Server) note(req pullBody, p plan) {
 	s.steps[req.Source][req.Replica] = stood{base: p.base.GUID, to: p.to.GUID}
 }
 
-// Settle has what the last steps of each receiver stand on held, and what only their
-// earlier ones needed let go of: retention has to call it before it decides. versions
-// are those of the source replica, read a moment ago; changed says that holds or
-// bookmarks are different now. A step that begins meanwhile stands on the target of
-// the one before and brings the newest snapshot: neither is retention's to remove.
+// Settle holds the base and the target of each receiver's latest step, and releases its older holds
+// and bookmarks. Call it before retention runs, with a fresh listing of the source replica. changed
+// reports that holds or bookmarks may differ now. A step that begins meanwhile is safe: retention
+// removes neither the target of the step before nor the newest snapshot.
 //
-// A restart forgets what was not settled. Then the older holds still stand, and the
-// newer bases are among the newest snapshots, of which retention leaves more than are
-// taken between two of its runs.
+// A restart forgets the steps that were not settled. Their older holds stay. Their newer bases are
+// among the newest snapshots, and retention keeps more of those than are taken between two runs.
 func (s *Server) Settle(ctx context.Context, sourceReplicaID string, versions []zfs.Version) (changed bool, err error) {
 	s.mu.Lock()
 	steps := s.steps[sourceReplicaID]

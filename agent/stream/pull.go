@@ -185,9 +185,9 @@ func (p *Pull) broken(err error) error {
 // waits for its zfs send. Later that is no news to anybody.
 const endPatience = 10 * time.Second
 
-// Finish reads what is left, closes, and returns the sender's own result. It is
-// the better explanation when a receive failed because its stream ended early. It ends
-// after 10 s at the latest, with ErrStalled. Who does not want to know calls Close.
+// Finish reads what is left, closes, and returns the sender's own result. That is the better
+// explanation when a receive failed because its stream ended early. It returns ErrStalled after 10
+// s. Call Close instead if the result is not needed.
 func (p *Pull) Finish() error {
 	if p.resp == nil {
 		return nil

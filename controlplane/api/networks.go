@@ -151,12 +151,6 @@ func joinNetwork(v *raftfsm.View, who gate.Caller, share *tarnv1.Share, req *tar
 	return checkSubnet(v, share, req.GetAvailabilityZone())
 }
 
-// inNetwork reports that ref is empty or names the network of a share.
-func inNetwork(v *raftfsm.View, share *tarnv1.Share, ref string) bool {
-	n, _ := v.ShareNetwork(share.GetShareNetworkId())
-	return ref == "" || ref == n.GetId() || ref == n.GetName()
-}
-
 // checkSubnet refuses a replica in a zone, "" for any, in which its share's network has no subnet.
 func checkSubnet(v *raftfsm.View, share *tarnv1.Share, zone string) error {
 	n, ok := v.ShareNetwork(share.GetShareNetworkId())

@@ -26,7 +26,9 @@ func (s *shares) CreateShare(ctx context.Context, req *tarnv1.CreateShareRequest
 	who := gate.From(ctx)
 	made, err := record[*tarnv1.Share](s.placed(ctx, func(v *raftfsm.View) (*raftv1.Command, *schedule.Request, error) {
 		if old, ok := v.Share(req.GetId()); ok && who.MayWrite(old.GetProjectId()) {
-			return nil, nil, again("share", old, v.SameShare(old, askedShare(who, req), "") && inNetwork(v, old, req.GetShareNetwork()))
+			asked := askedShare(who, req)
+			asked.ShareNetworkId = req.GetShareNetwork()
+			return nil, nil, again("share", old, v.SameShare(old, asked, ""))
 		}
 		return planShare(v, who, req)
 	}))

@@ -13,15 +13,15 @@ import (
 
 // Limits of the connections of one port. Zero values take the defaults named here.
 type Limits struct {
-	// Strangers are connections of which nobody knows yet whose they are. Default 1,024.
-	Strangers int
-	// StrangersPerHost of one remote address. Default 256.
-	StrangersPerHost int
+	// Anonymous limits connections that have not shown an identity yet. Default 1,024.
+	Anonymous int
+	// AnonymousPerHost of one remote address. Default 256.
+	AnonymousPerHost int
 	// PerIdentity of one certificate or user; control nodes are exempt. Default 256.
 	PerIdentity int
 	// Known connections in all. Default 16,384.
 	Known int
-	// Patience with a stranger, after which its connection is closed. Default 30 s.
+	// Patience is how long a connection may stay anonymous before it is closed. Default 30 s.
 	Patience time.Duration
 }
 
@@ -29,7 +29,7 @@ func (l Limits) withDefaults() Limits {
 	for _, d := range []struct {
 		field *int
 		value int
-	}{{&l.Strangers, 1024}, {&l.StrangersPerHost, 256}, {&l.PerIdentity, 256}, {&l.Known, 16_384}} {
+	}{{&l.Anonymous, 1024}, {&l.AnonymousPerHost, 256}, {&l.PerIdentity, 256}, {&l.Known, 16_384}} {
 		if *d.field <= 0 {
 			*d.field = d.value
 		}
@@ -54,7 +54,7 @@ type Admission struct {
 	limits Limits
 
 	mu        sync.Mutex
-	strangers int
+	anonymous int
 	known     int
 	hosts     map[string]int // strangers by remote address
 	ids       map[string]map[*admittedConn]struct{}
@@ -169,12 +169,12 @@ func Claim(ctx context.Context, id string) error {
 }
 
 // GossipLimits are those of a gossip port, whose connections last for one exchange.
-func GossipLimits() Limits { return Limits{Strangers: 512, StrangersPerHost: 64} }
+func GossipLimits() Limits { return Limits{Anonymous: 512, AnonymousPerHost: 64} }
 
 // AdminLimits are those of an admin port, which machines that watch the process keep
 // open, and which reads no certificates.
 func AdminLimits() Limits {
-	return Limits{Strangers: 128, StrangersPerHost: 32, Patience: 24 * time.Hour}
+	return Limits{Anonymous: 128, AnonymousPerHost: 32, Patience: 24 * time.Hour}
 }
 
 func (a *Admission) enter(conn net.Conn) *admittedConn {
@@ -184,10 +184,10 @@ func (a *Admission) enter(conn net.Conn) *admittedConn {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.strangers >= a.limits.Strangers || a.hosts[host] >= a.limits.StrangersPerHost {
+	if a.anonymous >= a.limits.Anonymous || a.hosts[host] >= a.limits.AnonymousPerHost {
 		return nil
 	}
-	a.strangers++
+	a.anonymous++
 	a.hosts[host]++
 	c := &admittedConn{Conn: conn, admission: a, host: host}
 	c.patience = time.AfterFunc(a.limits.Patience, c.outstay)
@@ -217,7 +217,7 @@ func (c *admittedConn) claim(id string, exempt bool) error {
 		return ErrTooMany
 	}
 	c.patience.Stop()
-	c.leaveStrangers()
+	c.leaveAnonymous()
 	a.known++
 	c.known, c.owner = true, id
 	if a.ids[id] == nil {
@@ -227,10 +227,10 @@ func (c *admittedConn) claim(id string, exempt bool) error {
 	return nil
 }
 
-// leaveStrangers is called with the lock held.
-func (c *admittedConn) leaveStrangers() {
+// leaveAnonymous is called with the lock held.
+func (c *admittedConn) leaveAnonymous() {
 	a := c.admission
-	a.strangers--
+	a.anonymous--
 	if a.hosts[c.host]--; a.hosts[c.host] == 0 {
 		delete(a.hosts, c.host)
 	}
@@ -262,7 +262,7 @@ func (c *admittedConn) leave() {
 	c.gone = true
 	c.patience.Stop()
 	if !c.known {
-		c.leaveStrangers()
+		c.leaveAnonymous()
 		return
 	}
 	a.known--

@@ -103,7 +103,7 @@ func (p *port) dial(t *testing.T, conf *tls.Config) (net.Conn, error) {
 }
 
 func TestStrangersAreFew(t *testing.T) {
-	p := openPort(t, Limits{StrangersPerHost: 5, Strangers: 8})
+	p := openPort(t, Limits{AnonymousPerHost: 5, Anonymous: 8})
 	var conns []net.Conn
 	for range 50 {
 		conn, err := net.Dial("tcp", p.addr)
@@ -171,7 +171,7 @@ func TestTheKnownStay(t *testing.T) {
 }
 
 func TestIdentitiesHaveTheirShare(t *testing.T) {
-	p := openPort(t, Limits{PerIdentity: 3, StrangersPerHost: 100})
+	p := openPort(t, Limits{PerIdentity: 3, AnonymousPerHost: 100})
 	greedy, modest := material(t, p.ca, node(RoleAgent)), material(t, p.ca, node(RoleOperator))
 	control := material(t, p.ca, node(RoleControl))
 	for i := range 10 {
@@ -256,5 +256,5 @@ func TestRevokedAreDropped(t *testing.T) {
 func (a *Admission) Counts() (strangers, known int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.strangers, a.known
+	return a.anonymous, a.known
 }

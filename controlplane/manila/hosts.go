@@ -41,7 +41,7 @@ var serviceDetail = view[host]{
 	{name: "ensuring", span: since(86), of: func(*call, host) any { return false }},
 }
 
-var serviceSummary = serviceDetail.only("host", "binary", "status", "disabled_reason", "ensuring").with(
+var serviceSummary = serviceDetail.pick("host", "binary", "status", "disabled_reason", "ensuring").with(
 	field[host]{name: "disabled", span: span{until: 82}, of: func(_ *call, h host) any {
 		return h.GetAdminState() != tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED
 	}})

@@ -20,7 +20,7 @@ func networkRoutes() []route {
 	}
 	byTarn := forbidden("the networks of share servers are made with `tarn share-network`")
 	return []route{
-		{"GET share-networks", span{}, listNetworks(networkDetail.only("id", "name"))},
+		{"GET share-networks", span{}, listNetworks(networkDetail.pick("id", "name"))},
 		{"GET share-networks/detail", span{}, listNetworks(networkDetail)},
 		{"GET share-networks/*", span{}, showNetwork},
 		{"DELETE share-networks/*", span{}, deleteNetwork},

@@ -37,7 +37,7 @@ var (
 	replicaStates = words(tarnv1.ReplicaState_name, "REPLICA_STATE_")
 )
 
-var replicaSummary = replicaDetail.only("id", "share_id", "status", "replica_state")
+var replicaSummary = replicaDetail.pick("id", "share_id", "status", "replica_state")
 
 var replicaDetail = view[replica]{
 	{name: "id", of: func(_ *call, r replica) any { return r.GetId() }},

@@ -44,7 +44,7 @@ var (
 	rulesStatuses    = words(tarnv1.AccessRulesStatus_name, "ACCESS_RULES_STATUS_")
 )
 
-var shareSummary = shareDetail.only("id", "name", "links")
+var shareSummary = shareDetail.pick("id", "name", "links")
 
 var shareDetail = view[share]{
 	{name: "id", of: func(_ *call, s share) any { return s.GetId() }},

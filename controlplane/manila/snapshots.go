@@ -34,7 +34,7 @@ func snapshotRoutes() []route {
 
 type snapshot = *tarnv1.Snapshot
 
-var snapshotSummary = snapshotDetail.only("id", "name", "links")
+var snapshotSummary = snapshotDetail.pick("id", "name", "links")
 
 var snapshotDetail = view[snapshot]{
 	{name: "id", of: func(_ *call, s snapshot) any { return s.GetId() }},

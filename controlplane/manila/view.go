@@ -162,8 +162,8 @@ func accepted(err error) (reply, error) { return reply{code: http.StatusAccepted
 // with returns the view with more fields.
 func (v view[T]) with(more ...field[T]) view[T] { return slices.Concat(v, more) }
 
-// only returns the view with some of its fields.
-func (v view[T]) only(names ...string) view[T] {
+// pick returns the view with some of its fields.
+func (v view[T]) pick(names ...string) view[T] {
 	return slices.DeleteFunc(slices.Clone(v), func(f field[T]) bool { return !slices.Contains(names, f.name) })
 }
 

@@ -19,8 +19,8 @@ import (
 // the lease.
 func (p Policy) Wait(v *raftfsm.View) time.Duration { return max(p.LeaseWait, v.LeaseWait()) }
 
-// MayGrant reports that later leaders wait long enough for the leases that this one grants. Read
-// v in a leadership that was proved after the request had arrived.
+// MayGrant reports whether this leader may grant leases: the log must make later leaders wait long
+// enough for them. Confirm the leadership after the request has arrived, and read v after that.
 func (p Policy) MayGrant(v *raftfsm.View) bool {
 	return v.CommandVersion() < raftfsm.Version6 || v.LeaseWait() >= p.LeaseWait
 }

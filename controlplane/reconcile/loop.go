@@ -165,7 +165,8 @@ func (l *Loop) after(cmd *raftv1.Command, result *raftfsm.Result) {
 	l.note(cmd, result)
 }
 
-// Watch has the leader remember by its own clock since when the promotion of a replica runs.
+// Watch records in soft when the present phase of a promotion began, by the leader's own clock. It
+// does nothing if the replica's share is not being promoted.
 func (p Policy) Watch(soft *observe.State, v *raftfsm.View, replicaID string) {
 	r, _ := v.Replica(replicaID)
 	share, _ := v.Share(r.GetShareId())

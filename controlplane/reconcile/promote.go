@@ -58,9 +58,9 @@ func (r *round) planned(s *shareFacts) {
 	}
 }
 
-// Deadline is what runs of a promotion, since when, and when it ends by itself: its
-// preparation, or else the time that its owner has to stop. The log says so where somebody
-// has given it a time.
+// Deadline returns the id of a promotion, and the start and the deadline of its present phase:
+// preparing or stopping. The deadline is the one in the log, or else the start plus PrepareTime or
+// StopTime.
 func (p Policy) Deadline(f *tarnv1.Fencing) (opID string, since, until time.Time) {
 	opID, from, to, own := f.GetOpId(), f.GetStartedAt(), f.GetQuiesceUntil(), p.StopTime
 	if prepared := f.GetPreparing(); f.GetPhase() != tarnv1.FencingPhase_FENCING_PHASE_FENCING {

@@ -164,11 +164,9 @@ type Shot struct {
 	OpIDs []string
 }
 
-// StonithDue returns the hosts to switch off now, sorted by id. They have the owner of a forced
-// promotion whose target is sealed and whose loss is agreed to. They are silent, cannot hold a
-// lease, and that alone is no proof.
-//
-// Attempts that observed has are not repeated.
+// StonithDue returns the hosts to switch off now, sorted by id. A host is due if it is silent,
+// cannot hold a lease, and owns a share whose forced promotion lacks only the proof. Attempts that
+// observed has are not repeated.
 func StonithDue(policy Policy, view *raftfsm.View, observed *observe.Snapshot) []Shot {
 	if len(policy.Stonith) == 0 {
 		return nil
