@@ -141,6 +141,11 @@ func (k *Keeper) Want(shares []Share) {
 	news := k.holder.Want(shares)
 	k.heard = true
 	k.announce()
+	for id := range k.changed {
+		if _, wanted := k.holder.wanted[id]; !wanted {
+			delete(k.changed, id)
+		}
+	}
 	k.mu.Unlock()
 	k.guardEnded(context.Background())
 	if news {
@@ -181,7 +186,7 @@ func (k *Keeper) Held(shareID, replicaID string, epoch uint64) bool {
 }
 
 // Changed returns a channel that is closed when a replica is gained or lost next. Take it
-// before asking Held, or a change in between is missed.
+// before asking Held, or a change in between is missed, and anew after each Want.
 func (k *Keeper) Changed(replicaID string) <-chan struct{} {
 	k.mu.Lock()
 	defer k.mu.Unlock()

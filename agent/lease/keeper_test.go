@@ -450,6 +450,8 @@ func TestChangeWakesItsReplicaAlone(t *testing.T) {
 		}
 		w.Want([]Share{share("b", 1)})
 		<-old
+		w.Changed("left")
+		w.Forget("left")
 		if n := len(w.changed); n != 0 {
 			t.Errorf("%d replicas that are not wanted are remembered", n)
 		}
