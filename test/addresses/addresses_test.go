@@ -168,21 +168,22 @@ func TestFormerClientsAreReset(t *testing.T) {
 	s.share("six", "--address-pool six")
 	for share, at := range map[string]string{"web": address, "six": "[fd%::500]"} {
 		owner := 0
-		s.eventually(func() error { // hosts tell each other of clients after some seconds
+		s.eventually(func() error {
 			conn, err := (&net.Dialer{KeepAlive: -1}).Dial("tcp", s.text(at)+":2049")
 			s.must(err)
 			defer conn.Close()
-			waitFor := func() error {
-				_ = conn.SetDeadline(time.Now().Add(5 * time.Second))
+			waitFor := func(d time.Duration) error {
+				_ = conn.SetDeadline(time.Now().Add(d))
 				_, err := conn.Read(make([]byte, 1))
 				return err
 			}
-			if err := waitFor(); !errors.Is(err, os.ErrDeadlineExceeded) {
+			// The owner lists its connections every ten seconds, and two reports carry the list.
+			if err := waitFor(14 * time.Second); !errors.Is(err, os.ErrDeadlineExceeded) {
 				t.Fatalf("before the promotion: %v", err)
 			}
 			owner = 1 - owner
 			s.promote(share, hosts[owner])
-			if err := waitFor(); !errors.Is(err, syscall.ECONNRESET) {
+			if err := waitFor(5 * time.Second); !errors.Is(err, syscall.ECONNRESET) {
 				return err
 			}
 			return nil
