@@ -23,9 +23,6 @@ KEEP    ?=
 SCRAPE  ?=
 PACE    ?=
 STORAGE ?= dir
-# What make test-kernel tests on Linux 6.1, and whether with OpenZFS 2.1: "yes" or "no".
-OLD_KERNEL_TESTS ?= ./agent/export ./agent
-OLD_KERNEL_ZFS   ?= yes
 # How long a fuzz target runs.
 FUZZTIME ?= 20s
 # How long the chaos test writes and kills.
@@ -76,7 +73,7 @@ shorttest: ## Tests in short mode, without the race detector.
 test-kernel: ## The tests of test/vm/suites on a kernel with OpenZFS, in a virtual machine; exports and agents on Linux 6.1, too.
 	@test/install kernel
 	test/vm/test
-	TARN_VM_SUITE=bookworm TARN_VM_ZFS=$(OLD_KERNEL_ZFS) test/vm/test $(OLD_KERNEL_TESTS)
+	TARN_VM_SUITE=bookworm test/vm/test ./agent/export ./agent
 
 .PHONY: demo-kernel
 demo-kernel: ## The demo on the kernel's ZFS, in a virtual machine: 12 to 17 minutes.

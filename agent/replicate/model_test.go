@@ -87,6 +87,7 @@ func slowModel() bool { return os.Getenv("TARN_SLOW") != "" }
 
 // TestModel explores what the product does, and finds no law broken.
 func TestModel(t *testing.T) {
+	t.Parallel()
 	for _, sc := range scopes() {
 		if sc.slow && !slowModel() {
 			t.Logf("%s: a larger scope, which TARN_SLOW=1 runs", sc.name)
@@ -154,6 +155,7 @@ func (s *space) allEnd(t *testing.T) (at int32, err error) {
 
 // TestModelMutants shows that the search finds what each mutant breaks, and how soon.
 func TestModelMutants(t *testing.T) {
+	t.Parallel()
 	for _, mu := range mutants() {
 		if mu.slow && !slowModel() {
 			t.Logf("%s: takes a larger scope, which TARN_SLOW=1 runs", mu.name)
