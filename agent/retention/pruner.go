@@ -22,7 +22,7 @@ const (
 	defaultRecent = 16
 	// defaultAway is for how long a peer that is away keeps a snapshot here from being
 	// removed. Then a bookmark takes its place: the peer goes on by an increment all the
-	// same, and a disk does not fill for the sake of who never comes back.
+	// same, and a peer that never comes back cannot fill the disk.
 	defaultAway = 24 * time.Hour
 	// refusedFor is how long a snapshot that the storage would not destroy is left alone.
 	refusedFor = 10 * time.Minute
@@ -114,7 +114,7 @@ type Outcome struct {
 	Refused []string
 }
 
-// New returns the pruner of one replica. It does nothing by itself.
+// New returns the pruner of one replica. It starts nothing.
 func New(cfg Config) *Pruner {
 	cfg.Catalog = cmp.Or(cfg.Catalog, new(catalog.Catalog))
 	if cfg.Recent <= 0 {
@@ -147,7 +147,7 @@ func (p *Pruner) Idle(ctx context.Context, a *tarnv1.Assignment, seen Listing) (
 	return o, true, nil
 }
 
-// HoldsChanged tells the pruner that holds were set or released by others than itself.
+// HoldsChanged tells the pruner that somebody else has set or released holds.
 func (p *Pruner) HoldsChanged() { p.holds = nil }
 
 // Run removes what does not have to stay. versions are the dataset's, listed a moment ago.

@@ -36,7 +36,7 @@ func (c *Cluster) Lock() (release func(), err error) {
 	return func() { f.Close() }, nil
 }
 
-// Down ends the supervisor, if there is one, and every node. A supervisor ends the nodes themselves.
+// Down ends the supervisor, if there is one, and every node. A supervisor ends its nodes itself.
 func (c *Cluster) Down(ctx context.Context) error {
 	p := c.process(supervisor)
 	// A stopped process cannot act on the signal that ends it.
