@@ -116,7 +116,9 @@ func TestShareServerGoesAfterItsDataWereLost(t *testing.T) {
 	s.eventually(func() error { return s.heldBy("192.168.1.3", "agent2") })
 	s.must(s.Kill(t.Context(), "agent2"))
 	s.configure("agent2", func(cfg map[string]any) {
-		cfg["pool"].([]map[string]any)[0]["path"] = s.dir + "/empty"
+		for i, pool := range cfg["pool"].([]map[string]any) {
+			pool["path"] = fmt.Sprint(s.dir, "/empty", i)
+		}
 	})
 	s.tarn("replica delete --yes " + secondary.GetId())
 	s.must(s.Start("agent2"))
