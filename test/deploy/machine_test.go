@@ -20,7 +20,7 @@ import (
 // machine is a fresh root: this machine's files under an overlay that takes every change,
 // with its own mounts, processes and network. All of it ends with the test.
 type machine struct {
-	t      *testing.T
+	t      noted
 	holder string // pid of its first process
 	root   string
 	dir    string // has its files
@@ -121,7 +121,7 @@ func bootMachine(t *testing.T, dir, first string) *machine {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := &machine{t: t, dir: dir, root: filepath.Join(dir, "root")}
+	m := &machine{t: noted{t}, dir: dir, root: filepath.Join(dir, "root")}
 	m.powerOff = sync.OnceFunc(func() {
 		m.holder = ""
 		_ = cmd.Process.Kill()

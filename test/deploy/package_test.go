@@ -46,6 +46,7 @@ func TestMain(m *testing.M) {
 			return 1
 		}
 		defer os.RemoveAll(built) //nolint:errcheck // of files that nobody else uses
+		defer printFailures()
 		return m.Run()
 	}())
 }

@@ -36,7 +36,7 @@ func readGuide(t *testing.T) *guide {
 
 // site is servers on one switch. The machine with the switch is their NFS client.
 type site struct {
-	t      *testing.T
+	t      noted
 	guide  *guide
 	deb    string
 	client *machine
@@ -44,7 +44,7 @@ type site struct {
 }
 
 func newSite(t *testing.T, g *guide, deb string) *site {
-	s := &site{t: t, guide: g, deb: deb, client: newMachine(t, idle)}
+	s := &site{t: noted{t}, guide: g, deb: deb, client: newMachine(t, idle)}
 	s.client.sh("ip link add switch type bridge; ip address add 192.0.2.100/24 dev switch; ip link set switch up; echo data >/tmp/data")
 	return s
 }
@@ -65,7 +65,7 @@ type server struct {
 // add boots a machine and installs the package. With storage it has the pool tank.
 func (s *site) add(name string, number int, storage bool) *server {
 	s.t.Helper()
-	v := &server{machine: newMachine(s.t, underSystemd), site: s, name: name, address: fmt.Sprint("192.0.2.", number), storage: storage}
+	v := &server{machine: newMachine(s.t.T, underSystemd), site: s, name: name, address: fmt.Sprint("192.0.2.", number), storage: storage}
 	v.begin()
 	if storage {
 		v.sh("truncate -s 8G /var/tank; zpool create tank /var/tank")
@@ -80,7 +80,7 @@ func (s *site) add(name string, number int, storage bool) *server {
 func (v *server) begin() {
 	v.t.Helper()
 	v.until("systemctl is-system-running | grep -E 'running|degraded'")
-	run(v.t, "nsenter", "--target", v.site.client.holder, "--net", "ip", "link", "add", v.name, "master", "switch", "up", "type", "veth", "peer", "name", "eth0", "netns", v.holder)
+	run(v.t.T, "nsenter", "--target", v.site.client.holder, "--net", "ip", "link", "add", v.name, "master", "switch", "up", "type", "veth", "peer", "name", "eth0", "netns", v.holder)
 	v.sh(fmt.Sprintf("hostname %s; ip link set eth0 address 02:00:00:00:00:%s up; ip address add %s/24 dev eth0; umount /etc/machine-id || true; echo %s >/etc/machine-id; systemctl restart systemd-journald",
 		v.name, strings.TrimPrefix(v.address, "192.0.2."), v.address, strings.ReplaceAll(uuid.NewString(), "-", "")))
 	if v.storage {
@@ -96,7 +96,7 @@ func (v *server) off() {
 }
 
 func (v *server) on() {
-	v.machine = bootMachine(v.t, v.dir, underSystemd)
+	v.machine = bootMachine(v.t.T, v.dir, underSystemd)
 	v.begin()
 }
 
