@@ -80,7 +80,8 @@ type APIConfig struct {
 
 // RaftConfig holds the log's clocks.
 type RaftConfig struct {
-	// HeartbeatTimeout after which a follower seeks votes. Default 3 s, at least 100 ms.
+	// HeartbeatTimeout after which a follower seeks votes; at least 100 ms. Default: 1 to 3 s, as
+	// leases allow.
 	HeartbeatTimeout time.Duration `toml:"heartbeat_timeout"`
 	// ElectionTimeout of a candidate. Default: HeartbeatTimeout; never less.
 	ElectionTimeout time.Duration `toml:"election_timeout"`
@@ -129,12 +130,12 @@ func (c Config) Defaults() Config {
 	c.PKIDir = cmp.Or(c.PKIDir, filepath.Join(c.DataDir, "pki"))
 	c.Gossip = c.Gossip.Defaults(c.PKIDir)
 	c.Admin.Listen = cmp.Or(c.Admin.Listen, "127.0.0.1:7401")
-	c.Raft.HeartbeatTimeout = cmp.Or(c.Raft.HeartbeatTimeout, 3*time.Second)
+	c.Lease = c.Lease.defaults()
+	c.Raft.HeartbeatTimeout = cmp.Or(c.Raft.HeartbeatTimeout, min(max(c.Lease.heartbeat(), c.Raft.LeaderLeaseTimeout), longHeartbeat))
 	c.Raft.ElectionTimeout = cmp.Or(c.Raft.ElectionTimeout, c.Raft.HeartbeatTimeout)
 	c.Raft.LeaderLeaseTimeout = cmp.Or(c.Raft.LeaderLeaseTimeout, c.Raft.HeartbeatTimeout)
 	c.Raft.StoreTimeout = cmp.Or(c.Raft.StoreTimeout, 10*time.Second)
 	c.Raft.PromoteAfter = cmp.Or(c.Raft.PromoteAfter, 10*time.Second)
-	c.Lease = c.Lease.defaults()
 	c.Keystone = c.Keystone.Defaults()
 	c.Stonith = stonithDefaults(c.Stonith)
 	c.Hosts.TTL = cmp.Or(c.Hosts.TTL, 10*time.Second)
@@ -152,6 +153,16 @@ func (l LeaseConfig) defaults() LeaseConfig {
 	l.Drift = cmp.Or(l.Drift, 0.01)
 	l.Enforcement = cmp.Or(l.Enforcement, time.Second)
 	return l
+}
+
+// longHeartbeat is the longest default of raft.heartbeat_timeout. Heartbeats wait for writes to the
+// log, so a long timeout spares slow disks an election.
+const longHeartbeat = 3 * time.Second
+
+// heartbeat is the longest heartbeat timeout with which leases outlast the death of a leader, and
+// 1 s at least. Followers miss it after one timeout, and a repeated vote takes up to two more.
+func (l LeaseConfig) heartbeat() time.Duration {
+	return max(time.Second, (l.Duration-l.Margin-l.Renew)/4)
 }
 
 // RaftDir is where the log of a node with this data directory lives.

@@ -23,8 +23,21 @@ func TestConfigDefaults(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if cfg.PKIDir != "/var/lib/tarn/pki" || cfg.Raft.HeartbeatTimeout != 3*time.Second || cfg.Lease.Wait != 15*time.Second || cfg.Admin.Listen != "127.0.0.1:7401" {
+	if cfg.PKIDir != "/var/lib/tarn/pki" || cfg.Raft.HeartbeatTimeout != time.Second || cfg.Lease.Wait != 15*time.Second || cfg.Admin.Listen != "127.0.0.1:7401" {
 		t.Errorf("defaults: %+v", cfg)
+	}
+}
+
+func TestDefaultHeartbeatFitsTheLeases(t *testing.T) {
+	const s = time.Second
+	for _, c := range []struct{ lease, leaderLease, want time.Duration }{
+		{7 * s, 0, s}, {10 * s, 0, s}, {14 * s, 0, 2 * s}, {20 * s, 0, 3 * s}, {time.Minute, 0, 3 * s},
+		{10 * s, 2 * s, 2 * s}, // a file that was valid with a fixed default of 3 s
+	} {
+		cfg := controlplane.Config{Lease: controlplane.LeaseConfig{Duration: c.lease}, Raft: controlplane.RaftConfig{LeaderLeaseTimeout: c.leaderLease}}
+		if got := cfg.Defaults().Raft.HeartbeatTimeout; got != c.want {
+			t.Errorf("%+v: %s", c, got)
+		}
 	}
 }
 
@@ -98,7 +111,7 @@ func TestConfigRefuses(t *testing.T) {
 		"drift":                  {smallest + "[lease]\ndrift = 0.5\n", "lease.drift"},
 		"negative margin":        {smallest + "[lease]\nmargin = \"-1s\"\n", "lease.margin"},
 		"report_interval":        {smallest + "[hosts]\nttl = \"2s\"\n", "hosts.report_interval"},
-		"election below heart":   {smallest + "[raft]\nelection_timeout = \"1s\"\n", "raft.election_timeout"},
+		"election below heart":   {smallest + "[raft]\nheartbeat_timeout = \"3s\"\nelection_timeout = \"1s\"\n", "raft.election_timeout"},
 		"lease above heartbeat":  {smallest + "[raft]\nleader_lease_timeout = \"9s\"\n", "raft.leader_lease_timeout"},
 		"gossip profile":         {smallest + "[gossip]\nbind = \"127.0.0.1:1\"\nprofile = \"moon\"\n", "gossip.profile"},
 		"Keystone without TLS":   {smallest + "[keystone]\nurl = \"http://k:5000/v3\"\npassword_file = \"/p\"\n", "keystone.url is"},

@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -262,6 +263,25 @@ func TestMovesOnFromASilentNode(t *testing.T) {
 	}
 	if a, b := silent.seen(), alive.seen(); len(a) == 0 || len(b) != 1 || a[0] != b[0] {
 		t.Errorf("silent node saw %q, the other %q: want the same id", a, b)
+	}
+}
+
+func TestSilentLeaderIsNotWaitedForAgainDuringAnElection(t *testing.T) {
+	c := newCluster(t)
+	release := make(chan struct{})
+	silent := c.node(func(int) error { <-release; return nil })
+	var elected atomic.Bool
+	next := c.node(func(int) error {
+		if !elected.Swap(true) {
+			return notLeader("")
+		}
+		return nil
+	})
+	cl := c.client(client.Config{Addresses: []string{silent.addr, next.addr}, Attempt: 2 * time.Second})
+	_, err := cl.Shares.CreateShare(t.Context(), &tarnv1.CreateShareRequest{})
+	close(release)
+	if asked := len(silent.seen()); err != nil || asked > 1 {
+		t.Errorf("the silent node was asked %d times: %v", asked, err)
 	}
 }
 

@@ -85,6 +85,9 @@ type call struct {
 	anyNode bool
 	began   time.Time
 	refused map[string]string // by address: why it took no connection
+	// silent is the address that last did not answer, and silentAt when that was known.
+	silent   string
+	silentAt time.Time
 }
 
 func (c *call) run(ctx context.Context) (connect.AnyResponse, error) {
@@ -119,9 +122,18 @@ func (c *call) run(ctx context.Context) (connect.AnyResponse, error) {
 	}
 }
 
+// likely returns the address to try. One that has just been silent is passed over: the others
+// may elect a leader while the call would wait for it again.
+func (c *call) likely() string {
+	if time.Since(c.silentAt) < c.limit {
+		c.nodes.leave(c.silent, c.anyNode)
+	}
+	return c.nodes.current(c.anyNode)
+}
+
 // attempt calls the likely node, and the leader if that node names another.
 func (c *call) attempt(ctx context.Context) (connect.AnyResponse, error) {
-	address := c.nodes.current(c.anyNode)
+	address := c.likely()
 	if address == "" {
 		return nil, connect.NewError(connect.CodeUnavailable, errors.New("no control-plane node is known yet"))
 	}
@@ -146,6 +158,7 @@ func (c *call) once(ctx context.Context, address string) (connect.AnyResponse, e
 	c.dialled(address, err)
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
 		// Only this attempt ran out of time: nobody knows whether it took effect.
+		c.silent, c.silentAt = address, time.Now()
 		return nil, connect.NewError(connect.CodeUnavailable, errors.New(address+" did not answer in time"))
 	}
 	if dial, ok := errors.AsType[*net.OpError](err); ok && dial.Op == "dial" && ctx.Err() == nil {

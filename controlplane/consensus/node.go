@@ -150,6 +150,7 @@ func newRaft(rc *raft.Config, fsm raft.FSM, store *storage, trans raft.Transport
 func (n *Node) serve(ctx context.Context, r *raft.Raft, store *storage) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return n.runLeadership(ctx, r) })
+	g.Go(func() error { return n.watchLeader(ctx, r) })
 	g.Go(func() error { return n.runVerify(ctx, r) })
 	g.Go(func() error { return n.runMembership(ctx, r) })
 	g.Go(func() error { return n.runSelfCheck(ctx, store.snaps) })
