@@ -100,9 +100,8 @@ func (s *savedRights) save(leases bool) (first error) {
 			first = cmp.Or(first, s.remove(id))
 		}
 	}
-	for _, as := range s.workers.assignments() {
-		right, ok := s.keeper.Right(as.GetReplicaId())
-		if ok && (right.Standing || leases) && right.Epoch == as.GetEpoch() && s.files[as.GetReplicaId()] != as {
+	for _, right := range s.keeper.Rights(leases) {
+		if as := s.workers.assignment(right.ReplicaID); as != nil && right.Epoch == as.GetEpoch() && s.files[right.ReplicaID] != as {
 			first = cmp.Or(first, s.write(right, as))
 		}
 	}

@@ -23,7 +23,23 @@ func (k *Keeper) Right(replicaID string) (Right, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	g, ok := k.holder.grants[replicaID]
-	return Right{Share: g.share, Until: g.until, Standing: g.standing, Ended: g.ended}, ok && (g.standing || g.sent >= k.holder.fresh)
+	return g.right(), ok && (g.standing || g.sent >= k.holder.fresh)
+}
+
+// Rights returns all standing rights of which Right tells, and with leases all others too.
+func (k *Keeper) Rights(leases bool) (all []Right) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, g := range k.holder.grants {
+		if g.standing || leases && g.sent >= k.holder.fresh {
+			all = append(all, g.right())
+		}
+	}
+	return all
+}
+
+func (g grant) right() Right {
+	return Right{Share: g.share, Until: g.until, Standing: g.standing, Ended: g.ended}
 }
 
 // Resume takes a right of the agent before. Call it before Run and Want, and only on the boot on

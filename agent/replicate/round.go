@@ -106,7 +106,7 @@ func (w *Worker) adopt() {
 	}
 	if final := zfs.GUID(a.GetFinalGuid()); final != 0 && final != zfs.GUID(old.GetFinalGuid()) {
 		_, here := w.s.f.versions.Find(final)
-		w.s.wantPull = w.s.wantPull || !here // nobody can write until it is here, and the feed may be pausing
+		w.s.wantPull = w.s.wantPull || !here // nobody can write until it is here: do not wait for the feed
 	}
 	clear(w.failures) // what was wrong may be right now
 }

@@ -41,8 +41,9 @@ type Board struct {
 
 	mu         sync.Mutex
 	generation uint64
-	entries    map[string]*posted // by replica
-	dropped    map[string]uint64  // by peer: generation of the last loss
+	entries    map[string]*posted   // by replica
+	dropped    map[string]uint64    // by peer: generation of the last loss
+	told       map[string]time.Time // by peer: when it last heard of all its heads
 	changed    chan struct{}
 }
 
@@ -55,7 +56,7 @@ type posted struct {
 func NewBoard() *Board {
 	return &Board{
 		boot: rand.Uint64() | 1, entries: map[string]*posted{}, dropped: map[string]uint64{},
-		changed: make(chan struct{}),
+		told: map[string]time.Time{}, changed: make(chan struct{}),
 	}
 }
 
@@ -119,12 +120,34 @@ func sameHead(a, b Head) bool {
 		maps.Equal(a.Resynced, b.Resynced)
 }
 
+// A board with manyHeads rests after it has told a peer about all of them: restPerHead for each, up
+// to longestRest. Answers in that time have only what is new, so that a change costs little.
+const (
+	manyHeads   = 100
+	restPerHead = 250 * time.Microsecond
+	longestRest = time.Second
+)
+
 // answer says what peer has to know after since, and which channel closes when
 // that may have changed. news is false when there is nothing new.
 func (b *Board) answer(peer string, req headsBody, now time.Time) (a headsAnswer, news bool, changed <-chan struct{}) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	full := req.Boot != b.boot || req.Since > b.generation || b.dropped[peer] > req.Since
+	unknown := req.Boot != b.boot || req.Since > b.generation
+	rest := min(time.Duration(len(b.entries))*restPerHead, longestRest)
+	if len(b.entries) >= manyHeads && !unknown && now.Sub(b.told[peer]) < rest {
+		a = b.brief(peer, req.Since, now)
+		return a, len(a.Heads) > 0, b.changed
+	}
+	a, news = b.all(peer, req.Since, unknown || b.dropped[peer] > req.Since, now)
+	if news {
+		b.told[peer] = now
+	}
+	return a, news, b.changed
+}
+
+// all tells of every head of a peer: by name if full or new, else as shorten does.
+func (b *Board) all(peer string, since uint64, full bool, now time.Time) (a headsAnswer, news bool) {
 	a = headsAnswer{Boot: b.boot, Generation: b.generation, Full: full, CommonAge: -1}
 	var quiet []wireHead
 	for _, p := range b.entries {
@@ -132,7 +155,7 @@ func (b *Board) answer(peer string, req headsBody, now time.Time) (a headsAnswer
 			continue
 		}
 		w := p.head.wire(now)
-		if full || p.generation > req.Since {
+		if full || p.generation > since {
 			a.Heads = append(a.Heads, w)
 			news = true
 		} else {
@@ -140,7 +163,22 @@ func (b *Board) answer(peer string, req headsBody, now time.Time) (a headsAnswer
 		}
 	}
 	a.shorten(quiet)
-	return a, news || full, b.changed
+	return a, news || full
+}
+
+// brief has the heads that are new, and says nothing of the others. A loss is told later.
+func (b *Board) brief(peer string, since uint64, now time.Time) headsAnswer {
+	a := headsAnswer{Boot: b.boot, Generation: b.generation, CommonAge: -1}
+	for _, p := range b.entries {
+		if p.generation > since && slices.Contains(p.head.Peers, peer) {
+			a.Heads = append(a.Heads, p.head.wire(now))
+		}
+	}
+	if b.dropped[peer] > since {
+		b.generation++
+		b.dropped[peer] = b.generation
+	}
+	return a
 }
 
 // age is how long ago replica's live data were known equal to guid, -1 unknown.

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"strconv"
 	"testing"
 	"time"
 
@@ -82,23 +83,93 @@ func TestAgesAreNeverTooSmall(t *testing.T) {
 }
 
 func TestFollowingKeepsWhatItKnew(t *testing.T) {
-	now := time.Now()
-	fo := &Following{}
-	if !fo.update(Seen{GUID: 1, AsOf: now}, true, true, time.Time{}) {
+	now, h := time.Now(), &hostFeed{heads: map[string]*Seen{}}
+	fo := &Following{feed: &Feed{}, host: h, replica: "r"}
+	one := headsAnswer{CommonAge: -1, Heads: []wireHead{{Replica: "r", GUID: 1}}}
+	if len(h.take(one, now)) != 1 {
 		t.Error("a first snapshot is no news")
 	}
-	if fo.update(Seen{GUID: 1, AsOf: now.Add(-time.Second)}, true, false, time.Time{}) {
+	if len(h.take(one, now.Add(-time.Second))) != 0 {
 		t.Error("the same snapshot is news")
 	}
 	if s, ok := fo.Seen(); !ok || !s.AsOf.Equal(now) {
 		t.Errorf("went back to %v", s.AsOf)
 	}
-	fo.update(Seen{}, false, false, now.Add(time.Second))
+	h.take(headsAnswer{}, now.Add(time.Second))
 	if s, _ := fo.Seen(); !s.AsOf.Equal(now.Add(time.Second)) {
 		t.Errorf("common age was not taken: %v", s.AsOf)
 	}
-	fo.update(Seen{}, false, true, time.Time{})
+	h.take(headsAnswer{Full: true, CommonAge: -1}, now)
 	if _, ok := fo.Seen(); ok {
 		t.Error("a source that is gone is still believed")
 	}
+}
+
+// crowd is a board with twice manyHeads, and a peer that has heard of them all.
+type crowd struct {
+	board *Board
+	peer  *hostFeed
+	req   headsBody
+	now   time.Time
+}
+
+func newCrowd() *crowd {
+	c := &crowd{board: NewBoard(), peer: &hostFeed{heads: map[string]*Seen{}}, now: time.Now()}
+	for i := range 2 * manyHeads {
+		c.board.Publish(head(strconv.Itoa(i), 1, c.now.Add(-time.Duration(i)*time.Second), 0, "p"))
+	}
+	c.poll()
+	return c
+}
+
+func (c *crowd) poll() headsAnswer {
+	a, _, _ := c.board.answer("p", c.req, c.now)
+	c.peer.take(a, c.now)
+	c.req = headsBody{Boot: a.Boot, Since: a.Generation}
+	return a
+}
+
+func TestOneChangeAmongManyIsToldAlone(t *testing.T) {
+	c := newCrowd()
+	c.board.Withdraw("7")
+	c.board.Publish(head("8", 2, c.now, 0, "p"))
+	if a := c.poll(); len(a.Heads) != 1 || a.Heads[0].GUID != 2 {
+		t.Errorf("%d heads are told", len(a.Heads))
+	}
+}
+
+// Whatever is left for later, a peer knows each new snapshot at once, takes none for younger
+// than it is, and knows everything after a rest.
+func TestPeerOfManyHeadsIsNeverMisled(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		c, last := newCrowd(), map[string]time.Time{}
+		replica := rapid.Map(rapid.IntRange(0, 5), strconv.Itoa)
+		check := func(t *rapid.T, rested bool) {
+			for i := range 6 {
+				id := strconv.Itoa(i)
+				p, s := c.board.entries[id], c.peer.heads[id]
+				if p != nil {
+					last[id] = p.head.AsOf
+				}
+				if p != nil && (s == nil || s.GUID != p.head.GUID) || p == nil && rested && s != nil || s != nil && s.AsOf.After(last[id]) {
+					t.Fatalf("%s: the board has %+v, last as of %s, the peer %+v", id, p, last[id], s)
+				}
+			}
+		}
+		check(t, true)
+		t.Repeat(map[string]func(*rapid.T){
+			"publish": func(t *rapid.T) {
+				id := replica.Draw(t, "replica")
+				last[id] = c.now
+				c.board.Publish(head(id, rapid.IntRange(1, 3).Draw(t, "guid"), c.now, 0, "p"))
+			},
+			"withdraw": func(t *rapid.T) { c.board.Withdraw(replica.Draw(t, "replica")) },
+			"wait": func(t *rapid.T) {
+				c.now = c.now.Add(time.Duration(rapid.IntRange(1, 60).Draw(t, "ms")) * time.Millisecond)
+			},
+			"answer nobody": func(*rapid.T) { c.board.answer("p", c.req, c.now) },
+			"poll":          func(t *rapid.T) { c.poll(); check(t, false) },
+			"rest":          func(t *rapid.T) { c.now = c.now.Add(longestRest); c.poll(); check(t, true) },
+		})
+	})
 }

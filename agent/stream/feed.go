@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"maps"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
@@ -50,20 +51,16 @@ type hostFeed struct {
 	followers map[string]map[*Following]struct{} // by source replica
 	running   bool
 	rtt       time.Duration // of the last poll, what the source held it taken off; 0 unknown
-	// fresh: somebody joined since the last question, so the next one asks for everything.
-	fresh bool
+	// heads is what the host last said, by source replica, also of those that nobody follows yet.
+	heads map[string]*Seen
 }
 
 // Following is one interest in one source replica.
 type Following struct {
 	feed    *Feed
-	host    string
+	host    *hostFeed
 	replica string
 	notify  func()
-
-	mu   sync.Mutex
-	seen Seen
-	ok   bool
 }
 
 // NewFeed checks cfg; Run does the work.
@@ -74,22 +71,21 @@ func NewFeed(cfg FeedConfig) (*Feed, error) {
 	return &Feed{cfg: cfg, hosts: map[string]*hostFeed{}, wake: make(chan struct{}, 1)}, nil
 }
 
-// Follow begins to watch a source replica. notify is called, without any lock,
-// after each answer that tells a new snapshot; it must not block.
+// Follow begins to watch a source replica. Its snapshot may be known at once. notify is called,
+// without any lock, after each answer that tells a new snapshot; it must not block.
 func (f *Feed) Follow(src *tarnv1.Source, notify func()) *Following {
-	fo := &Following{feed: f, host: src.GetHostId(), replica: src.GetReplicaId(), notify: notify}
 	f.mu.Lock()
-	h, ok := f.hosts[fo.host]
+	h, ok := f.hosts[src.GetHostId()]
 	if !ok {
-		h = &hostFeed{followers: map[string]map[*Following]struct{}{}}
-		f.hosts[fo.host] = h
+		h = &hostFeed{followers: map[string]map[*Following]struct{}{}, heads: map[string]*Seen{}}
+		f.hosts[src.GetHostId()] = h
 	}
+	fo := &Following{feed: f, host: h, replica: src.GetReplicaId(), notify: notify}
 	h.source = proto.CloneOf(src)
 	if h.followers[fo.replica] == nil {
 		h.followers[fo.replica] = map[*Following]struct{}{}
 	}
 	h.followers[fo.replica][fo] = struct{}{}
-	h.fresh = true
 	f.mu.Unlock()
 	select {
 	case f.wake <- struct{}{}:
@@ -114,13 +110,9 @@ func (f *Feed) RoundTrips() map[string]time.Duration {
 
 // Stop ends the interest.
 func (fo *Following) Stop() {
-	f := fo.feed
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	h := f.hosts[fo.host]
-	if h == nil {
-		return
-	}
+	fo.feed.mu.Lock()
+	defer fo.feed.mu.Unlock()
+	h := fo.host
 	delete(h.followers[fo.replica], fo)
 	if len(h.followers[fo.replica]) == 0 {
 		delete(h.followers, fo.replica)
@@ -130,9 +122,12 @@ func (fo *Following) Stop() {
 // Seen is the last word of the source; ok is false when there is none, or when
 // the source stopped serving this replica.
 func (fo *Following) Seen() (s Seen, ok bool) {
-	fo.mu.Lock()
-	defer fo.mu.Unlock()
-	return fo.seen, fo.ok
+	fo.feed.mu.Lock()
+	defer fo.feed.mu.Unlock()
+	if known := fo.host.heads[fo.replica]; known != nil {
+		return *known, true
+	}
+	return Seen{}, false
 }
 
 // Run polls until ctx ends, which is the only error it returns.
@@ -165,21 +160,14 @@ func (f *Feed) idle() []string {
 	return hosts
 }
 
-// manyHeads is the size of an answer for a new follower after which the feed pauses. Each new
-// follower needs a full answer, and those that come during the pause share one.
-const manyHeads = 100
-
 // follow polls one host until nobody is interested any more.
 func (f *Feed) follow(ctx context.Context, host string) {
 	req := headsBody{MaxWait: maxPollWait.Milliseconds()}
 	failures := 0
 	for ctx.Err() == nil {
-		src, fresh, ok := f.wanted(host)
+		src, ok := f.wanted(host)
 		if !ok {
 			return
-		}
-		if fresh {
-			req.Boot, req.Since = 0, 0
 		}
 		begun := time.Now()
 		a, err := f.cfg.Client.poll(ctx, src, req)
@@ -193,9 +181,6 @@ func (f *Feed) follow(ctx context.Context, host string) {
 		failures = 0
 		f.tell(host, a, begun, time.Now())
 		req.Boot, req.Since = a.Boot, a.Generation
-		if fresh && len(a.Heads) >= manyHeads {
-			pause(ctx, 1)
-		}
 	}
 }
 
@@ -208,85 +193,73 @@ func pause(ctx context.Context, failures int) {
 	}
 }
 
-func (f *Feed) wanted(host string) (src *tarnv1.Source, fresh, ok bool) {
+func (f *Feed) wanted(host string) (src *tarnv1.Source, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	h := f.hosts[host]
 	if len(h.followers) == 0 {
 		delete(f.hosts, host)
-		return nil, false, false
+		return nil, false
 	}
-	fresh, h.fresh = h.fresh, false
-	return h.source, fresh, true
+	return h.source, true
 }
 
 // tell hands an answer to the followers. The part of the round trip that the
 // source did not hold the request is added to every age.
 func (f *Feed) tell(host string, a headsAnswer, begun, now time.Time) {
-	rest := max(0, now.Sub(begun)-time.Duration(a.Held))
-	told := make(map[string]Seen, len(a.Heads))
-	for _, h := range a.Heads {
-		s := Seen{Epoch: h.Epoch, GUID: h.GUID, Created: h.Created, Dirty: h.Dirty, Resynced: h.Resynced}
-		if h.Age >= 0 {
-			s.AsOf = now.Add(-time.Duration(h.Age) - rest)
-		}
-		told[h.Replica] = s
-	}
-	var common time.Time
-	if a.CommonAge >= 0 {
-		common = now.Add(-time.Duration(a.CommonAge) - rest)
-	}
-	f.travelled(host, rest)
-	for _, fo := range f.of(host) {
-		s, listed := told[fo.replica]
-		if fo.update(s, listed, a.Full, common) {
-			fo.notify()
-		}
-	}
-}
-
-func (f *Feed) travelled(host string, rtt time.Duration) {
+	var woken []*Following
 	f.mu.Lock()
-	defer f.mu.Unlock()
-	if h := f.hosts[host]; h != nil {
-		h.rtt = rtt
+	h := f.hosts[host]
+	h.rtt = max(0, now.Sub(begun)-time.Duration(a.Held))
+	for _, replica := range h.take(a, now.Add(-h.rtt)) {
+		woken = slices.AppendSeq(woken, maps.Keys(h.followers[replica]))
+	}
+	f.mu.Unlock()
+	for _, fo := range woken {
+		fo.notify()
 	}
 }
 
-func (f *Feed) of(host string) []*Following {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	var list []*Following
-	if h := f.hosts[host]; h != nil {
-		for _, set := range h.followers {
-			for fo := range set {
-				list = append(list, fo)
-			}
+// take notes an answer whose ages count from at. It returns the replicas that have a new
+// snapshot to pull, or have served a resync.
+func (h *hostFeed) take(a headsAnswer, at time.Time) (news []string) {
+	listed := make(map[string]bool, len(a.Heads))
+	for _, w := range a.Heads {
+		listed[w.Replica] = true
+		if h.update(w, at) {
+			news = append(news, w.Replica)
 		}
 	}
-	return list
-}
-
-// update takes in one answer and reports if there is a new snapshot to pull, or a resync served.
-func (fo *Following) update(s Seen, listed, full bool, common time.Time) bool {
-	fo.mu.Lock()
-	defer fo.mu.Unlock()
-	switch {
-	case listed:
-		other := !fo.ok || fo.seen.GUID != s.GUID || fo.seen.Epoch != s.Epoch
-		news := other || !maps.Equal(fo.seen.Resynced, s.Resynced)
-		if !other && s.AsOf.Before(fo.seen.AsOf) {
-			s.AsOf = fo.seen.AsOf // what was known once stays known
-		}
-		fo.seen, fo.ok = s, true
+	if !a.Full && a.CommonAge < 0 {
 		return news
-	case full:
-		fo.ok = false
-	case fo.ok && !common.IsZero():
-		fo.seen.Dirty = 0
-		if common.After(fo.seen.AsOf) {
-			fo.seen.AsOf = common
+	}
+	common := at.Add(-time.Duration(a.CommonAge))
+	for replica, s := range h.heads {
+		switch {
+		case listed[replica]:
+		case a.Full:
+			delete(h.heads, replica)
+		case common.After(s.AsOf):
+			s.Dirty, s.AsOf = 0, common
+		default:
+			s.Dirty = 0
 		}
 	}
-	return false
+	return news
+}
+
+// update notes one head, and reports whether that is news.
+func (h *hostFeed) update(w wireHead, at time.Time) bool {
+	s, old := &Seen{Epoch: w.Epoch, GUID: w.GUID, Created: w.Created, Dirty: w.Dirty, Resynced: w.Resynced}, h.heads[w.Replica]
+	if w.Age >= 0 {
+		s.AsOf = at.Add(-time.Duration(w.Age))
+	}
+	h.heads[w.Replica] = s
+	if old == nil || old.GUID != s.GUID || old.Epoch != s.Epoch {
+		return true
+	}
+	if s.AsOf.Before(old.AsOf) {
+		s.AsOf = old.AsOf // what was known once stays known
+	}
+	return !maps.Equal(old.Resynced, s.Resynced)
 }

@@ -129,7 +129,7 @@ func decodeHeads(r io.Reader) (headsBody, error) {
 
 // headsAnswer lists what changed since the asked generation. What is not in it
 // is unchanged and was equal to its live data CommonAge ago; with Full set, what
-// is not in it is gone.
+// is not in it is gone. Without either, nothing is said of it.
 type headsAnswer struct {
 	Boot       uint64 `json:"boot"`
 	Generation uint64 `json:"generation"`
@@ -137,7 +137,7 @@ type headsAnswer struct {
 	// Held is how long the source kept the request, nanoseconds: what remains of
 	// the round trip is added to every age.
 	Held int64 `json:"held_ns"`
-	// CommonAge in nanoseconds, -1 when nothing was left out.
+	// CommonAge in nanoseconds; -1 for none.
 	CommonAge int64      `json:"common_age_ns"`
 	Heads     []wireHead `json:"heads,omitempty"`
 }

@@ -59,17 +59,21 @@ func draining(h *tarnv1.Host) bool {
 	return h.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING
 }
 
-// drains proposes the next step for every replica on a draining host.
-func (r *round) drains() {
-	shares := make(map[string]struct{})
+// drains proposes the next step for every replica on a draining host, of the shares in news or of
+// all. A promotion that had to wait for others begins in the next round over all.
+func (r *round) drains(news map[string]bool) {
+	var shares []string
 	for h := range r.view.Hosts() {
-		if draining(h) {
-			for _, id := range r.sharesOn(h.GetId()) {
-				shares[id] = struct{}{}
-			}
+		switch {
+		case !draining(h):
+		case news == nil:
+			shares = append(shares, r.sharesOn(h.GetId())...)
+		case shares == nil:
+			shares = slices.Collect(maps.Keys(news))
 		}
 	}
-	for _, id := range slices.Sorted(maps.Keys(shares)) {
+	slices.Sort(shares)
+	for _, id := range slices.Compact(shares) {
 		for _, step := range r.drainPlan(id) {
 			r.drainStep(id, step)
 		}

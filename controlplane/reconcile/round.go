@@ -73,7 +73,7 @@ func Step(policy Policy, view *raftfsm.View, observed *observe.Snapshot, now tim
 	if news == nil {
 		r.checkpoints()
 	}
-	r.drains()
+	r.drains(news)
 	return r.commands()
 }
 

@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"strconv"
 	"testing"
 	"time"
 
@@ -11,22 +12,28 @@ import (
 )
 
 // TestManySharesDrained takes shares with a replica each through their life: made, moved away
-// from a host that is drained, deleted. It does so with a quarter of -among and with all, and
-// prints how long it took and what it cost.
+// from a host that is drained, deleted. It does so with -among shares at once, and in four parts.
+// Each has a new cluster. Two parts come before and two after, since the speed of a machine drifts.
 func TestManySharesDrained(t *testing.T) {
 	if suite.among == 0 {
 		t.Skip("a measurement, not a check: -among 2000 takes it")
 	}
-	c := start(t, dev.Options{Servers: 1, Agents: 3, Zones: 3, Pace: 4, Storage: suite.storage})
-	c.shareType("gold", "60s")
-	c.raiseQuota(int64(4 * suite.among))
-	for _, shares := range []int{suite.among / 4, suite.among} {
-		c.lifeOf(shares)
+	took := map[int]time.Duration{}
+	part := suite.among / 4
+	for _, shares := range []int{part, part, suite.among, part, part} {
+		t.Run(strconv.Itoa(shares), func(t *testing.T) {
+			c := start(t, dev.Options{Servers: 1, Agents: 3, Zones: 3, Pace: 4, Storage: suite.storage})
+			c.shareType("gold", "60s")
+			c.raiseQuota(int64(4 * suite.among))
+			took[shares] += c.lifeOf(shares)
+		})
 	}
+	t.Logf("FIGURE 4 times the shares take %.1f times as long", 4*took[suite.among].Seconds()/took[part].Seconds())
 }
 
-func (c *cluster) lifeOf(shares int) {
+func (c *cluster) lifeOf(shares int) time.Duration {
 	c.t.Helper()
+	begun := time.Now()
 	c.stage("made", shares, func() {
 		c.createShares(shares)
 		c.available(shares)
@@ -35,7 +42,6 @@ func (c *cluster) lifeOf(shares int) {
 		c.createReplicas()
 		c.count("replicas in sync", shares, &tarnv1.ListReplicasRequest{ReplicaState: tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC})
 	})
-	c.stage("at rest for 30 s", shares, func() { <-time.After(30 * time.Second) })
 	const drained = "agent1"
 	c.stage("drained of "+drained, shares, func() {
 		if _, err := c.api.Hosts.DrainHost(c.t.Context(), &tarnv1.DisableHostRequest{Id: drained, Reason: "measured"}); err != nil {
@@ -50,6 +56,7 @@ func (c *cluster) lifeOf(shares int) {
 		c.deleteShares(shares)
 		c.count("replicas", 0, &tarnv1.ListReplicasRequest{})
 	})
+	return time.Since(begun)
 }
 
 // stage prints how long work took, and the processor time of all nodes for each share.
@@ -58,13 +65,13 @@ func (c *cluster) stage(what string, shares int, work func()) {
 	used, begun := c.processorTime(), time.Now()
 	work()
 	c.t.Logf("FIGURE %d shares %s in %s, %s of processor time each", shares, what,
-		time.Since(begun).Round(time.Second), (c.processorTime().minus(used).all() / time.Duration(shares)).Round(100*time.Microsecond))
+		time.Since(begun).Round(100*time.Millisecond), (c.processorTime().minus(used).all() / time.Duration(shares)).Round(100*time.Microsecond))
 }
 
 // count waits until so many replicas are as asked for.
 func (c *cluster) count(what string, want int, of *tarnv1.ListReplicasRequest) {
 	c.t.Helper()
-	of.Limit = 1
+	of.Limit, of.AllProjects = 1, true
 	c.eventually(time.Hour, fmt.Sprintf("%d %s", want, what), func(ctx context.Context) error {
 		list, err := c.api.Replicas.ListReplicas(ctx, of)
 		if err == nil && int(list.GetTotal()) != want {

@@ -34,8 +34,6 @@ type applier struct {
 	to   tree.Getter
 	root bool // we are the superuser
 
-	buffers *sync.Pool
-
 	mu    sync.Mutex
 	index indexChange
 }
@@ -48,7 +46,7 @@ func (p *pool) apply(ctx context.Context, ds *datasetRec, top *dir, from, to tre
 		return nil, err
 	}
 	defer tmp.close()
-	a := &applier{p: p, ds: ds, top: top, tmp: tmp, from: getFrom, to: p.store.Object, root: os.Geteuid() == 0, buffers: newBuffers()}
+	a := &applier{p: p, ds: ds, top: top, tmp: tmp, from: getFrom, to: p.store.Object, root: os.Geteuid() == 0}
 	if err := a.run(ctx, from, to); err != nil {
 		return nil, fmt.Errorf("apply snapshot to %s: %w", ds.Name, err)
 	}
@@ -286,8 +284,8 @@ func (a *applier) write(ctx context.Context, f *os.File, e, old *tree.Entry) err
 	if err := f.Truncate(e.Size); err != nil {
 		return err
 	}
-	buf := a.buffers.Get().(*[]byte)
-	defer a.buffers.Put(buf)
+	buf := chunkBuffers.Get().(*[]byte)
+	defer chunkBuffers.Put(buf)
 	return e.Runs(a.to, func(run tree.Run) (err error) {
 		var have []tree.Ref
 		if old != nil && !e.SameRun(run.First, old) {

@@ -15,10 +15,8 @@ import (
 	"tarn/zfs/dirzfs/internal/tree"
 )
 
-// newBuffers lends buffers of one chunk.
-func newBuffers() *sync.Pool {
-	return &sync.Pool{New: func() any { b := make([]byte, tree.ChunkSize); return &b }}
-}
+// chunkBuffers lends buffers of one chunk.
+var chunkBuffers = sync.Pool{New: func() any { b := make([]byte, tree.ChunkSize); return &b }}
 
 // content reads a file's chunks into the entry.
 func (w *walker) content(ctx context.Context, d *dir, name string, e *tree.Entry) error {
@@ -43,8 +41,8 @@ func (w *walker) content(ctx context.Context, d *dir, name string, e *tree.Entry
 	}
 	e.Size = st.Size
 	isHole := func(i, n int) bool { return st.Blocks*512 < st.Size && hole(f, i, n) }
-	buf := w.buffers.Get().(*[]byte)
-	defer w.buffers.Put(buf)
+	buf := chunkBuffers.Get().(*[]byte)
+	defer chunkBuffers.Put(buf)
 	return e.Fill(w.putNew, func(first int, refs []tree.Ref) (bool, error) {
 		if isHole(first, len(refs)) {
 			return true, ctx.Err()

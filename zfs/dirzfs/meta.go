@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
@@ -146,14 +147,15 @@ func (m meta) nextTXG() (uint64, error) {
 
 // dataset finds one by name.
 func (m meta) dataset(name string) (*datasetRec, error) {
-	d, ok, err := get[datasetRec](m.tx.Bucket(bucketDataset), []byte(name))
-	if err != nil {
-		return nil, err
-	}
-	if !ok {
+	data := m.tx.Bucket(bucketDataset).Get([]byte(name))
+	if data == nil {
 		return nil, cmp.Or(zfs.ValidateDataset(name), fmt.Errorf("%w: %s", zfs.ErrNotExist, name))
 	}
-	d.Name = name
+	d, err := m.p.datasets.decode(data)
+	if err != nil {
+		return nil, fmt.Errorf("decode record %q: %w", name, err)
+	}
+	d.Name, d.Props = name, maps.Clone(d.Props)
 	return &d, nil
 }
 
@@ -171,16 +173,16 @@ func (m meta) putDataset(d *datasetRec) error {
 }
 
 // list reads all records whose key begins with prefix, in the order of their keys.
-func list[T any](b *bolt.Bucket, prefix []byte, fill func(v *T, rest string)) ([]*T, error) {
+func list[T any](b *bolt.Bucket, prefix []byte, known *decoded[T], fill func(v *T, rest string)) ([]*T, error) {
 	var all []*T
 	c := b.Cursor()
 	for k, data := c.Seek(prefix); bytes.HasPrefix(k, prefix); k, data = c.Next() {
-		v := new(T)
-		if err := json.Unmarshal(data, v); err != nil {
+		v, err := known.decode(data)
+		if err != nil {
 			return nil, fmt.Errorf("decode record %q: %w", k, err)
 		}
-		fill(v, string(k[len(prefix):]))
-		all = append(all, v)
+		fill(&v, string(k[len(prefix):]))
+		all = append(all, &v)
 	}
 	return all, nil
 }
@@ -191,7 +193,9 @@ func (m meta) below(root string) ([]*datasetRec, error) {
 	if err != nil {
 		return nil, err
 	}
-	all, err := list(m.tx.Bucket(bucketDataset), []byte(root+"/"), func(d *datasetRec, rest string) { d.Name = root + "/" + rest })
+	all, err := list(m.tx.Bucket(bucketDataset), []byte(root+"/"), &m.p.datasets, func(d *datasetRec, rest string) {
+		d.Name, d.Props = root+"/"+rest, maps.Clone(d.Props)
+	})
 	return append([]*datasetRec{top}, all...), err
 }
 
@@ -211,7 +215,9 @@ func (m meta) cloneOf(s *snapRec) (string, error) {
 
 // snapshots gives those of a dataset in createtxg order.
 func (m meta) snapshots(ds zfs.GUID) ([]*snapRec, error) {
-	return list(m.tx.Bucket(bucketSnap), idKey(uint64(ds)), func(s *snapRec, _ string) { s.Dataset = ds })
+	return list(m.tx.Bucket(bucketSnap), idKey(uint64(ds)), &m.p.snapshots, func(s *snapRec, _ string) {
+		s.Dataset, s.Holds = ds, maps.Clone(s.Holds)
+	})
 }
 
 func (m meta) newest(ds zfs.GUID) (*snapRec, error) {
@@ -275,7 +281,7 @@ func (m meta) deleteSnapshot(s *snapRec) error {
 
 // bookmarks gives those of a dataset in name order.
 func (m meta) bookmarks(ds zfs.GUID) ([]*markRec, error) {
-	return list(m.tx.Bucket(bucketMark), idKey(uint64(ds)), func(b *markRec, name string) { b.Name = name })
+	return list(m.tx.Bucket(bucketMark), idKey(uint64(ds)), &m.p.bookmarks, func(b *markRec, name string) { b.Name = name })
 }
 
 func markKey(ds zfs.GUID, name string) []byte { return append(idKey(uint64(ds)), name...) }

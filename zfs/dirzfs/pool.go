@@ -42,6 +42,10 @@ type pool struct {
 	mounts sync.Mutex   // checks that mounts do not nest
 	users  *zfs.Users
 
+	datasets  decoded[datasetRec]
+	snapshots decoded[snapRec]
+	bookmarks decoded[markRec]
+
 	closing context.Context // ended by close: running streams stop
 	stop    context.CancelFunc
 	ops     sync.WaitGroup // streams

@@ -10,7 +10,6 @@ import (
 	"io"
 	"runtime"
 	"strings"
-	"sync"
 
 	"golang.org/x/sync/errgroup"
 
@@ -38,11 +37,10 @@ func (h *Host) Receive(ctx context.Context, req zfs.ReceiveRequest, stream io.Re
 
 // receiver is a running receive.
 type receiver struct {
-	p       *pool
-	ds      *datasetRec
-	req     zfs.ReceiveRequest
-	wire    *wire.Reader
-	buffers *sync.Pool
+	p    *pool
+	ds   *datasetRec
+	req  zfs.ReceiveRequest
+	wire *wire.Reader
 
 	durable partialRec   // what has been made durable
 	batch   *store.Batch // what has come since
@@ -57,8 +55,8 @@ func (p *pool) receive(ctx context.Context, req zfs.ReceiveRequest, stream io.Re
 	if err != nil {
 		return err
 	}
-	r := &receiver{p: p, req: req, durable: partialRec{Snap: snap}, buffers: newBuffers(), batch: p.store.NewBatch()}
-	r.wire = wire.NewReader(bufio.NewReaderSize(stream, 1<<20), tree.MaxPayload)
+	r := &receiver{p: p, req: req, durable: partialRec{Snap: snap}, batch: p.store.NewBatch()}
+	r.wire = wire.NewReader(bufio.NewReaderSize(stream, 64<<10), tree.MaxPayload)
 	if err := r.readHead(); err != nil {
 		return err
 	}
@@ -260,7 +258,7 @@ func (r *receiver) readRecord(ctx context.Context, g *errgroup.Group) (n int, er
 		if n > tree.ChunkSize {
 			return make([]byte, n)
 		}
-		buf = r.buffers.Get().(*[]byte)
+		buf = chunkBuffers.Get().(*[]byte)
 		return *buf
 	})
 	if err != nil {
@@ -269,7 +267,7 @@ func (r *receiver) readRecord(ctx context.Context, g *errgroup.Group) (n int, er
 	switch typ {
 	case wire.Chunk:
 		g.Go(func() error {
-			defer r.buffers.Put(buf)
+			defer chunkBuffers.Put(buf)
 			return r.batch.Chunk(tree.Sum(payload), payload)
 		})
 	case wire.Object:

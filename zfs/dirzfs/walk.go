@@ -32,8 +32,6 @@ type walker struct {
 	index indexChange
 	links map[uint64]string // inode -> first path, of files with several names
 	root  bool              // we are the superuser
-	// buffers of one chunk are lent to those who read files.
-	buffers *sync.Pool
 	// known are directories of the walk before, by path, seen those of this one.
 	known, seen map[string]knownDir
 	stirred     map[string]bool // others of known are what they were; nil: none is for sure
@@ -67,7 +65,7 @@ func (p *pool) walk(ctx context.Context, ds *datasetRec, batch *store.Batch, kee
 	}
 	defer top.close()
 	w := &walker{p: p, ds: ds, batch: batch, keep: keep, links: map[uint64]string{}, root: os.Geteuid() == 0,
-		buffers: newBuffers(), known: known, stirred: stirred, seen: known}
+		known: known, stirred: stirred, seen: known}
 	if stirred == nil {
 		w.seen = map[string]knownDir{}
 	}

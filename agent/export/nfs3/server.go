@@ -65,6 +65,7 @@ type Server struct {
 
 	mu    sync.Mutex
 	trees map[string]*tree // by path
+	fsids map[FSID]*tree   // the same trees
 	conns map[netip.Addr]int
 	open  int
 }
@@ -90,7 +91,7 @@ func New(config Config) (*Server, error) {
 	}
 	s := &Server{
 		config: config, seal: sealer{config.Key}, slots: make(chan struct{}, maxRunning),
-		trees: map[string]*tree{}, conns: map[netip.Addr]int{},
+		trees: map[string]*tree{}, fsids: map[FSID]*tree{}, conns: map[netip.Addr]int{},
 	}
 	return s, nil
 }
@@ -104,16 +105,15 @@ func (s *Server) Export(e Export) error {
 	e.Name = cmp.Or(e.Name, e.Path)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, t := range s.trees {
-		if other := t.export(); other.FSID == e.FSID && other.Path != e.Path {
-			return fmt.Errorf("export %s: fsid %x is that of %s", e.Path, e.FSID, other.Path)
-		}
+	if other := s.fsids[e.FSID]; other != nil && other.path != e.Path {
+		return fmt.Errorf("export %s: fsid %x is that of %s", e.Path, e.FSID, other.path)
 	}
-	t, ok := s.trees[e.Path]
-	if !ok {
-		s.trees[e.Path] = newTree(e)
-		return nil
+	t := s.trees[e.Path]
+	if t == nil {
+		t = newTree(e)
 	}
+	s.unlist(t)
+	s.trees[e.Path], s.fsids[e.FSID] = t, t
 	t.mu.Lock()
 	t.rules = e
 	t.mu.Unlock()
@@ -127,6 +127,9 @@ func (s *Server) Unexport(ctx context.Context, path string) error {
 	s.mu.Lock()
 	t := s.trees[path]
 	delete(s.trees, path)
+	if t != nil {
+		s.unlist(t)
+	}
 	s.mu.Unlock()
 	if t == nil {
 		return nil
@@ -139,6 +142,7 @@ func (s *Server) Unexport(ctx context.Context, path string) error {
 			t.rules.Access = func(netip.Addr) (bool, bool) { return false, false }
 			t.mu.Unlock()
 			s.trees[path] = t
+			s.fsids[t.export().FSID] = cmp.Or(s.fsids[t.export().FSID], t)
 		}
 		s.mu.Unlock()
 		return fmt.Errorf("requests still run in %s: %w", path, err)
@@ -146,16 +150,18 @@ func (s *Server) Unexport(ctx context.Context, path string) error {
 	return nil
 }
 
+// unlist makes a tree's handles stale. The caller has the lock.
+func (s *Server) unlist(t *tree) {
+	if id := t.export().FSID; s.fsids[id] == t {
+		delete(s.fsids, id)
+	}
+}
+
 // byFSID finds the tree of a handle.
 func (s *Server) byFSID(fsid FSID) *tree {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, t := range s.trees {
-		if t.export().FSID == fsid {
-			return t
-		}
-	}
-	return nil
+	return s.fsids[fsid]
 }
 
 // byPath finds the tree that a path is in, and the rest of the path.
