@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"connectrpc.com/connect"
@@ -128,7 +127,9 @@ func (f *follower) poll(ctx context.Context, changes bool) error {
 func (f *follower) assign(set assigned.Set, purges []*tarnv1.PurgeOrder) {
 	f.log.Debug("assignments", "revision", set.Revision, "replicas", len(set.Assignments))
 	f.assigned = set
-	if c := set.Change; c == nil || !slices.Equal(f.lease.wanted(c.Before), f.lease.wanted(c.After)) {
+	if c := set.Change; c != nil {
+		f.lease.Change(f.lease.wanted(c.Before), f.lease.wanted(c.After))
+	} else {
 		f.lease.follow(set.Assignments)
 	}
 	f.reports.expect(set)

@@ -42,12 +42,21 @@ func inside(path, mountpoint string) bool {
 
 // Users finds who keeps mounted filesystems from being unmounted. Callers that ask at the
 // same time share one look at all processes, which begins after each of them has asked.
-type Users struct{ looks together[[]string] }
+type Users struct {
+	looks together[[]string]
+	ended time.Time // of the last look; only its leader uses it
+}
 
 // NewUsers starts nothing.
 func NewUsers() *Users {
-	return &Users{together[[]string]{run: lookForUsers, limit: commandLimit, deadline: time.Minute}}
+	u := &Users{}
+	u.looks = together[[]string]{run: u.look, gather: u.rest, limit: commandLimit, deadline: time.Minute}
+	return u
 }
+
+// rest keeps looks twice their own length apart. When many shares move, they would otherwise
+// follow each other without a pause and take a whole processor.
+func (u *Users) rest(most time.Duration) { time.Sleep(time.Until(u.ended.Add(2 * most / gatherRuns))) }
 
 // Of names the users of what is mounted at a mountpoint: processes, as "pid 7 (comm)", and
 // what is mounted in it. The only error is that of ctx.
@@ -59,7 +68,8 @@ func (u *Users) Of(ctx context.Context, mountpoint string) ([]string, error) {
 	return slices.Clone(answers[0]), nil // which another caller may have, too
 }
 
-func lookForUsers(_ context.Context, mountpoints []string) ([][]string, []error) {
+func (u *Users) look(_ context.Context, mountpoints []string) ([][]string, []error) {
+	defer func() { u.ended = time.Now() }()
 	found := holders(mountpoints...)
 	table, _ := mounts.Current() // nothing is seen where it cannot be read
 	for _, other := range table {

@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"slices"
 	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
@@ -59,6 +60,23 @@ func (h *Holder) Want(shares []Share) (news bool) {
 	h.wanted = next
 	for id, g := range h.grants {
 		if next[id] != g.share {
+			h.end(g)
+		}
+	}
+	return news
+}
+
+// Change is Want for a part of the set: the shares before are replaced by those after.
+func (h *Holder) Change(before, after []Share) (news bool) {
+	news = slices.ContainsFunc(after, func(s Share) bool { return h.wanted[s.ReplicaID] != s })
+	for _, s := range before {
+		delete(h.wanted, s.ReplicaID)
+	}
+	for _, s := range after {
+		h.wanted[s.ReplicaID] = s
+	}
+	for _, s := range slices.Concat(before, after) {
+		if g, ok := h.grants[s.ReplicaID]; ok && h.wanted[s.ReplicaID] != g.share {
 			h.end(g)
 		}
 	}

@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"log/slog"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -153,6 +156,23 @@ func (k *Keeper) Want(shares []Share) {
 	}
 }
 
+// Change is Want for a part of the set: the shares before are replaced by those after. It costs
+// the same among any number of others. Call it only after a Want.
+func (k *Keeper) Change(before, after []Share) {
+	k.mu.Lock()
+	news := k.holder.Change(before, after)
+	touched := map[string]bool{}
+	for _, s := range slices.Concat(before, after) {
+		touched[s.ReplicaID] = true
+	}
+	k.announceOf(maps.Keys(touched))
+	k.mu.Unlock()
+	k.guardEnded(context.Background())
+	if news {
+		k.renewSoon()
+	}
+}
+
 // Settled says that target cannot be written here any more: unmounted, or
 // read-only in another role. The guard may forget it, unless the share is wanted
 // (again): then what was said is of the past, and the deadline stands.
@@ -270,23 +290,29 @@ func (k *Keeper) look() time.Duration {
 	return k.holder.next(now, k.step())
 }
 
-// announce wakes who waits for what is held now and was not, or the other way round: it
-// must not cost a look at all shares when one is new. The caller has the lock.
+// announce wakes who waits for what is held now and was not, or the other way round. The caller
+// has the lock.
 func (k *Keeper) announce() {
+	k.announceOf(maps.Keys(k.held))
+	k.announceOf(maps.Keys(k.holder.grants))
+}
+
+// announceOf does so for some replicas: one new share must not cost a look at all.
+func (k *Keeper) announceOf(replicas iter.Seq[string]) {
 	now, gained, lost := k.config.Clock(), 0, 0
-	for id := range k.held {
-		if g, ok := k.holder.grants[id]; !ok || !k.holder.valid(g, now) {
+	for id := range replicas {
+		g, ok := k.holder.grants[id]
+		switch held := ok && k.holder.valid(g, now); {
+		case held == k.held[id]:
+			continue
+		case held:
+			k.held[id] = true
+			gained++
+		default:
 			delete(k.held, id)
-			k.wake(id)
 			lost++
 		}
-	}
-	for id, g := range k.holder.grants {
-		if !k.held[id] && k.holder.valid(g, now) {
-			k.held[id] = true
-			k.wake(id)
-			gained++
-		}
+		k.wake(id)
 	}
 	if gained > 0 || lost > 0 {
 		k.config.Moved(gained, lost)

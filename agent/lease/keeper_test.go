@@ -3,6 +3,7 @@ package lease
 import (
 	"context"
 	"errors"
+	"maps"
 	"strconv"
 	"sync"
 	"testing"
@@ -12,6 +13,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 
 	"google.golang.org/protobuf/types/known/durationpb"
+	"pgregory.net/rapid"
 )
 
 const (
@@ -455,5 +457,52 @@ func TestChangeWakesItsReplicaAlone(t *testing.T) {
 		if n := len(w.changed); n != 0 {
 			t.Errorf("%d replicas that are not wanted are remembered", n)
 		}
+	})
+}
+
+// A change of some shares leaves a holder as the whole new set would.
+func TestChangeIsWantForAPart(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		whole, parts := NewHolder(margin), NewHolder(margin)
+		epochs := map[string]uint64{} // 0: not wanted
+		of := func(ids []string) (shares []Share) {
+			for _, id := range ids {
+				if epochs[id] > 0 {
+					shares = append(shares, share(id, epochs[id]))
+				}
+			}
+			return shares
+		}
+		all := []string{"a", "b", "c", "d"}
+		for range 10 {
+			ids := rapid.SliceOfDistinct(rapid.SampledFrom(all), rapid.ID).Draw(t, "changed")
+			before := of(ids)
+			for _, id := range ids {
+				epochs[id] = rapid.Uint64Range(0, 2).Draw(t, "epoch")
+			}
+			if whole.Want(of(all)) != parts.Change(before, of(ids)) || !maps.Equal(whole.wanted, parts.wanted) || !maps.Equal(whole.grants, parts.grants) {
+				t.Fatalf("whole %+v, by parts %+v", whole, parts)
+			}
+			granted := of(rapid.SliceOf(rapid.SampledFrom(all)).Draw(t, "granted"))
+			whole.Take(granted, Asked{}, span)
+			parts.Take(granted, Asked{}, span)
+		}
+	})
+}
+
+func TestChangeEndsARightAtOnceAndAsksForTheNew(t *testing.T) {
+	inBubble(t, func(t *testing.T, w *world) {
+		w.Want([]Share{share("a", 1), share("b", 1)})
+		w.expect(t, "a", 1, true, "at first")
+		lost, gained, begun := w.Changed("a"), w.Changed("c"), w.now()
+		w.Change([]Share{share("a", 1)}, []Share{share("c", 1)})
+		<-lost
+		<-gained
+		if took := w.now() - begun; took >= every/2 {
+			t.Errorf("woken after %s", took)
+		}
+		w.expect(t, "a", 1, false, "the one that went")
+		w.expect(t, "b", 1, true, "the one that stayed")
+		w.expect(t, "c", 1, true, "the new one")
 	})
 }

@@ -174,12 +174,12 @@ func (k *Keeper) take(granted []Share, asked Asked, until time.Duration, answer 
 	if standing := k.holder.Stand(answer, asked); len(standing) > 0 && k.config.Guard != nil {
 		k.config.Guard.Disarm(standing...)
 	}
-	k.announce()
+	k.announceOf(maps.Keys(asked.Shares))
 }
 
 func (k *Keeper) revoke(revoked []*tarnv1.LeaseShare, asked Asked) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.holder.Revoke(revoked, asked)
-	k.announce()
+	k.announceOf(maps.Keys(asked.Shares))
 }

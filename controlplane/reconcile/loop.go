@@ -134,8 +134,9 @@ func (l *Loop) round(ctx context.Context, view *raftfsm.View) (thought time.Dura
 	now := time.Now()
 	observed := l.cfg.Soft.Snapshot(now, l.cfg.Leases)
 	observed.NoThirdVote = l.cfg.ThirdVote != nil && !l.cfg.ThirdVote(view)
-	commands := Step(l.cfg.Policy, view, observed, now, l.cfg.NewID, l.last.news(view, observed))
-	l.last = lastRound{view.Index(), observed}
+	news := l.last.news(view, observed)
+	commands := Step(l.cfg.Policy, view, observed, now, l.cfg.NewID, news)
+	l.last = roundOver(view, observed, news)
 	thought = time.Since(now)
 	proposed := 0
 	due := l.past.due(commands, now)

@@ -1,7 +1,12 @@
 package reconcile
 
 import (
+	"iter"
+	"maps"
+	"slices"
+
 	"tarn/controlplane/observe"
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
 
@@ -9,10 +14,37 @@ import (
 type lastRound struct {
 	index    uint64
 	observed *observe.Snapshot
+	// promoting shares are looked at in each round: they wait for clocks and for each other.
+	promoting []string
 }
 
-// news returns the shares whose records or reports have changed since the round. It returns nil
-// if any share may be concerned.
+// roundOver notes a round over the shares in news.
+func roundOver(view *raftfsm.View, observed *observe.Snapshot, news map[string]bool) lastRound {
+	l := lastRound{index: view.Index(), observed: observed}
+	for share := range sharesIn(view, news) {
+		if f := share.GetFencing(); f.GetPreparing() != nil || f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING {
+			l.promoting = append(l.promoting, share.GetId())
+		}
+	}
+	return l
+}
+
+// sharesIn yields the shares in news by id, and all if it is nil.
+func sharesIn(view *raftfsm.View, news map[string]bool) iter.Seq[*tarnv1.Share] {
+	if news == nil {
+		return view.Shares()
+	}
+	var shares []*tarnv1.Share
+	for _, id := range slices.Sorted(maps.Keys(news)) {
+		if share, ok := view.Share(id); ok {
+			shares = append(shares, share)
+		}
+	}
+	return slices.Values(shares)
+}
+
+// news returns the shares whose records or reports have changed since the round, and those that
+// are being promoted. It returns nil if any share may be concerned.
 func (l lastRound) news(view *raftfsm.View, observed *observe.Snapshot) map[string]bool {
 	if l.observed == nil {
 		return nil
@@ -22,6 +54,9 @@ func (l lastRound) news(view *raftfsm.View, observed *observe.Snapshot) map[stri
 		return nil
 	}
 	shares := map[string]bool{}
+	for _, id := range l.promoting {
+		shares[id] = true
+	}
 	for _, c := range changes {
 		if c.Kind == raftfsm.KindHost {
 			return nil

@@ -14,10 +14,11 @@ func TestNewsNameWhatHasChanged(t *testing.T) {
 	expect := func(after string, want map[string]bool) {
 		t.Helper()
 		view, observed := w.fsm.View(), w.soft.Snapshot(w.now, w.leases)
-		if got := last.news(view, observed); !maps.Equal(got, want) || (got == nil) != (want == nil) {
+		got := last.news(view, observed)
+		if !maps.Equal(got, want) || (got == nil) != (want == nil) {
 			t.Errorf("after %s: %#v, want %#v", after, got, want)
 		}
-		last = lastRound{view.Index(), observed}
+		last = roundOver(view, observed, got)
 	}
 	w.addHost("a", "z1", tarnv1.FenceClass_FENCE_CLASS_HELPER)
 	w.addShare("s", "a", "readable", 10*time.Second)
@@ -29,4 +30,14 @@ func TestNewsNameWhatHasChanged(t *testing.T) {
 	expect("a new share", map[string]bool{"t": true})
 	w.hosts["a"].act()
 	expect("a report", map[string]bool{"s": true})
+
+	w.addReplica("s", "b")
+	w.run(time.Minute)
+	if res := w.promote("s", "b", "op", tarnv1.PromotionMode_PROMOTION_MODE_PLANNED, 0); res.Err != nil {
+		t.Fatal(res.Err)
+	}
+	last = lastRound{}
+	expect("a round over all", nil)
+	expect("nothing, during a promotion", map[string]bool{"s": true})
+	expect("nothing again", map[string]bool{"s": true})
 }

@@ -57,18 +57,15 @@ func (p Policy) Validate() error {
 // drains. It returns none if nothing is to be done. now is the wall clock, for times in the
 // commands. Durations are measured with observed.Now. ids returns new ids.
 //
-// Step looks at the shares in news and at those that are being promoted. Nil news means all shares.
+// Step looks at the shares in news. Nil news means all shares.
 // Take the view before the snapshot (see observe.Leases.Grant).
 func Step(policy Policy, view *raftfsm.View, observed *observe.Snapshot, now time.Time, ids func() string, news map[string]bool) []*raftv1.Command {
 	r := &round{policy: policy, view: view, obs: observed, now: now, ids: ids, batch: &raftv1.Transitions{}}
 	r.hosts()
 	r.purges()
 	r.removals()
-	for share := range view.Shares() {
-		f := share.GetFencing()
-		if news == nil || news[share.GetId()] || f.GetPreparing() != nil || f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING {
-			r.share(share)
-		}
+	for share := range sharesIn(view, news) {
+		r.share(share)
 	}
 	if news == nil {
 		r.checkpoints()

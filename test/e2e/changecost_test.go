@@ -16,25 +16,53 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// TestChangeAmongMany makes and deletes two hundred shares on a host that has none, and
-// again among as many as -among says. It prints what a share costs all processes together.
+// TestChangeAmongMany makes and deletes two hundred shares on a host that has none, and on a
+// host of another cluster that has as many as -among says. The two take turns, since the speed of
+// a machine drifts. It prints what a share costs all processes together.
 func TestChangeAmongMany(t *testing.T) {
 	if suite.among == 0 {
 		t.Skip("a measurement, not a check: -among 2000 takes it")
 	}
-	// The clocks are those of production, nearly: what is done each second anyway is no part of this.
+	empty, full := oneHost(t), oneHost(t)
+	begun := time.Now()
+	full.createShares(suite.among)
+	full.available(suite.among)
+	t.Logf("FIGURE %d shares made and available within %s", suite.among, time.Since(begun).Round(time.Millisecond))
+	clusters := [2]*cluster{empty, full}
+	idle := atRest(clusters)
+	const turns = 8
+	var made, deleted [2]processorTime
+	for range turns {
+		for i, c := range clusters {
+			m, d := c.costOfShares(idle[i])
+			made[i], deleted[i] = made[i].plus(m.times(1.0/turns)), deleted[i].plus(d.times(1.0/turns))
+		}
+	}
+	t.Logf("FIGURE processor time of a new share, alone and among %d: %s", suite.among, made[1].beside(made[0]))
+	t.Logf("FIGURE processor time of a deleted share, alone and among %d: %s", suite.among, deleted[1].beside(deleted[0]))
+}
+
+// oneHost starts a cluster that puts all shares on one host. Its clocks are nearly those of production.
+func oneHost(t *testing.T) *cluster {
 	c := start(t, dev.Options{Servers: 1, Agents: 2, Zones: 2, Pace: 4, Storage: suite.storage})
 	c.must("host", "disable", "agent1", "--reason", "all shares go to agent2, which has the room")
 	c.shareType("gold", "60s")
 	c.raiseQuota(int64(2*suite.among + 1000))
-	madeAlone, deletedAlone := c.costOfShares()
+	return c
+}
+
+// atRest returns what each cluster uses in a second when nothing happens.
+func atRest(clusters [2]*cluster) (idle [2]processorTime) {
+	<-time.After(10 * time.Second) // what was begun before comes to its end
 	begun := time.Now()
-	c.createShares(suite.among)
-	c.available(suite.among)
-	t.Logf("FIGURE %d shares made and available within %s", suite.among, time.Since(begun).Round(time.Millisecond))
-	made, deleted := c.costOfShares()
-	t.Logf("FIGURE processor time of a new share, alone and among %d: %s", suite.among, made.beside(madeAlone))
-	t.Logf("FIGURE processor time of a deleted share, alone and among %d: %s", suite.among, deleted.beside(deletedAlone))
+	for i, c := range clusters {
+		idle[i] = c.processorTime()
+	}
+	<-time.After(time.Minute) // what is done now and then is done each minute
+	for i, c := range clusters {
+		idle[i] = c.processorTime().minus(idle[i]).times(1 / time.Since(begun).Seconds())
+	}
+	return idle
 }
 
 // processorTime is that of the nodes themselves, and of the programs that they have run, such as zfs.
@@ -45,6 +73,8 @@ func (p processorTime) all() time.Duration { return p.nodes + p.tools }
 func (p processorTime) minus(q processorTime) processorTime {
 	return processorTime{p.nodes - q.nodes, p.tools - q.tools}
 }
+
+func (p processorTime) plus(q processorTime) processorTime { return p.minus(q.times(-1)) }
 
 func (p processorTime) times(f float64) processorTime {
 	return processorTime{time.Duration(f * float64(p.nodes)), time.Duration(f * float64(p.tools))}
@@ -60,13 +90,8 @@ func (p processorTime) beside(alone processorTime) string {
 
 // costOfShares makes two hundred shares and deletes them, and gives the processor time of one
 // for each, beyond what the cluster uses when nothing happens.
-func (c *cluster) costOfShares() (made, deleted processorTime) {
+func (c *cluster) costOfShares(idle processorTime) (made, deleted processorTime) {
 	c.t.Helper()
-	const rest = time.Minute       // what is done now and then is done each minute
-	<-time.After(10 * time.Second) // what was begun before comes to its end
-	start, begun := c.processorTime(), time.Now()
-	<-time.After(rest)
-	idle := c.processorTime().minus(start).times(1 / time.Since(begun).Seconds())
 	shares := make([]*tarnv1.Share, 200)
 	cost := func(work func()) processorTime {
 		start, begun := c.processorTime(), time.Now()
