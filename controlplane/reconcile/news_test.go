@@ -31,6 +31,7 @@ func TestNewsNameWhatHasChanged(t *testing.T) {
 	w.hosts["a"].act()
 	expect("a report", map[string]bool{"s": true})
 
+	w.run(time.Second)
 	w.addReplica("s", "b")
 	w.run(time.Minute)
 	if res := w.promote("s", "b", "op", tarnv1.PromotionMode_PROMOTION_MODE_PLANNED, 0); res.Err != nil {
