@@ -285,6 +285,25 @@ func TestSilentLeaderIsNotWaitedForAgainDuringAnElection(t *testing.T) {
 	}
 }
 
+func TestSilentNodeIsAskedAgainIfNoOtherAnswers(t *testing.T) {
+	c := newCluster(t)
+	release := make(chan struct{})
+	defer close(release)
+	var stalled atomic.Bool
+	leader := c.node(func(int) error {
+		if !stalled.Swap(true) {
+			<-release
+		}
+		return nil
+	})
+	other := c.node(func(int) error { return connect.NewError(connect.CodeUnavailable, errors.New("stopping")) })
+	cl := c.client(client.Config{Addresses: []string{leader.addr, other.addr}, Attempt: 2 * time.Second})
+	_, err := cl.Shares.CreateShare(t.Context(), &tarnv1.CreateShareRequest{})
+	if asked := len(other.seen()); err != nil || asked > 1 {
+		t.Errorf("the other node was asked %d times: %v", asked, err)
+	}
+}
+
 func TestGivesUpWithTheReason(t *testing.T) {
 	c := newCluster(t)
 	n := c.node(func(int) error { return connect.NewError(connect.CodeUnavailable, errors.New("no leader yet")) })

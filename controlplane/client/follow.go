@@ -22,6 +22,8 @@ import (
 const (
 	firstPause = 50 * time.Millisecond
 	longPause  = 2 * time.Second
+	// electionPause is the longest while a leader is elected: leases run out meanwhile.
+	electionPause = 400 * time.Millisecond
 )
 
 // follower is the interceptor that finds the leader and repeats what may be repeated.
@@ -86,8 +88,9 @@ type call struct {
 	began   time.Time
 	refused map[string]string // by address: why it took no connection
 	// silent is the address that last did not answer, and silentAt when that was known.
-	silent   string
-	silentAt time.Time
+	silent    string
+	silentAt  time.Time
+	notLeader bool // the last answer came from a node that does not lead
 }
 
 func (c *call) run(ctx context.Context) (connect.AnyResponse, error) {
@@ -118,14 +121,19 @@ func (c *call) run(ctx context.Context) (connect.AnyResponse, error) {
 		if !sleep(ctx, pause/2+rand.N(pause/2+1)) {
 			return nil, err
 		}
-		pause = min(2*pause, longPause)
+		if pause = min(2*pause, longPause); c.electing() {
+			pause = min(pause, electionPause)
+		}
 	}
 }
 
-// likely returns the address to try. One that has just been silent is passed over: the others
-// may elect a leader while the call would wait for it again.
+// electing reports that a node has just been silent, and that another has no leader to offer.
+func (c *call) electing() bool { return c.notLeader && time.Since(c.silentAt) < c.limit }
+
+// likely returns the address to try. During an election the silent one is passed over: the
+// others may have a leader while the call would still wait for it.
 func (c *call) likely() string {
-	if time.Since(c.silentAt) < c.limit {
+	if c.electing() {
 		c.nodes.leave(c.silent, c.anyNode)
 	}
 	return c.nodes.current(c.anyNode)
@@ -156,6 +164,7 @@ func (c *call) once(ctx context.Context, address string) (connect.AnyResponse, e
 	res, err := c.next(withTarget(limited, address), c.req)
 	c.learn(res, err)
 	c.dialled(address, err)
+	_, c.notLeader = Detail[*tarnv1.NotLeader](err)
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
 		// Only this attempt ran out of time: nobody knows whether it took effect.
 		c.silent, c.silentAt = address, time.Now()
