@@ -30,12 +30,15 @@ func TestChangeAmongMany(t *testing.T) {
 	t.Logf("FIGURE %d shares made and available within %s", suite.among, time.Since(begun).Round(time.Millisecond))
 	clusters := [2]*cluster{empty, full}
 	idle := atRest(clusters)
-	const turns = 8
+	turns := 8
+	if suite.storage == "zfs" {
+		turns = 2 // of some minutes each
+	}
 	var made, deleted [2]processorTime
 	for range turns {
 		for i, c := range clusters {
 			m, d := c.costOfShares(idle[i])
-			made[i], deleted[i] = made[i].plus(m.times(1.0/turns)), deleted[i].plus(d.times(1.0/turns))
+			made[i], deleted[i] = made[i].plus(m.times(1/float64(turns))), deleted[i].plus(d.times(1/float64(turns)))
 		}
 	}
 	t.Logf("FIGURE processor time of a new share, alone and among %d: %s", suite.among, made[1].beside(made[0]))
