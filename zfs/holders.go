@@ -56,7 +56,11 @@ func NewUsers() *Users {
 
 // rest keeps looks twice their own length apart. When many shares move, they would otherwise
 // follow each other without a pause and take a whole processor.
-func (u *Users) rest(most time.Duration) { time.Sleep(time.Until(u.ended.Add(2 * most / gatherRuns))) }
+func (u *Users) rest(most time.Duration) {
+	if left := time.Until(u.ended.Add(2 * most / gatherRuns)); left > 0 {
+		<-time.After(left)
+	}
+}
 
 // Of names the users of what is mounted at a mountpoint: processes, as "pid 7 (comm)", and
 // what is mounted in it. The only error is that of ctx.
