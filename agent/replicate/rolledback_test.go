@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -68,6 +70,12 @@ func TestRolledBackPrimaryShrinksNoCopy(t *testing.T) {
 		text, err := b.fs.Read(b.dataset())
 		return err == nil && text == "kept\nlater\n" && inSync(a, b)()
 	})
+	// A pull that the death cuts off is repeated, and any pull puts the copy aside at once.
+	as, bs = proto.CloneOf(as), proto.CloneOf(bs)
+	as.Peers[0].ResyncGeneration, bs.ResyncGeneration = 1, 1
+	a.assign(as)
+	b.assign(bs)
+	c.until("the copy wants no pull", b.resynced(1))
 	a.kill()
 	rollBack(t, a, zfs.GUID(base))
 	a.start()

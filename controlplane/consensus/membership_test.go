@@ -253,12 +253,14 @@ func TestConsentIsForOneSetForEver(t *testing.T) {
 func TestFoundingAmongTooMany(t *testing.T) {
 	c := &cluster{t: t}
 	for i := range 5 {
-		c.add(func(cfg *Config) {
+		m := c.add(func(cfg *Config) {
 			cfg.BootstrapExpect = 3
 			if i > 0 {
 				cfg.Join = []string{c.members[rand.N(i)].addr}
 			}
 		})
+		// The first knows nobody. It would stay alone if the others founded before it answered.
+		eventually(t, "running", func() bool { return m.node.raft.Load() != nil })
 	}
 	eventually(t, "everyone is a voter of the same cluster", func() bool {
 		for _, m := range c.members {
