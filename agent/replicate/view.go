@@ -83,7 +83,7 @@ func (a ahead) problem(seen stream.Seen) *tarnv1.ReplicaError {
 	return &tarnv1.ReplicaError{
 		Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK, Since: timestamppb.New(a.since), Retrying: true,
 		Message: fmt.Sprintf("follow: the primary is at snapshot %s, and this copy has newer ones, up to %s: somebody has rolled the primary back, or destroyed its snapshots "+
-			"(the copy stays as it is until the primary is written again, then what only the copy has is put aside; to go back to it, promote this replica before)", a.source, a.head),
+			"(what only the copy has is put aside at the next write to the primary, resync, or restart of this agent; to go back to it, promote this replica before)", a.source, a.head),
 	}
 }
 

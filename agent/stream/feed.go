@@ -120,7 +120,7 @@ func (fo *Following) Stop() {
 }
 
 // Seen is the last word of the source; ok is false when there is none, or when
-// the source stopped serving this replica.
+// the source stopped serving this replica. A source with many replicas says that up to 3 s late.
 func (fo *Following) Seen() (s Seen, ok bool) {
 	fo.feed.mu.Lock()
 	defer fo.feed.mu.Unlock()
