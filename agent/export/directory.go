@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"strings"
-	"sync"
 
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -24,9 +23,7 @@ type DirectoryConfig struct {
 // the users of this machine. Safe for concurrent use.
 type Directory struct {
 	config DirectoryConfig
-
-	mu    sync.Mutex
-	table *table
+	table  *sharedTable
 }
 
 // NewDirectory reads the table, if there is one.
@@ -38,7 +35,7 @@ func NewDirectory(config DirectoryConfig) (*Directory, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Directory{config: config, table: table}, nil
+	return &Directory{config: config, table: &sharedTable{table: table}}, nil
 }
 
 // Apply puts the whole rule set of a mountpoint in force and returns where clients
@@ -52,9 +49,7 @@ func (d *Directory) Apply(ctx context.Context, mountpoint string, want *tarnv1.E
 	if err != nil {
 		return nil, nil, err
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if err := d.table.put(export); err != nil {
+	if err := d.table.edit(func() error { return d.table.put(export) }, nil); err != nil {
 		return nil, nil, fmt.Errorf("export %s: %w", mountpoint, err)
 	}
 	return reported(d.config.Host, mountpoint, nil), refused, nil
@@ -65,20 +60,14 @@ func (d *Directory) Remove(ctx context.Context, mountpoint string) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if err := d.table.remove(mountpoint); err != nil {
+	if err := d.table.edit(func() error { return d.table.remove(mountpoint) }, nil); err != nil {
 		return fmt.Errorf("remove export %s: %w", mountpoint, err)
 	}
 	return nil
 }
 
 // List returns all exports by mountpoint.
-func (d *Directory) List(context.Context) ([]Export, error) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.table.list(), nil
-}
+func (d *Directory) List(context.Context) ([]Export, error) { return d.table.exports(), nil }
 
 // Run returns when ctx ends: a table needs nobody to serve it.
 func (d *Directory) Run(ctx context.Context) error {

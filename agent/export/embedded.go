@@ -11,7 +11,6 @@ import (
 	"net/netip"
 	"os"
 	"strconv"
-	"sync"
 
 	"github.com/google/uuid"
 	"golang.org/x/sync/errgroup"
@@ -54,9 +53,7 @@ type Embedded struct {
 	config EmbeddedConfig
 	server *nfs3.Server
 	open   chan struct{} // closed when the ports of a Namespace are
-
-	mu    sync.Mutex
-	table *table
+	table  *sharedTable
 }
 
 // NewEmbedded reads the table, if there is one. Nothing is served before it is
@@ -77,7 +74,7 @@ func NewEmbedded(config EmbeddedConfig) (*Embedded, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Embedded{config: config, server: server, table: table, open: make(chan struct{})}, nil
+	return &Embedded{config: config, server: server, table: &sharedTable{table: table}, open: make(chan struct{})}, nil
 }
 
 const handleKeyBytes = 32
@@ -138,9 +135,7 @@ func (e *Embedded) Apply(ctx context.Context, mountpoint string, want *tarnv1.Ex
 	if err != nil {
 		return nil, nil, err
 	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if err := e.apply(export); err != nil {
+	if err := e.table.edit(func() error { return e.enter(export) }, func() error { return e.serve(export) }); err != nil {
 		return nil, nil, fmt.Errorf("export %s: %w", mountpoint, err)
 	}
 	return reported(e.config.Host, export.path(), new(embeddedMount(e.port()))), refused, nil
@@ -156,15 +151,16 @@ func (e *Embedded) port() string {
 	return port
 }
 
-func (e *Embedded) apply(export Export) error {
+func (e *Embedded) enter(export Export) error {
 	if err := errors.Join(checkFSID(export.FSID), e.displace(export), e.table.taken(export)); err != nil {
 		return err
 	}
+	return e.table.put(export)
+}
+
+func (e *Embedded) serve(export Export) error {
 	id, err := uuid.Parse(export.FSID)
 	if err != nil {
-		return err
-	}
-	if err := e.table.put(export); err != nil {
 		return err
 	}
 	_, below := mountedAt(export.Mountpoint)
@@ -196,14 +192,13 @@ func (e *Embedded) displace(export Export) error {
 // request is running in it and no file of it is open here.
 func (e *Embedded) Remove(ctx context.Context, mountpoint string) error {
 	// A request may wait for its file system, for ever: nobody else is to wait for that.
-	e.mu.Lock()
+	e.table.mu.Lock()
 	puts := e.table.puts[mountpoint]
-	e.mu.Unlock()
+	_, recorded := e.table.at(mountpoint)
+	e.table.mu.Unlock()
 	err := e.server.Unexport(ctx, mountpoint)
-	if err == nil {
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		err = e.table.removeSince(mountpoint, puts)
+	if err == nil && recorded {
+		err = e.table.edit(func() error { return e.table.removeSince(mountpoint, puts) }, nil)
 	}
 	if err != nil {
 		return fmt.Errorf("remove export %s: %w", mountpoint, err)
@@ -212,8 +207,4 @@ func (e *Embedded) Remove(ctx context.Context, mountpoint string) error {
 }
 
 // List returns all exports by mountpoint.
-func (e *Embedded) List(context.Context) ([]Export, error) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.table.list(), nil
-}
+func (e *Embedded) List(context.Context) ([]Export, error) { return e.table.exports(), nil }

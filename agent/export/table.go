@@ -118,6 +118,8 @@ type table struct {
 	rows []*row            // by mountpoint
 	text []byte            // what was last written, for the next one to write into
 	puts map[string]uint64 // how often a mountpoint was put, see removeSince
+	// staging says that changes stay in memory, since a sharedTable writes many at once.
+	staging bool
 }
 
 // row is an export and its text in the file: a change writes the others' again and
@@ -195,10 +197,10 @@ func (t *table) taken(e Export) error {
 // change writes a changed copy, reads it back, and only then believes it.
 func (t *table) change(put []Export, gone []string) error {
 	next, err := t.with(put, gone)
-	if err != nil {
-		return err
+	if err == nil && !t.staging {
+		err = t.write(next)
 	}
-	if err := t.write(next); err != nil {
+	if err != nil {
 		return err
 	}
 	t.rows = next

@@ -1,0 +1,79 @@
+package export
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"sync"
+	"testing"
+	"testing/synctest"
+)
+
+var errRefused = errors.New("refused")
+
+// tableOfOne has just been written, and rests.
+func tableOfOne(t *testing.T) *sharedTable {
+	t.Helper()
+	empty, err := openTable(filepath.Join(t.TempDir(), "exports.json"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &sharedTable{table: empty}
+	if err := s.edit(func() error { return s.put(Export{Mountpoint: "/first"}) }, nil); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// putTogether makes ten edits at the same time. The first of them is refused.
+func putTogether(s *sharedTable, enforce func() error) []error {
+	errs := make([]error, 10)
+	var all sync.WaitGroup
+	for i := range errs {
+		all.Go(func() {
+			errs[i] = s.edit(func() error {
+				if i == 0 {
+					return errRefused
+				}
+				return s.put(Export{Mountpoint: fmt.Sprint("/", i)})
+			}, enforce)
+		})
+	}
+	all.Wait()
+	return errs
+}
+
+func TestEditsShareOneWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, enforced := tableOfOne(t), 0
+		errs := putTogether(s, func() error {
+			enforced++
+			if stored, err := readTable(s.file); err != nil || len(stored) != 10 {
+				t.Errorf("an edit is enforced with %d exports on disk, want all 10: %v", len(stored), err)
+			}
+			return nil
+		})
+		if !errors.Is(errs[0], errRefused) || errors.Join(errs[1:]...) != nil || enforced != 9 {
+			t.Errorf("%d edits were enforced, want 9 and one refusal: %v", enforced, errs)
+		}
+	})
+}
+
+func TestFailedWriteUndoesItsEdits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := tableOfOne(t)
+		if err := os.RemoveAll(filepath.Dir(s.file)); err != nil {
+			t.Fatal(err)
+		}
+		errs := putTogether(s, func() error { t.Error("an edit is enforced that is not on disk"); return nil })
+		for _, err := range errs[1:] {
+			if !errors.Is(err, os.ErrNotExist) {
+				t.Errorf("an edit ended with %v", err)
+			}
+		}
+		if left := s.exports(); len(left) != 1 {
+			t.Errorf("the table has %v", left)
+		}
+	})
+}
