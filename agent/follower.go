@@ -76,7 +76,7 @@ func (f *follower) begin(ctx context.Context, patience time.Duration) error {
 			defer close(done)
 			f.log.Warn("the control plane does not answer; what this host may write is served without it", "replicas", len(resumed))
 			f.lease.follow(resumed)
-			f.workers.apply(assigned.Set{Assignments: resumed})
+			f.workers.apply(assigned.Change{After: resumed, Whole: true})
 		})
 		defer func() {
 			if !late.Stop() {
@@ -113,28 +113,27 @@ func (f *follower) poll(ctx context.Context, changes bool) error {
 	if resp.GetUnchanged() {
 		return nil
 	}
-	next, err := f.assigned.After(resp)
+	change, err := f.assigned.Take(resp)
 	if err != nil {
 		return err
 	}
 	begun := time.Now()
-	f.assign(next, resp.GetPurges())
+	f.assign(change, resp.GetPurges())
 	return wait(ctx, min(gatherFactor*time.Since(begun), gatherMost))
 }
 
 // assign makes what runs here equal to the whole set of assignments. Rights that
 // are over end before anything else changes.
-func (f *follower) assign(set assigned.Set, purges []*tarnv1.PurgeOrder) {
-	f.log.Debug("assignments", "revision", set.Revision, "replicas", len(set.Assignments))
-	f.assigned = set
-	if c := set.Change; c != nil {
-		f.lease.Change(f.lease.wanted(c.Before), f.lease.wanted(c.After))
+func (f *follower) assign(c assigned.Change, purges []*tarnv1.PurgeOrder) {
+	f.log.Debug("assignments", "revision", c.Revision, "replicas", f.assigned.Shares())
+	if c.Whole {
+		f.lease.follow(c.After)
 	} else {
-		f.lease.follow(set.Assignments)
+		f.lease.Change(f.lease.wanted(c.Before), f.lease.wanted(c.After))
 	}
-	f.reports.expect(set)
+	f.reports.expect(c)
 	f.purges.Want(purges)
-	f.workers.apply(set)
+	f.workers.apply(c)
 	f.lease.saved.changed.send()
-	f.held.assigned(len(set.Assignments))
+	f.held.assigned(f.assigned.Shares())
 }

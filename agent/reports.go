@@ -81,12 +81,11 @@ func (r *reports) past(id string) *history {
 }
 
 // expect says which replicas a full report has to cover.
-func (r *reports) expect(set assigned.Set) {
+func (r *reports) expect(change assigned.Change) {
 	r.mu.Lock()
-	r.revision = set.Revision
-	change := set.Change
-	if change == nil {
-		r.expected, change = map[string]bool{}, &assigned.Change{After: set.Assignments}
+	r.revision = change.Revision
+	if change.Whole {
+		clear(r.expected)
 	}
 	for _, a := range change.Before {
 		delete(r.expected, a.GetReplicaId())

@@ -77,11 +77,10 @@ func (w *workers) wait() {
 }
 
 // apply starts, informs and stops workers so that exactly the assigned ones run. It
-// waits for none: one that leaves may take minutes to stop. It must get every set, in their order.
-func (w *workers) apply(set assigned.Set) {
-	change := set.Change
-	if change == nil {
-		change = &assigned.Change{Before: w.assignments(), After: set.Assignments}
+// waits for none: one that leaves may take minutes to stop. It must get every change, in their order.
+func (w *workers) apply(change assigned.Change) {
+	if change.Whole {
+		change.Before = w.assignments()
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -105,7 +104,7 @@ func (w *workers) apply(set assigned.Set) {
 			w.units[a.GetReplicaId()] = w.launch(a)
 		}
 	}
-	w.revision.Store(set.Revision)
+	w.revision.Store(change.Revision)
 	w.changed.send()
 }
 

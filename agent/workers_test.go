@@ -50,7 +50,7 @@ func TestAssignmentsDoNotWaitForWorkers(t *testing.T) {
 				left = append(left, a.GetReplicaId()+" on "+a.GetPool())
 			},
 		}
-		apply := func(assignments ...*tarnv1.Assignment) { w.apply(assigned.Set{Assignments: assignments}) }
+		apply := func(assignments ...*tarnv1.Assignment) { w.apply(assigned.Change{Whole: true, After: assignments}) }
 		w.begin(t.Context())
 		apply(&tarnv1.Assignment{ReplicaId: "one", Pool: "slow"})
 		synctest.Wait()

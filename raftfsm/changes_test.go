@@ -2,6 +2,7 @@ package raftfsm_test
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"testing"
 
@@ -24,13 +25,14 @@ func TestChangesMakeTheWholeSet(t *testing.T) {
 		views := []*raftfsm.View{machine.View()}
 		host := rapid.SampledFrom([]string{"h1", "h2"}).Draw(t, "host")
 		var have assigned.Set
+		told := map[string]*tarnv1.Assignment{} // by replica, as the changes say
 		var late []*tarnv1.AssignmentsResponse
 		take := func(answer *tarnv1.AssignmentsResponse) bool {
 			if answer.GetRevision() <= have.Revision {
 				return false
 			}
-			next, err := have.After(answer)
-			have = next
+			change, err := have.Take(answer)
+			follow(told, change)
 			return err == nil
 		}
 		ask := func(v *raftfsm.View) {
@@ -48,7 +50,7 @@ func TestChangesMakeTheWholeSet(t *testing.T) {
 			if answer.GetChangesSince() != 0 {
 				taken++
 			}
-			same(t, v, host, have)
+			same(t, v, host, have, told)
 		}
 		for range rapid.IntRange(1, 40).Draw(t, "steps") {
 			switch rapid.IntRange(0, 9).Draw(t, "step") {
@@ -72,10 +74,22 @@ func TestChangesMakeTheWholeSet(t *testing.T) {
 	}
 }
 
+func follow(told map[string]*tarnv1.Assignment, change assigned.Change) {
+	if change.Whole {
+		clear(told)
+	}
+	for _, a := range change.Before {
+		delete(told, a.GetReplicaId())
+	}
+	for _, a := range change.After {
+		told[a.GetReplicaId()] = a
+	}
+}
+
 // same compares what a host has with all that a state assigns to it.
-func same(t *rapid.T, v *raftfsm.View, host string, have assigned.Set) {
+func same(t *rapid.T, v *raftfsm.View, host string, have assigned.Set, told map[string]*tarnv1.Assignment) {
 	want, revision := assignment.ForHost(v, host)
-	got := slices.SortedFunc(slices.Values(have.Assignments), func(a, b *tarnv1.Assignment) int { return cmp.Compare(a.GetReplicaId(), b.GetReplicaId()) })
+	got := slices.SortedFunc(maps.Values(told), func(a, b *tarnv1.Assignment) int { return cmp.Compare(a.GetReplicaId(), b.GetReplicaId()) })
 	if have.Revision != revision || len(got) != len(want) {
 		t.Fatalf("%d assignments at revision %d, want %d at %d", len(got), have.Revision, len(want), revision)
 	}

@@ -62,7 +62,7 @@ func (v *View) HostChanges(hostID string, since uint64) (shares []string, known 
 	}
 	for _, c := range w.recent {
 		if c.revision > since {
-			shares = append(shares, c.share)
+			shares = append(shares, c.shares...)
 		}
 	}
 	slices.Sort(shares)

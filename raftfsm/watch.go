@@ -18,25 +18,28 @@ type hostWatch struct {
 	since  uint64
 }
 
-// concern is a share for which a host's assignments may have changed at a revision.
+// concern is the shares for which a host's assignments may have changed at a revision.
 type concern struct {
 	revision uint64
-	share    string
+	shares   []string
 }
 
-// maxRecent bounds hostWatch.recent. Who needs more takes the whole set.
-const maxRecent = 128
+// Bounds of hostWatch.recent. Who needs more takes the whole set.
+const (
+	maxRecent       = 128
+	maxRecentShares = 4096
+)
 
 // next is the watch after a change at a revision that concerns shares.
 func (w *hostWatch) next(revision uint64, shares map[string]struct{}) *hostWatch {
 	n := &hostWatch{host: w.host, revision: revision, changed: make(chan struct{}), since: w.since}
-	n.recent = slices.Clip(w.recent) // earlier states have it, too
-	for _, id := range slices.Sorted(maps.Keys(shares)) {
-		n.recent = append(n.recent, concern{revision, id})
-	}
-	if over := len(n.recent) - maxRecent; over > 0 {
-		n.since = n.recent[over-1].revision
-		n.recent = n.recent[over:]
+	n.recent = append(slices.Clip(w.recent), concern{revision, slices.Sorted(maps.Keys(shares))}) // earlier states have it, too
+	kept := 0
+	for i, c := range slices.Backward(n.recent) {
+		if kept += len(c.shares); kept > maxRecentShares || len(n.recent)-i > maxRecent {
+			n.since, n.recent = c.revision, n.recent[i+1:]
+			break
+		}
 	}
 	return n
 }

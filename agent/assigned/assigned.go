@@ -4,47 +4,45 @@ package assigned
 
 import (
 	"fmt"
-	"slices"
 
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Set is all that is assigned to a host as of a revision. Neither a set nor the assignments
-// in it are ever changed.
+// Set is all that is assigned to a host as of a revision. The zero value has nothing. The
+// assignments in it are never changed.
 type Set struct {
-	Revision    uint64
-	Assignments []*tarnv1.Assignment
-	// Change leads from the set before to this one. It is nil if the set came whole.
-	Change *Change
+	Revision uint64
+	byShare  map[string][]*tarnv1.Assignment
 }
 
-// Change is the assignments of some shares, before and after.
+// Change leads from one set to the next. It has the assignments of some shares, before and after.
 type Change struct {
+	Revision      uint64
 	Before, After []*tarnv1.Assignment
+	// Whole says that After is the whole set. Before is empty then.
+	Whole bool
 }
 
-// After returns the set that an answer tells of: it has the whole of it, or what has
-// changed since s. Changes of another set are an error; the whole set helps then.
-func (s Set) After(answer *tarnv1.AssignmentsResponse) (Set, error) {
-	next := Set{Revision: answer.GetRevision(), Assignments: answer.GetAssignments()}
-	if answer.GetChangesSince() == 0 {
-		return next, nil
+// Take makes s the set that an answer tells of: it has the whole of it, or what has changed since
+// s. Changes of another set are an error, and leave s as it is. The whole set helps then.
+func (s *Set) Take(answer *tarnv1.AssignmentsResponse) (Change, error) {
+	c := Change{Revision: answer.GetRevision(), After: answer.GetAssignments(), Whole: answer.GetChangesSince() == 0}
+	switch {
+	case c.Whole:
+		s.byShare = make(map[string][]*tarnv1.Assignment, len(c.After))
+	case answer.GetChangesSince() != s.Revision:
+		return Change{}, fmt.Errorf("assignments have changed since revision %d, and those of revision %d are here", answer.GetChangesSince(), s.Revision)
 	}
-	if answer.GetChangesSince() != s.Revision {
-		return s, fmt.Errorf("assignments have changed since revision %d, and those of revision %d are here", answer.GetChangesSince(), s.Revision)
-	}
-	changed := make(map[string]bool, len(answer.GetChangedShares()))
 	for _, id := range answer.GetChangedShares() {
-		changed[id] = true
+		c.Before = append(c.Before, s.byShare[id]...)
+		delete(s.byShare, id)
 	}
-	next.Change = &Change{After: answer.GetAssignments()}
-	next.Assignments = slices.Grow(next.Assignments, len(s.Assignments))
-	for _, a := range s.Assignments {
-		if changed[a.GetShareId()] {
-			next.Change.Before = append(next.Change.Before, a)
-		} else {
-			next.Assignments = append(next.Assignments, a)
-		}
+	for _, a := range c.After {
+		s.byShare[a.GetShareId()] = append(s.byShare[a.GetShareId()], a)
 	}
-	return next, nil
+	s.Revision = c.Revision
+	return c, nil
 }
+
+// Shares counts the shares that have a replica in the set.
+func (s *Set) Shares() int { return len(s.byShare) }

@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -15,6 +16,8 @@ type Holder struct {
 	margin time.Duration
 	wanted map[string]Share // by replica
 	grants map[string]grant // by replica
+	// targets counts the wanted shares of each.
+	targets map[Target]int
 	// beat is when Look was last called; grants of requests sent before fresh are void.
 	beat, fresh time.Duration
 	released    bool
@@ -45,7 +48,7 @@ type Asked struct {
 // NewHolder returns a holder of nothing. margin is the time before the end of a lease at
 // which its holder has to have stopped by itself.
 func NewHolder(margin time.Duration) *Holder {
-	return &Holder{margin: margin, wanted: map[string]Share{}, grants: map[string]grant{}}
+	return &Holder{margin: margin, wanted: map[string]Share{}, grants: map[string]grant{}, targets: map[Target]int{}}
 }
 
 // Want replaces the set of wanted shares; what is not in it as it was granted is not
@@ -58,6 +61,10 @@ func (h *Holder) Want(shares []Share) (news bool) {
 	}
 	news = news || len(h.wanted) == 0 && len(next) > 0
 	h.wanted = next
+	clear(h.targets)
+	for _, s := range next {
+		h.targets[s.Target]++
+	}
 	for id, g := range h.grants {
 		if next[id] != g.share {
 			h.end(g)
@@ -70,10 +77,12 @@ func (h *Holder) Want(shares []Share) (news bool) {
 func (h *Holder) Change(before, after []Share) (news bool) {
 	news = slices.ContainsFunc(after, func(s Share) bool { return h.wanted[s.ReplicaID] != s })
 	for _, s := range before {
-		delete(h.wanted, s.ReplicaID)
+		h.unwant(s.ReplicaID)
 	}
 	for _, s := range after {
+		h.unwant(s.ReplicaID)
 		h.wanted[s.ReplicaID] = s
+		h.targets[s.Target]++
 	}
 	for _, s := range slices.Concat(before, after) {
 		if g, ok := h.grants[s.ReplicaID]; ok && h.wanted[s.ReplicaID] != g.share {
@@ -83,23 +92,23 @@ func (h *Holder) Change(before, after []Share) (news bool) {
 	return news
 }
 
-// wants reports that the target belongs to a wanted share.
-func (h *Holder) wants(target Target) bool {
-	for _, s := range h.wanted {
-		if s.Target == target && !h.released {
-			return true
-		}
+func (h *Holder) unwant(replicaID string) {
+	s, ok := h.wanted[replicaID]
+	if !ok {
+		return
 	}
-	return false
+	delete(h.wanted, replicaID)
+	if h.targets[s.Target]--; h.targets[s.Target] == 0 {
+		delete(h.targets, s.Target)
+	}
 }
+
+// wants reports that the target belongs to a wanted share.
+func (h *Holder) wants(target Target) bool { return h.targets[target] > 0 && !h.released }
 
 // Ask notes what is wanted now, before a request for it leaves.
 func (h *Holder) Ask(nonce uint64, now time.Duration) Asked {
-	asked := Asked{Nonce: nonce, Shares: make(map[string]Share, len(h.wanted)), Sent: now}
-	for id, s := range h.wanted {
-		asked.Shares[id] = s
-	}
-	return asked
+	return Asked{Nonce: nonce, Shares: maps.Clone(h.wanted), Sent: now}
 }
 
 // Judge says which shares an answer grants and until when: those that were asked for,

@@ -97,6 +97,7 @@ type Keeper struct {
 	mu      sync.Mutex
 	holder  *Holder
 	held    map[string]bool          // as last announced
+	lacking map[string]Share         // wanted and not held, as last announced
 	changed map[string]chan struct{} // who waits for a replica to be gained or lost
 	nonce   uint64
 	heard   bool   // Want has been called: the leader knows the session
@@ -132,6 +133,7 @@ func NewKeeper(config Config) (*Keeper, error) {
 		kick:    make(chan struct{}, 1),
 		holder:  NewHolder(config.Margin),
 		held:    map[string]bool{},
+		lacking: map[string]Share{},
 		changed: map[string]chan struct{}{},
 	}, nil
 }
@@ -143,7 +145,9 @@ func (k *Keeper) Want(shares []Share) {
 	k.mu.Lock()
 	news := k.holder.Want(shares)
 	k.heard = true
+	clear(k.lacking)
 	k.announce()
+	k.announceOf(maps.Keys(k.holder.wanted))
 	for id := range k.changed {
 		if _, wanted := k.holder.wanted[id]; !wanted {
 			delete(k.changed, id)
@@ -302,7 +306,9 @@ func (k *Keeper) announceOf(replicas iter.Seq[string]) {
 	now, gained, lost := k.config.Clock(), 0, 0
 	for id := range replicas {
 		g, ok := k.holder.grants[id]
-		switch held := ok && k.holder.valid(g, now); {
+		held := ok && k.holder.valid(g, now)
+		k.noteLack(id, held)
+		switch {
 		case held == k.held[id]:
 			continue
 		case held:
@@ -316,6 +322,14 @@ func (k *Keeper) announceOf(replicas iter.Seq[string]) {
 	}
 	if gained > 0 || lost > 0 {
 		k.config.Moved(gained, lost)
+	}
+}
+
+func (k *Keeper) noteLack(id string, held bool) {
+	if s, wanted := k.holder.wanted[id]; wanted && !held {
+		k.lacking[id] = s
+	} else {
+		delete(k.lacking, id)
 	}
 }
 

@@ -480,7 +480,8 @@ func TestChangeIsWantForAPart(t *testing.T) {
 			for _, id := range ids {
 				epochs[id] = rapid.Uint64Range(0, 2).Draw(t, "epoch")
 			}
-			if whole.Want(of(all)) != parts.Change(before, of(ids)) || !maps.Equal(whole.wanted, parts.wanted) || !maps.Equal(whole.grants, parts.grants) {
+			if whole.Want(of(all)) != parts.Change(before, of(ids)) || !maps.Equal(whole.wanted, parts.wanted) ||
+				!maps.Equal(whole.targets, parts.targets) || !maps.Equal(whole.grants, parts.grants) {
 				t.Fatalf("whole %+v, by parts %+v", whole, parts)
 			}
 			granted := of(rapid.SliceOf(rapid.SampledFrom(all)).Draw(t, "granted"))

@@ -138,11 +138,10 @@ func (k *Keeper) request(all bool) (asked Asked, token []byte, ok bool) {
 		return Asked{}, nil, false
 	}
 	k.nonce++
-	asked = k.holder.Ask(k.nonce, k.config.Clock())
-	if !all {
-		maps.DeleteFunc(asked.Shares, func(id string, s Share) bool { return k.holder.Held(s.ShareID, id, s.Epoch, asked.Sent) })
+	if all {
+		return k.holder.Ask(k.nonce, k.config.Clock()), k.token, true
 	}
-	return asked, k.token, true
+	return Asked{Nonce: k.nonce, Shares: maps.Clone(k.lacking), Sent: k.config.Clock()}, k.token, true
 }
 
 func (k *Keeper) message(asked Asked, token []byte) *tarnv1.RenewLeaseRequest {
