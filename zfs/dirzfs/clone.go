@@ -27,6 +27,7 @@ func (h *Host) Clone(ctx context.Context, snapshot, name string, props map[strin
 				return err
 			}
 			ds.Origin = s.TXG
+			p.origins.Store(s.TXG, nil)
 			return m.want(ds, s.Root, false)
 		})
 	})

@@ -192,6 +192,7 @@ func (p *pool) recover() error {
 		}
 		list, err := m.below(p.name)
 		for _, ds := range list {
+			p.origins.Store(ds.Origin, nil)
 			part, err := m.partial(ds.GUID)
 			if err != nil {
 				return err

@@ -37,7 +37,7 @@ type datasetRec struct {
 	GUID     zfs.GUID
 	TXG      uint64
 	Creation int64
-	Props    map[string]string `json:",omitempty"`
+	Props    map[string]string `json:",omitempty"` // shared with other readers: clone it before a change
 	Origin   uint64            `json:",omitempty"` // createtxg of the snapshot it was cloned from
 
 	At      tree.Hash `json:",omitzero"`
@@ -155,7 +155,7 @@ func (m meta) dataset(name string) (*datasetRec, error) {
 	if err != nil {
 		return nil, fmt.Errorf("decode record %q: %w", name, err)
 	}
-	d.Name, d.Props = name, maps.Clone(d.Props)
+	d.Name = name
 	return &d, nil
 }
 
@@ -193,14 +193,15 @@ func (m meta) below(root string) ([]*datasetRec, error) {
 	if err != nil {
 		return nil, err
 	}
-	all, err := list(m.tx.Bucket(bucketDataset), []byte(root+"/"), &m.p.datasets, func(d *datasetRec, rest string) {
-		d.Name, d.Props = root+"/"+rest, maps.Clone(d.Props)
-	})
+	all, err := list(m.tx.Bucket(bucketDataset), []byte(root+"/"), &m.p.datasets, func(d *datasetRec, rest string) { d.Name = root + "/" + rest })
 	return append([]*datasetRec{top}, all...), err
 }
 
 // cloneOf names a clone of the snapshot; "" if it has none. Only the records of clones are decoded.
 func (m meta) cloneOf(s *snapRec) (string, error) {
+	if _, may := m.p.origins.Load(s.TXG); !may {
+		return "", nil
+	}
 	c := m.tx.Bucket(bucketDataset).Cursor()
 	for name, data := c.First(); name != nil; name, data = c.Next() {
 		if !bytes.Contains(data, []byte("Origin")) {

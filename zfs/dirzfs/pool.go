@@ -35,12 +35,14 @@ type pool struct {
 	// window is how many bytes a receive holds between two commits.
 	window int64
 
-	heads  sync.Map // GUID -> *sync.Mutex of the dataset's files
-	uses   useTable
-	quiet  *quietTable
-	serial atomic.Int64 // of temporary files
-	mounts sync.Mutex   // checks that mounts do not nest
-	users  *zfs.Users
+	heads sync.Map // GUID -> *sync.Mutex of the dataset's files
+	uses  useTable
+	// origins has the createtxg of each snapshot that may have a clone.
+	origins sync.Map
+	quiet   *quietTable
+	serial  atomic.Int64 // of temporary files
+	mounts  sync.Mutex   // checks that mounts do not nest
+	users   *zfs.Users
 
 	datasets  decoded[datasetRec]
 	snapshots decoded[snapRec]

@@ -180,6 +180,7 @@ func (h *Host) changeProperties(ctx context.Context, op, name string, change fun
 		if err != nil {
 			return err
 		}
+		list[0].Props = maps.Clone(list[0].Props)
 		if err := p.update(func(m meta) error { return cmp.Or(change(m, list[0]), m.putDataset(list[0])) }); err != nil {
 			return err
 		}

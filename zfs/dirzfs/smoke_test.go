@@ -87,3 +87,15 @@ func TestSmoke(t *testing.T) {
 	ok(t, err)
 	t.Logf("%+v", v)
 }
+
+func TestOriginOfACloneStaysAfterARestart(t *testing.T) {
+	pool, ctx := dirzfs.Pool{Name: "tank", Dir: t.TempDir()}, t.Context()
+	h := open(t, pool)
+	ok(t, h.Create(ctx, "tank/a", nil, false))
+	ok(t, h.Snapshot(ctx, "tank/a@s"))
+	ok(t, h.Clone(ctx, "tank/a@s", "tank/b", nil))
+	ok(t, h.Close())
+	if err := open(t, pool).DestroySnapshots(ctx, "tank/a", "s"); !errors.Is(err, zfs.ErrHasClones) {
+		t.Errorf("the origin of a clone is destroyed with %v", err)
+	}
+}
