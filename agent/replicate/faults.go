@@ -17,6 +17,9 @@ const (
 	longPause  = 30 * time.Second
 	// shortPause bounds it where the cure comes from a peer that is just behind.
 	shortPause = time.Second
+	// feedPatience is how long a new copy waits to hear of its source's first snapshot. Thousands of
+	// copies that ask again and again would keep the source from taking it.
+	feedPatience = quietFor / 2
 )
 
 // failure is how often one kind of action failed in a row.

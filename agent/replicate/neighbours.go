@@ -124,6 +124,9 @@ func (w *Worker) followSource() {
 	}
 	if seen.GUID != w.s.news {
 		w.s.news = seen.GUID
+		if f := w.failures[doPullStaging]; f != nil && quiet(f.err) {
+			f.until = time.Time{}
+		}
 		_, held := w.s.f.versions.Find(seen.GUID)
 		w.s.wantPull = w.s.wantPull || !held
 	}

@@ -300,6 +300,9 @@ func (w *Worker) failed(k kind, err error) {
 	if latest := f.last.Add(lookAgain); k == doExport && HasEndpoint(w.s.a.GetExports()) && f.until.After(latest) {
 		f.until = latest // clients wait, and nobody says when the network is repaired
 	}
+	if k == doPullStaging && w.follow != nil && w.s.news == 0 && f.normal() {
+		f.until = f.last.Add(feedPatience) // followSource ends the pause
+	}
 	code, sentence := explain(k, err)
 	w.hooks.Error(code)
 	if f.normal() {
