@@ -40,18 +40,20 @@ func page[T any](all iter.Seq[T], keep func(T) bool, at func(T) gate.Cursor, w w
 		}
 		return a.at.Compare(b.at)
 	}
-	var entries []entry
+	limit := cmp.Or(int(w.limit), gate.MaxPage)
+	var entries []entry // the first ones in order, and one more if there is a next page
 	for item := range all {
 		if !keep(item) {
 			continue
 		}
 		total++
-		if e := (entry{at(item), item}); !paged || order(entry{at: start}, e) < 0 {
-			entries = append(entries, e)
+		e := entry{at(item), item}
+		if paged && order(entry{at: start}, e) >= 0 || len(entries) > limit && order(entries[limit], e) < 0 {
+			continue
 		}
+		i, _ := slices.BinarySearchFunc(entries, e, order)
+		entries = slices.Insert(entries[:min(len(entries), limit)], min(i, limit), e)
 	}
-	slices.SortFunc(entries, order)
-	limit := cmp.Or(int(w.limit), gate.MaxPage)
 	if len(entries) > limit {
 		entries = entries[:limit]
 		next = entries[limit-1].at.Token()
