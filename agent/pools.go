@@ -39,6 +39,7 @@ func newHostPools(cfg Config, storage *hostStorage, exports Exporter, workers *w
 		var err error
 		p.cadences[pool.Name], err = cadence.New(cadence.Config{
 			Engine: storage, Root: roots[pool.Name], Board: p.board, Logger: cfg.Logger, Sync: storage.syncing(pool.Name),
+			CheapCalls: cfg.Storage == StorageDir,
 		})
 		if err != nil {
 			return nil, err

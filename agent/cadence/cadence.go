@@ -25,13 +25,16 @@ type Engine interface {
 	Snapshot(ctx context.Context, names ...string) error
 }
 
-// Config of a Cadence. All fields but Sync are required.
+// Config of a Cadence. All fields but Sync and CheapCalls are required.
 type Config struct {
 	Engine Engine
 	// Root is the dataset above all replicas of the pool: pool/base.
 	Root string
 	// Sync makes a listing show what was written before the call. Nil: listings always do.
 	Sync func(ctx context.Context) error
+	// CheapCalls says that a call to Engine starts no process. Then only the datasets that matter are
+	// looked at, each by itself.
+	CheapCalls bool
 	// Board receives every new head.
 	Board  *stream.Board
 	Logger *slog.Logger
@@ -58,7 +61,7 @@ type Tracked struct {
 	// changes the map.
 	Resyncs map[string]uint64
 	// Notify is called after a snapshot was taken or failed, and when the dataset is found
-	// unmounted. It must neither block nor call back.
+	// unmounted or idle. It must neither block nor call back.
 	Notify func()
 }
 
@@ -146,6 +149,9 @@ func (c *Cadence) Set(t Tracked) {
 		}
 		if !slices.Equal(e.Wanted, t.Wanted) {
 			e.listedAt = time.Time{} // one may be wanted again that is gone by now
+		}
+		if t.Every < e.Every {
+			e.seen.Idle = false // somebody needs to know it better than before
 		}
 		// What names the dataset stays as it is: a running batch reads it.
 		e.Every, e.Peers, e.Wanted, e.Resyncs, e.Notify = t.Every, t.Peers, t.Wanted, t.Resyncs, t.Notify

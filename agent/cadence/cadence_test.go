@@ -170,8 +170,13 @@ func TestForeignSnapshotIsTheHead(t *testing.T) {
 }
 
 func TestWrittenBytesShowBetweenSnapshots(t *testing.T) {
+	t.Run("one listing", func(t *testing.T) { writtenBytesShow(t, false) })
+	t.Run("a call each", func(t *testing.T) { writtenBytesShow(t, true) })
+}
+
+func writtenBytesShow(t *testing.T, cheap bool) {
 	e := &lateEngine{}
-	c, err := New(Config{Engine: e, Root: testRoot, Board: stream.NewBoard(), Logger: slog.New(slog.DiscardHandler), Sync: e.sync})
+	c, err := New(Config{Engine: e, Root: testRoot, Board: stream.NewBoard(), Logger: slog.New(slog.DiscardHandler), Sync: e.sync, CheapCalls: cheap})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -195,4 +200,33 @@ func TestWrittenBytesShowBetweenSnapshots(t *testing.T) {
 		t.Fatal(err)
 	}
 	look("written", 4096, false)
+}
+
+// TestShorterIntervalAsksAgainWhetherIdle: a promotion goes by that answer.
+func TestShorterIntervalAsksAgainWhetherIdle(t *testing.T) {
+	e, told := &lateEngine{}, 0
+	c, err := New(Config{Engine: e, Root: testRoot, Board: stream.NewBoard(), Logger: slog.New(slog.DiscardHandler), Sync: e.sync})
+	if err != nil {
+		t.Fatal(err)
+	}
+	idleAt := func(every time.Duration) (before, after bool) {
+		t.Helper()
+		c.Set(Tracked{Share: "s", Replica: "r", Dataset: testRoot + "/r", Epoch: 1, Every: every, Peers: []string{"p"}, Notify: func() { told++ }})
+		was, _ := c.Tracking("r")
+		c.quiet, told = true, 0
+		if err := c.tick(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		is, _ := c.Tracking("r")
+		return was.Idle, is.Idle
+	}
+	idleAt(time.Hour) // takes the first snapshot
+	idleAt(2 * time.Hour)
+	if before, after := idleAt(time.Minute); before || !after || told == 0 {
+		t.Errorf("idle before the look %t, after it %t, told %d times", before, after, told)
+	}
+	e.write()
+	if before, after := idleAt(time.Second); before || after {
+		t.Errorf("written, and idle before the look %t, after it %t", before, after)
+	}
 }

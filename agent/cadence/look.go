@@ -96,7 +96,7 @@ func (c *Cadence) datasets(ctx context.Context, due []*entry, begun time.Time) (
 func (c *Cadence) few(entries []*entry) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(entries) < max(listTogether, len(c.all)/listShare)
+	return c.cfg.CheapCalls || len(entries) < max(listTogether, len(c.all)/listShare)
 }
 
 func (c *Cadence) each(ctx context.Context, due []*entry) (map[string]*zfs.Dataset, error) {
@@ -219,6 +219,9 @@ func (c *Cadence) look(due []*entry, there map[string]*zfs.Dataset, begun time.T
 		}
 		clean := d.Written == 0 && e.seen.Head.GUID != 0
 		c.quiet = c.quiet || clean
+		if clean && exact && !e.seen.Idle {
+			defer e.Notify()
+		}
 		e.seen.Idle = clean && (exact || e.seen.Idle)
 		if clean && exact {
 			e.seen.AsOf, e.seen.Resynced = begun, e.serving

@@ -3,6 +3,8 @@ package cadence
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"tarn/agent/naming"
@@ -25,13 +27,23 @@ func (c *Cadence) watch(ctx context.Context) error {
 	if c.untilLook(begun) > 0 {
 		return nil
 	}
-	list, err := c.cfg.Engine.Datasets(ctx, c.cfg.Root)
+	there, err := c.watchedDatasets(ctx)
 	if err != nil {
-		list = nil
-		err = fmt.Errorf("count bytes written: %w", err)
+		there, err = nil, fmt.Errorf("count bytes written: %w", err)
 	}
-	c.count(byName(list), begun)
+	c.count(there, begun)
 	return err
+}
+
+func (c *Cadence) watchedDatasets(ctx context.Context) (map[string]*zfs.Dataset, error) {
+	if !c.cfg.CheapCalls {
+		list, err := c.cfg.Engine.Datasets(ctx, c.cfg.Root)
+		return byName(list), err
+	}
+	c.mu.Lock()
+	watched := slices.DeleteFunc(slices.Collect(maps.Values(c.all)), func(e *entry) bool { return !e.watched() })
+	c.mu.Unlock()
+	return c.each(ctx, watched)
 }
 
 // untilLook is how long nobody has to look, an hour where there is nobody to look at.

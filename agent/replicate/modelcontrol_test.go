@@ -340,7 +340,7 @@ func (c *control) step(key planKey) []uint16 {
 	var list []uint16
 	observed := soft.Snapshot(now, leases)
 	observed.NoThirdVote = key.noThirdVote
-	for _, cmd := range reconcile.Step(policy, view, observed, modelTime, func() string { ids++; return fmt.Sprint("id", ids) }, nil) {
+	for _, cmd := range reconcile.Step(policy, view, observed, modelTime, func() string { ids++; return fmt.Sprint("id", ids) }) {
 		if cmd = promotionPart(cmd); cmd != nil {
 			c.rules.edit(c.states.get(key.state), cmd)
 			list = append(list, c.command(cmd))

@@ -10,8 +10,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// TestOneAnswerIsNotAsLargeAsTheCluster: what was heard of all replicas is copied for whom
-// it is needed, and once for a list, not for every share and host that somebody looks at.
+// TestOneAnswerIsNotAsLargeAsTheCluster: nobody gets a copy of what was heard of all replicas.
 func TestOneAnswerIsNotAsLargeAsTheCluster(t *testing.T) {
 	s := newServer(t)
 	op := s.operator()
@@ -38,7 +37,10 @@ func TestOneAnswerIsNotAsLargeAsTheCluster(t *testing.T) {
 		runtime.ReadMemStats(&after)
 		return after.TotalAlloc - before.TotalAlloc
 	}
-	one := allocated(func() error { s.soft.Snapshot(time.Now(), nil); return nil })
+	const one = replicas * 24 // bytes: an id and a pointer each
+	if got := allocated(func() error { s.soft.Snapshot(time.Now(), nil); return nil }); got > one/10 {
+		t.Errorf("a snapshot allocates %d bytes, one copy of what was heard is %d", got, one)
+	}
 	if got := allocated(func() error {
 		for range 20 {
 			if err := second(op.Shares.GetShare(t.Context(), &tarnv1.GetRequest{Id: share.GetId()})); err != nil {
@@ -46,10 +48,10 @@ func TestOneAnswerIsNotAsLargeAsTheCluster(t *testing.T) {
 			}
 		}
 		return nil
-	}); got > 4*one {
+	}); got > one {
 		t.Errorf("20 looks at a share allocate %d bytes, one copy of what was heard is %d", got, one)
 	}
-	if got := allocated(func() error { return second(op.Hosts.ListHosts(t.Context(), &tarnv1.ListHostsRequest{})) }); got > 2*one {
+	if got := allocated(func() error { return second(op.Hosts.ListHosts(t.Context(), &tarnv1.ListHostsRequest{})) }); got > one {
 		t.Errorf("a list of %d hosts allocates %d bytes, one copy of what was heard is %d", len(hosts), got, one)
 	}
 }

@@ -3,7 +3,7 @@
 // long a promotion may wait. None of it is in the Raft log; a new leader starts
 // with nothing, asks for full reports and gives every host a grace.
 //
-// It imports proto/tarn/v1 only. It reads no clock: every method takes now,
+// Of tarn it imports proto/tarn/v1 only. It reads no clock: every method takes now,
 // which must carry Go's monotonic reading (time.Now) and never be used on
 // another machine. A machine that was frozen for a while has counted less time than went
 // by. For the end of leases that is the safe side; everything else is forgotten then,

@@ -53,7 +53,7 @@ func TestReportsMergeInOrder(t *testing.T) {
 		snap := s.Snapshot(at(time.Minute), nil)
 		known := ""
 		for _, id := range []string{"a", "b", "c", "d", "z"} {
-			if r := snap.Replicas[id]; r != nil && !r.Stale {
+			if r := snap.Report(id); r != nil && !r.Stale {
 				known += id
 			}
 		}
@@ -75,7 +75,7 @@ func TestLagGrowsWithSilence(t *testing.T) {
 	}
 	for silence, want := range map[time.Duration]time.Duration{4 * time.Second: time.Second, 8 * time.Second: 4 * time.Second} {
 		snap := s.Snapshot(at(silence), nil)
-		if got, ok := snap.Lag(snap.Replicas["a"]); !ok || got != want {
+		if got, ok := snap.Lag(snap.Report("a")); !ok || got != want {
 			t.Errorf("after %v lag is %v, want %v: a report holds until the next is due", silence, got, want)
 		}
 	}
@@ -90,7 +90,7 @@ func TestBehindIsNeverTooSmall(t *testing.T) {
 	s.Report(report("s1", 1, true, "a"), at(0))
 	snap := s.Snapshot(at(500*time.Millisecond), nil)
 	want := 1500*time.Millisecond + snap.ReportInterval
-	if got, ok := snap.Behind(snap.Replicas["a"]); !ok || got != want {
+	if got, ok := snap.Behind(snap.Report("a")); !ok || got != want {
 		t.Errorf("behind by %s, want %s", got, want)
 	}
 	if _, ok := snap.Behind(nil); ok {
@@ -106,7 +106,7 @@ func TestLagSurvivesRestart(t *testing.T) {
 	}}
 	lag := func(id string) (time.Duration, bool) {
 		snap := s.Snapshot(at(20*time.Second), nil)
-		return snap.Lag(snap.Replicas[id])
+		return snap.Lag(snap.Report(id))
 	}
 	s.Report(report("s2", 0, false), at(time.Second)) // sequence 0: says nothing
 	if got, ok := lag("b"); !ok || got != 16*time.Second {

@@ -17,13 +17,13 @@ type Snapshot struct {
 	TTL            time.Duration
 	ReportInterval time.Duration
 	Hosts          map[string]*HostSeen
-	Replicas       map[string]*ReplicaSeen
 	// Stonith maps a promotion's op_id to how switching off its owner's host went.
 	Stonith map[string]StonithResult
 	// NoThirdVote says that the loss of a storage host can end the control plane. The caller of
 	// State.Snapshot sets it.
 	NoThirdVote bool
 
+	replicas  replicaTable
 	began     map[moment]time.Time
 	lastGrant func(hostID string) time.Time
 }
@@ -58,9 +58,12 @@ func (s *Snapshot) Running(opID string, startedAt, now time.Time) time.Duration 
 	return max(0, min(s.Now.Sub(s.Since), now.Sub(startedAt)))
 }
 
+// Report returns the last report on a replica, by whatever host; nil if there is none.
+func (s *Snapshot) Report(replicaID string) *ReplicaSeen { return s.replicas.get(replicaID) }
+
 // Replica returns the last report on r by the host that r is on; nil if there is none.
 func (s *Snapshot) Replica(r *tarnv1.Replica) *ReplicaSeen {
-	seen := s.Replicas[r.GetId()]
+	seen := s.Report(r.GetId())
 	if seen == nil || seen.HostID != r.GetHostId() {
 		return nil
 	}

@@ -43,7 +43,8 @@ type State struct {
 	mu       sync.Mutex
 	since    time.Time
 	hosts    map[string]*HostSeen
-	replicas map[string]*ReplicaSeen
+	replicas replicaTable
+	news     map[string]struct{} // see TakeNews
 	began    map[moment]time.Time
 	pauses   pauses
 	stonith  map[string]StonithResult
@@ -130,7 +131,7 @@ func New(cfg Config) (*State, error) {
 func (s *State) reset(since time.Time) {
 	s.since = since
 	s.hosts = make(map[string]*HostSeen)
-	s.replicas = make(map[string]*ReplicaSeen)
+	s.replicas, s.news = newReplicaTable(), map[string]struct{}{}
 	s.began = make(map[moment]time.Time)
 	s.stonith = make(map[string]StonithResult)
 	s.others = make(map[string]time.Time)
@@ -201,14 +202,20 @@ func heard(old *HostSeen, req *tarnv1.ReportRequest, now time.Time) *HostSeen {
 
 // take stores what a report says of replicas. A full one is all there is.
 func (s *State) take(hostID string, req *tarnv1.ReportRequest, now time.Time) {
-	fresh := make(map[string]*ReplicaSeen, len(req.GetReplicas()))
+	named := make(map[string]bool, len(req.GetReplicas()))
 	for _, r := range req.GetReplicas() {
-		fresh[r.GetReplicaId()] = newSeen(hostID, r, s.replicas[r.GetReplicaId()], now)
+		id := r.GetReplicaId()
+		named[id] = true
+		s.note(id, newSeen(hostID, r, s.replicas.get(id), now))
 	}
-	if req.GetFull() {
-		maps.DeleteFunc(s.replicas, func(_ string, r *ReplicaSeen) bool { return r.HostID == hostID })
+	if !req.GetFull() {
+		return
 	}
-	maps.Copy(s.replicas, fresh)
+	for _, row := range s.replicas.on(hostID) {
+		if !named[row.id] {
+			s.note(row.id, nil)
+		}
+	}
 }
 
 // newSeen keeps the lag that was known: a copy that was equal to its source at
@@ -241,12 +248,10 @@ func newSeen(hostID string, r *tarnv1.ReplicaReport, old *ReplicaSeen, now time.
 
 // outdate marks what a former session of a host said.
 func (s *State) outdate(hostID string) {
-	for id, r := range s.replicas {
-		if r.HostID == hostID {
-			old := *r
-			old.Stale = true
-			s.replicas[id] = &old
-		}
+	for _, row := range s.replicas.on(hostID) {
+		old := *row.seen
+		old.Stale = true
+		s.note(row.id, &old)
 	}
 }
 
@@ -325,7 +330,7 @@ func (s *State) Pool(hostID, pool string) (*tarnv1.PoolReport, bool) {
 // grows while the agent is silent.
 func (s *State) Observation(replicaID string, now time.Time) *tarnv1.ReplicaObservation {
 	s.mu.Lock()
-	r := s.replicas[replicaID]
+	r := s.replicas.get(replicaID)
 	s.mu.Unlock()
 	if r == nil {
 		return nil
@@ -343,7 +348,7 @@ func (s *State) Snapshot(now time.Time, leases *Leases) *Snapshot {
 	s.forgetAfterPause(now)
 	out := &Snapshot{
 		Now: now, Since: s.since, TTL: s.cfg.TTL, ReportInterval: s.cfg.ReportInterval,
-		Hosts: maps.Clone(s.hosts), Replicas: maps.Clone(s.replicas),
+		Hosts: maps.Clone(s.hosts), replicas: replicaTable{s.replicas.tree.Clone()},
 		Stonith: maps.Clone(s.stonith), began: maps.Clone(s.began),
 	}
 	if leases != nil {
@@ -357,7 +362,7 @@ func (s *State) Snapshot(now time.Time, leases *Leases) *Snapshot {
 func (s *State) Copies(replicaID string) []*tarnv1.DivergentCopy {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if r := s.replicas[replicaID]; r != nil {
+	if r := s.replicas.get(replicaID); r != nil {
 		return r.Report.GetDivergentCopies()
 	}
 	return nil

@@ -33,7 +33,7 @@ func TestWallClockDoesNotMakeALossSmaller(t *testing.T) {
 					honest = loss.GetKeptAge().AsDuration()
 					break
 				}
-				for _, c := range Step(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), w.now, w.id, nil) {
+				for _, c := range Step(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), w.now, w.id) {
 					w.apply(c)
 				}
 			}
@@ -51,7 +51,7 @@ func TestWallClockDoesNotMakeALossSmaller(t *testing.T) {
 
 // proofAt is the loss in the proof that a leader would commit now, whose wall clock is off.
 func (w *world) proofAt(off time.Duration) *tarnv1.LossReport {
-	for _, c := range Step(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), w.now.Add(off), w.id, nil) {
+	for _, c := range Step(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), w.now.Add(off), w.id) {
 		if p := c.GetCommitProof(); p != nil {
 			return p.GetLoss()
 		}

@@ -59,17 +59,16 @@ func draining(h *tarnv1.Host) bool {
 	return h.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING
 }
 
-// drains proposes the next step for every replica on a draining host, of the shares in news or of
-// all. A promotion that had to wait for others begins in the next round over all.
-func (r *round) drains(news map[string]bool) {
+// drains proposes the next step for every replica on a draining host, of the round's shares.
+func (r *round) drains() {
 	var shares []string
 	for h := range r.view.Hosts() {
 		switch {
 		case !draining(h):
-		case news == nil:
+		case r.news == nil:
 			shares = append(shares, r.sharesOn(h.GetId())...)
 		case shares == nil:
-			shares = slices.Collect(maps.Keys(news))
+			shares = slices.Collect(maps.Keys(r.news))
 		}
 	}
 	slices.Sort(shares)

@@ -151,3 +151,18 @@ func TestDrainStopsFewSharesAtATime(t *testing.T) {
 		t.Errorf("%s is still there: %v", r.GetId(), r.GetStatus())
 	}
 }
+
+// TestIdleShareWaitsForNoLag: a target learns only now and then that it lacks nothing.
+func TestIdleShareWaitsForNoLag(t *testing.T) {
+	for _, c := range []struct{ idle, written, begins bool }{{true, false, true}, {false, false, false}, {true, true, false}} {
+		w := two(t)
+		w.run(5 * time.Second)
+		w.hosts["a"].idle, w.hosts["a"].data["s-a"].dirty, w.hosts["b"].alone = c.idle, c.written, true
+		w.run(littleBehind + time.Second)
+		w.promoteFor(time.Minute, true)
+		w.run(time.Second)
+		if began := w.fencing().GetPreparing() == nil; began != c.begins {
+			t.Errorf("%+v: %v", c, w.fencing())
+		}
+	}
+}

@@ -34,6 +34,8 @@ type simHost struct {
 	alone bool
 	// slow: it pulls no more often than it is told to, but for a last snapshot.
 	slow bool
+	// idle: it says so of active replicas that nobody has written to since their newest snapshot.
+	idle bool
 	// blind: it does not say which snapshots it has.
 	blind bool
 	// unexported: it exports nothing.
@@ -248,7 +250,7 @@ func (h *simHost) describe(a *tarnv1.Assignment, r *simReplica, out *tarnv1.Repl
 	out.AppliedAccessRevision, out.ResyncGeneration = r.revision, r.gen
 	out.DemoteAck, out.SealAck = r.ack, r.seal
 	out.AppliedRootRevision = a.GetRoot().GetRevision()
-	out.InUse = h.inUse(a)
+	out.InUse, out.Idle = h.inUse(a), h.idle && r.role == tarnv1.Role_ROLE_ACTIVE && !r.dirty
 	if r.head() != 0 {
 		out.HeadCreatedAt = timestamppb.New(r.headAt)
 	}

@@ -23,12 +23,17 @@ func (r *round) mayStop(s *shareFacts) bool {
 	return r.moving().stopping[owner.GetHostId()] < stopsAtOnce || r.timeUp(s)
 }
 
-// admitDrain reports that a drain may begin the share's promotion now, and counts it.
+// admitDrain reports that a drain may begin the share's promotion now, and counts it. Otherwise
+// the share is queued.
 func (r *round) admitDrain(share *tarnv1.Share) bool {
 	owner, _ := r.view.Replica(share.GetFencing().GetOwnerReplicaId())
-	preparing := r.moving().preparing
-	preparing[owner.GetHostId()]++
-	return preparing[owner.GetHostId()] <= preparesAtOnce
+	host, preparing := owner.GetHostId(), r.moving().preparing
+	if preparing[host] >= preparesAtOnce {
+		r.queued[host] = append(r.queued[host], share.GetId())
+		return false
+	}
+	preparing[host]++
+	return true
 }
 
 func (r *round) moving() *moves {
@@ -36,7 +41,7 @@ func (r *round) moving() *moves {
 		return r.moves
 	}
 	r.moves = &moves{map[string]int{}, map[string]int{}}
-	for share := range r.view.Shares() {
+	for _, share := range r.promoting() {
 		f := share.GetFencing()
 		count, since := r.moves.stopping, f.GetStartedAt()
 		if p := f.GetPreparing(); p != nil && !p.GetCancelled() {

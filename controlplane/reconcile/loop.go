@@ -39,7 +39,8 @@ type Config struct {
 	NewID  func() string
 	Logger *slog.Logger
 	// Interval is the pause between two rounds over all shares: lags grow and hosts fall silent
-	// without an event. Rounds in between look only at what has changed. Default 500 ms.
+	// without an event. Rounds in between look only at what has changed. A large cluster pauses for
+	// longer while all its hosts report in time. Default 500 ms.
 	Interval time.Duration
 	// Measure is called after every round with the time that Step took; nil for none.
 	Measure func(took time.Duration, commands int)
@@ -52,6 +53,9 @@ type Loop struct {
 	cfg  Config
 	past memory
 	last lastRound
+	// swept is when the last round over all shares ended.
+	swept     time.Time
+	sweepTook time.Duration
 }
 
 // NewLoop checks the configuration and starts nothing.
@@ -79,29 +83,40 @@ func NewLoop(cfg Config) (*Loop, error) {
 // then. It tries again if the log refuses for a while, as after a transfer of leadership that
 // failed. It may run again for the next leadership, one at a time.
 func (l *Loop) Run(ctx context.Context) error {
-	l.past = memory{}
-	var sweep time.Time // when all shares are due
+	l.past, l.last = memory{}, lastRound{}
 	for ctx.Err() == nil {
-		all := !time.Now().Before(sweep)
-		if all {
-			l.last = lastRound{}
-		}
 		view := l.cfg.State.View()
 		heard := l.cfg.Soft.Changed()
 		thought, err := l.round(ctx, view)
 		if err != nil {
+			l.last = lastRound{}
 			l.refused(ctx, err)
 			sleep(ctx, l.cfg.Interval)
 			continue
 		}
 		// A large cluster takes long to look over: think for a fifth of the time at most.
 		sleep(ctx, 4*thought)
-		if all {
-			sweep = time.Now().Add(l.cfg.Interval)
-		}
-		await(ctx, view, heard, sweep)
+		await(ctx, view, heard, l.cfg.Interval-time.Since(l.swept)%l.cfg.Interval)
 	}
 	return nil
+}
+
+// sweepShare is the part of the time, one in so many, that rounds over all shares take while
+// nothing is wrong. A host's reports have its shares looked at anyway.
+const sweepShare = 500
+
+// sweepDue reports that it is time to look at all shares.
+func (l *Loop) sweepDue(view *raftfsm.View, observed *observe.Snapshot) bool {
+	since := observed.Now.Sub(l.swept)
+	if since < l.cfg.Interval {
+		return false
+	}
+	for h := range view.Hosts() {
+		if !l.cfg.Soft.Punctual(h.GetId(), observed.Now.Add(-overdue)) {
+			return true
+		}
+	}
+	return since >= min(sweepShare*l.sweepTook, observed.ReportInterval)
 }
 
 func (l *Loop) refused(ctx context.Context, err error) {
@@ -112,12 +127,12 @@ func (l *Loop) refused(ctx context.Context, err error) {
 	l.cfg.Logger.Log(ctx, level, "reconcile round failed, it is repeated", "err", err)
 }
 
-func await(ctx context.Context, view *raftfsm.View, heard <-chan struct{}, until time.Time) {
+func await(ctx context.Context, view *raftfsm.View, heard <-chan struct{}, most time.Duration) {
 	select {
 	case <-ctx.Done():
 	case <-view.Changed():
 	case <-heard:
-	case <-time.After(time.Until(until)):
+	case <-time.After(most):
 	}
 }
 
@@ -128,15 +143,28 @@ func sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// round proposes what Step asks for, one command after the other. The view is
-// older than the snapshot of the reports, as Step demands.
-func (l *Loop) round(ctx context.Context, view *raftfsm.View) (thought time.Duration, err error) {
-	now := time.Now()
+// think is Step for the shares that need a look. The view is older than the snapshot of the
+// reports, as Step demands.
+func (l *Loop) think(view *raftfsm.View, now time.Time) []*raftv1.Command {
+	reported := l.cfg.Soft.TakeNews()
 	observed := l.cfg.Soft.Snapshot(now, l.cfg.Leases)
 	observed.NoThirdVote = l.cfg.ThirdVote != nil && !l.cfg.ThirdVote(view)
-	news := l.last.news(view, observed)
-	commands := Step(l.cfg.Policy, view, observed, now, l.cfg.NewID, news)
-	l.last = roundOver(view, observed, news)
+	r := &round{policy: l.cfg.Policy, view: view, obs: observed, now: now, ids: l.cfg.NewID}
+	if !l.sweepDue(view, observed) {
+		r.news = l.last.news(view, reported)
+	}
+	commands := r.step()
+	l.last.note(r)
+	if r.news == nil {
+		l.swept, l.sweepTook = time.Now(), time.Since(now)
+	}
+	return commands
+}
+
+// round proposes what is due, one command after the other.
+func (l *Loop) round(ctx context.Context, view *raftfsm.View) (thought time.Duration, err error) {
+	now := time.Now()
+	commands := l.think(view, now)
 	thought = time.Since(now)
 	proposed := 0
 	due := l.past.due(commands, now)

@@ -164,9 +164,31 @@ func BenchmarkStep(b *testing.B) {
 	observed := w.soft.Snapshot(w.now, w.leases)
 	b.ResetTimer()
 	for range b.N {
-		if n := len(Step(w.policy, w.fsm.View(), observed, w.now, w.id, nil)); n != 0 {
+		if n := len(Step(w.policy, w.fsm.View(), observed, w.now, w.id)); n != 0 {
 			b.Fatalf("%d commands", n)
 		}
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N)/20_000, "ns/replica")
+}
+
+// TestLargeClusterIsSweptOftenOnlyInTrouble: failovers wait for a round over all shares.
+func TestLargeClusterIsSweptOftenOnlyInTrouble(t *testing.T) {
+	w := two(t)
+	w.run(time.Second)
+	l, _ := newTestLoop(t, w)
+	expect := func(what string, since, took time.Duration, want bool) {
+		t.Helper()
+		l.swept, l.sweepTook = w.now.Add(-since), took
+		if got := l.sweepDue(w.fsm.View(), w.soft.Snapshot(w.now, w.leases)); got != want {
+			t.Errorf("%s: due is %t", what, got)
+		}
+	}
+	reports := w.soft.Snapshot(w.now, nil).ReportInterval
+	expect("small, before the interval", l.cfg.Interval/2, time.Microsecond, false)
+	expect("small", l.cfg.Interval, time.Microsecond, true)
+	expect("large", l.cfg.Interval, time.Second, false)
+	expect("large, after a report interval", reports, time.Second, true)
+	w.hosts["a"].cut = true
+	w.run(reports + 2*overdue)
+	expect("large, with a host that is late", l.cfg.Interval, time.Second, true)
 }

@@ -3,6 +3,7 @@ package reconcile
 import (
 	"crypto/sha256"
 	"fmt"
+	"maps"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -19,7 +20,8 @@ const (
 // memory keeps the log free of repetitions. Step asks for what is missing; when
 // the state machine refuses it, the same question comes up in every round.
 type memory struct {
-	asked map[string]asked
+	asked  map[string]asked
+	tidied time.Time
 }
 
 type asked struct {
@@ -37,8 +39,11 @@ func (m *memory) due(commands []*raftv1.Command, now time.Time) []*raftv1.Comman
 	var out []*raftv1.Command
 	for _, cmd := range commands {
 		key := subject(cmd)
-		a, known := m.asked[key]
-		if known && now.Before(a.again) {
+		a := m.asked[key]
+		if now.Sub(a.seen) > longRest {
+			a = asked{}
+		}
+		if now.Before(a.again) {
 			a.seen = now
 			m.asked[key] = a
 			continue
@@ -48,10 +53,9 @@ func (m *memory) due(commands []*raftv1.Command, now time.Time) []*raftv1.Comman
 		m.asked[key] = a
 		out = append(out, cmd)
 	}
-	for key, a := range m.asked {
-		if now.Sub(a.seen) > longRest {
-			delete(m.asked, key)
-		}
+	if now.Sub(m.tidied) > longRest {
+		m.tidied = now
+		maps.DeleteFunc(m.asked, func(_ string, a asked) bool { return now.Sub(a.seen) > longRest })
 	}
 	return out
 }

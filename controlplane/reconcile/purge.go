@@ -32,7 +32,7 @@ func (r *round) purges() {
 // host keeps because they may be the only ones of their kind are an orphan again.
 func (r *round) removals() {
 	for o := range r.view.Removals() {
-		seen := r.obs.Replicas[o.GetReplicaId()]
+		seen := r.obs.Report(o.GetReplicaId())
 		if seen == nil || seen.Stale || seen.HostID != o.GetHostId() || seen.Report.GetObservedRole() != tarnv1.Role_ROLE_DELETING {
 			continue
 		}

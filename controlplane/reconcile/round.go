@@ -57,20 +57,23 @@ func (p Policy) Validate() error {
 // drains. It returns none if nothing is to be done. now is the wall clock, for times in the
 // commands. Durations are measured with observed.Now. ids returns new ids.
 //
-// Step looks at the shares in news. Nil news means all shares.
 // Take the view before the snapshot (see observe.Leases.Grant).
-func Step(policy Policy, view *raftfsm.View, observed *observe.Snapshot, now time.Time, ids func() string, news map[string]bool) []*raftv1.Command {
-	r := &round{policy: policy, view: view, obs: observed, now: now, ids: ids, batch: &raftv1.Transitions{}}
+func Step(policy Policy, view *raftfsm.View, observed *observe.Snapshot, now time.Time, ids func() string) []*raftv1.Command {
+	return (&round{policy: policy, view: view, obs: observed, now: now, ids: ids}).step()
+}
+
+func (r *round) step() []*raftv1.Command {
+	r.batch, r.queued = &raftv1.Transitions{}, map[string][]string{}
 	r.hosts()
 	r.purges()
 	r.removals()
-	for share := range sharesIn(view, news) {
+	for share := range sharesIn(r.view, r.news) {
 		r.share(share)
 	}
-	if news == nil {
+	if r.news == nil {
 		r.checkpoints()
 	}
-	r.drains(news)
+	r.drains()
 	return r.commands()
 }
 
@@ -81,6 +84,8 @@ type round struct {
 	obs    *observe.Snapshot
 	now    time.Time
 	ids    func() string
+	// news are the shares to look at; nil for all.
+	news map[string]bool
 
 	batch *raftv1.Transitions
 	rest  []*raftv1.Command
@@ -94,6 +99,8 @@ type round struct {
 	looked  bool
 	// moves are counted when a promotion needs them (see moving).
 	moves *moves
+	// queued are the shares whose promotion by a drain has to wait, by the owner's host.
+	queued map[string][]string
 	// inv is built when a drain needs it.
 	inv *schedule.Inventory
 }

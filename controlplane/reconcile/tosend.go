@@ -42,10 +42,21 @@ func (r *round) toSend(s *shareFacts, target *tarnv1.Replica) (takes time.Durati
 func (r *round) stopsBriefly(s *shareFacts, target *tarnv1.Replica, lag time.Duration) bool {
 	takes, known := r.toSend(s, target)
 	switch {
+	case lacksNothing(s, target):
+		return true
 	case !known:
 		return lag <= r.enough(s)
 	case r.now.Sub(s.fencing.GetPreparing().GetSince().AsTime()) < catchUpTime:
 		return takes <= soon
 	}
 	return takes <= littleBehind
+}
+
+// lacksNothing reports that the target has the owner's newest snapshot, and that nothing was written
+// after that. The owner's host has looked since the preparation began. The target's own lag says
+// this only with its next regular report.
+func lacksNothing(s *shareFacts, target *tarnv1.Replica) bool {
+	owner := s.report(s.owner())
+	return owner.GetInUse().GetOpId() == s.fencing.GetPreparing().GetOpId() && owner.GetIdle() &&
+		owner.GetHeadGuid() == s.report(target.GetId()).GetHeadGuid()
 }

@@ -226,7 +226,7 @@ func (w *world) replicaOn(share, host string) *tarnv1.Replica {
 // leader runs one round, as the loop does.
 func (w *world) leader() int {
 	view := w.fsm.View()
-	commands := Step(w.policy, view, w.soft.Snapshot(w.now, w.leases), w.now, w.id, nil)
+	commands := Step(w.policy, view, w.soft.Snapshot(w.now, w.leases), w.now, w.id)
 	for _, cmd := range commands {
 		w.apply(cmd)
 	}
@@ -305,6 +305,6 @@ func (w *world) settles() {
 			return
 		}
 	}
-	commands := Step(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), w.now, w.id, nil)
+	commands := Step(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), w.now, w.id)
 	w.t.Fatalf("Step goes on asking without news: %v", commands)
 }
