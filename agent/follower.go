@@ -125,7 +125,7 @@ func (f *follower) poll(ctx context.Context, changes bool) error {
 // assign makes what runs here equal to the whole set of assignments. Rights that
 // are over end before anything else changes.
 func (f *follower) assign(c assigned.Change, purges []*tarnv1.PurgeOrder) {
-	f.log.Debug("assignments", "revision", c.Revision, "replicas", f.assigned.Shares())
+	f.log.Debug("assignments", "revision", c.Revision, "replicas", f.assigned.Len())
 	if c.Whole {
 		f.lease.follow(c.After)
 	} else {
@@ -135,5 +135,5 @@ func (f *follower) assign(c assigned.Change, purges []*tarnv1.PurgeOrder) {
 	f.purges.Want(purges)
 	f.workers.apply(c)
 	f.lease.saved.changed.send()
-	f.held.assigned(f.assigned.Shares())
+	f.held.assigned(f.assigned.Len())
 }

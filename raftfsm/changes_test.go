@@ -90,7 +90,7 @@ func follow(told map[string]*tarnv1.Assignment, change assigned.Change) {
 func same(t *rapid.T, v *raftfsm.View, host string, have assigned.Set, told map[string]*tarnv1.Assignment) {
 	want, revision := assignment.ForHost(v, host)
 	got := slices.SortedFunc(maps.Values(told), func(a, b *tarnv1.Assignment) int { return cmp.Compare(a.GetReplicaId(), b.GetReplicaId()) })
-	if have.Revision != revision || len(got) != len(want) {
+	if have.Revision != revision || len(got) != len(want) || have.Len() != len(want) {
 		t.Fatalf("%d assignments at revision %d, want %d at %d", len(got), have.Revision, len(want), revision)
 	}
 	for i, w := range want {

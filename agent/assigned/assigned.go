@@ -12,6 +12,7 @@ import (
 // assignments in it are never changed.
 type Set struct {
 	Revision uint64
+	replicas int
 	byShare  map[string][]*tarnv1.Assignment
 }
 
@@ -29,7 +30,7 @@ func (s *Set) Take(answer *tarnv1.AssignmentsResponse) (Change, error) {
 	c := Change{Revision: answer.GetRevision(), After: answer.GetAssignments(), Whole: answer.GetChangesSince() == 0}
 	switch {
 	case c.Whole:
-		s.byShare = make(map[string][]*tarnv1.Assignment, len(c.After))
+		s.byShare, s.replicas = make(map[string][]*tarnv1.Assignment, len(c.After)), 0
 	case answer.GetChangesSince() != s.Revision:
 		return Change{}, fmt.Errorf("assignments have changed since revision %d, and those of revision %d are here", answer.GetChangesSince(), s.Revision)
 	}
@@ -40,9 +41,9 @@ func (s *Set) Take(answer *tarnv1.AssignmentsResponse) (Change, error) {
 	for _, a := range c.After {
 		s.byShare[a.GetShareId()] = append(s.byShare[a.GetShareId()], a)
 	}
-	s.Revision = c.Revision
+	s.Revision, s.replicas = c.Revision, s.replicas+len(c.After)-len(c.Before)
 	return c, nil
 }
 
-// Shares counts the shares that have a replica in the set.
-func (s *Set) Shares() int { return len(s.byShare) }
+// Len counts the assignments.
+func (s *Set) Len() int { return s.replicas }

@@ -151,7 +151,7 @@ func (c *Cadence) Set(t Tracked) {
 			e.listedAt = time.Time{} // one may be wanted again that is gone by now
 		}
 		if t.Every < e.Every {
-			e.seen.Idle = false // somebody needs to know it better than before
+			e.seen.Idle = false // so that the next look tells
 		}
 		// What names the dataset stays as it is: a running batch reads it.
 		e.Every, e.Peers, e.Wanted, e.Resyncs, e.Notify = t.Every, t.Peers, t.Wanted, t.Resyncs, t.Notify

@@ -9,7 +9,7 @@ import (
 
 // A table is written whole. After a write it rests for restPerRow for each of its rows, up to
 // longestRest. The edits of that time share the next write, so a large table takes no more of the
-// processor than a small one.
+// processor than a small one. There is no rest while edits come one after the other.
 const (
 	restPerRow  = 20 * time.Microsecond
 	longestRest = 100 * time.Millisecond
@@ -65,7 +65,13 @@ func (s *sharedTable) run(batch []*edit) {
 		e.err = e.change()
 	}
 	s.staging = false
-	err := s.flush(before)
+	err := s.flush(before, len(batch))
+	if err != nil && len(batch) > 1 { // some may need no write
+		for alone := range slices.Chunk(batch, 1) {
+			s.run(alone)
+		}
+		return
+	}
 	for _, e := range batch {
 		e.done, e.err = true, cmp.Or(e.err, err)
 		if e.err == nil && e.enforce != nil {
@@ -75,7 +81,7 @@ func (s *sharedTable) run(batch []*edit) {
 }
 
 // flush writes the rows if they have changed, and goes back to those before if that fails.
-func (s *sharedTable) flush(before []*row) error {
+func (s *sharedTable) flush(before []*row, edits int) error {
 	if slices.Equal(before, s.rows) {
 		return nil
 	}
@@ -85,7 +91,9 @@ func (s *sharedTable) flush(before []*row) error {
 	}
 	s.queueMu.Lock()
 	defer s.queueMu.Unlock()
-	s.restUntil = time.Now().Add(min(time.Duration(len(s.rows))*restPerRow, longestRest))
+	if edits+len(s.queue) > 1 {
+		s.restUntil = time.Now().Add(min(time.Duration(len(s.rows))*restPerRow, longestRest))
+	}
 	return nil
 }
 

@@ -8,11 +8,12 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
 var errRefused = errors.New("refused")
 
-// tableOfOne has just been written, and rests.
+// tableOfOne rests, as after a write for several edits.
 func tableOfOne(t *testing.T) *sharedTable {
 	t.Helper()
 	empty, err := openTable(filepath.Join(t.TempDir(), "exports.json"))
@@ -23,6 +24,7 @@ func tableOfOne(t *testing.T) *sharedTable {
 	if err := s.edit(func() error { return s.put(Export{Mountpoint: "/first"}) }, nil); err != nil {
 		t.Fatal(err)
 	}
+	s.restUntil = time.Now().Add(longestRest)
 	return s
 }
 
@@ -66,7 +68,12 @@ func TestFailedWriteUndoesItsEdits(t *testing.T) {
 		if err := os.RemoveAll(filepath.Dir(s.file)); err != nil {
 			t.Fatal(err)
 		}
+		same := make(chan error)
+		go func() { same <- s.edit(func() error { return s.put(Export{Mountpoint: "/first"}) }, nil) }()
 		errs := putTogether(s, func() error { t.Error("an edit is enforced that is not on disk"); return nil })
+		if err := <-same; err != nil {
+			t.Errorf("an edit that needs no write ended with %v", err)
+		}
 		for _, err := range errs[1:] {
 			if !errors.Is(err, os.ErrNotExist) {
 				t.Errorf("an edit ended with %v", err)
@@ -74,6 +81,20 @@ func TestFailedWriteUndoesItsEdits(t *testing.T) {
 		}
 		if left := s.exports(); len(left) != 1 {
 			t.Errorf("the table has %v", left)
+		}
+	})
+}
+
+// TestEditsInARowDoNotRest: an agent that stops removes its exports one after the other.
+func TestEditsInARowDoNotRest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := tableOfOne(t)
+		for i := range 5 {
+			begun := time.Now()
+			err := s.edit(func() error { return s.put(Export{Mountpoint: fmt.Sprint("/", i)}) }, nil)
+			if waited := time.Since(begun); err != nil || i > 0 && waited > 0 {
+				t.Errorf("edit %d waited for %s: %v", i, waited, err)
+			}
 		}
 	})
 }

@@ -54,3 +54,13 @@ func (w *Worker) stuckOpen() bool {
 	return w.s.a.GetRole() == tarnv1.Role_ROLE_FENCED && !w.s.a.GetSeal() && f != nil &&
 		errors.Is(f.err, zfs.ErrBusy) && f.last.Sub(f.since) >= stopPatience
 }
+
+// idleSincePreparing reports that the cadence has looked since a promotion is prepared, and found
+// nothing written after the snapshot head. The promotion waits for that, so it is told at once.
+func (w *Worker) idleSincePreparing(head zfs.GUID) bool {
+	if w.s.a.GetPreparingOpId() == "" {
+		return false
+	}
+	t, _ := w.cfg.Cadence.Tracking(w.cfg.ReplicaID)
+	return t.Idle && t.Head.GUID == head && t.AsOf.After(w.preparing)
+}

@@ -64,10 +64,7 @@ func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 		if !w.s.unrooted() {
 			r.AppliedRootRevision = w.s.a.GetRoot().GetRevision()
 		}
-		if w.use != nil { // a promotion waits for this, so it must not wait for the next regular report
-			t, _ := w.cfg.Cadence.Tracking(w.cfg.ReplicaID)
-			r.Idle = t.Idle
-		}
+		r.Idle = w.idleSincePreparing(n.GUID)
 		r.AppliedSizeGib = f.ds.RefQuota / gib
 		if w.s.a.GetNoQuota() {
 			r.AppliedSizeGib = w.s.a.GetSizeGib()

@@ -98,6 +98,9 @@ func (w *Worker) adopt() {
 	if starts(a, old) {
 		w.begin(old)
 	}
+	if a.GetPreparingOpId() != old.GetPreparingOpId() {
+		w.preparing = time.Now()
+	}
 	if w.resync.ask(a.GetResyncGeneration(), time.Now()) {
 		w.s.wantPull, w.compare = true, true
 	}

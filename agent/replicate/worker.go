@@ -141,6 +141,8 @@ type Worker struct {
 	used     time.Time // when use was found
 	seek     bool      // the dataset was there before: if it is not, somebody may have renamed it
 	last     *tarnv1.ReplicaReport
+	// preparing is when the worker heard of the promotion that is being prepared.
+	preparing time.Time
 }
 
 // running is a pull in the background.
@@ -267,7 +269,8 @@ func (w *Worker) Report() *tarnv1.ReplicaReport {
 		v.addLag(r, time.Now())
 	case tarnv1.Role_ROLE_ACTIVE:
 		if t, ok := w.cfg.Cadence.Tracking(w.cfg.ReplicaID); ok && !t.Listed.IsZero() {
-			r.DirtyBytes, r.UsedBytes, r.Idle = t.Dirty, t.Used, t.Idle
+			r.DirtyBytes, r.UsedBytes = t.Dirty, t.Used
+			r.Idle = t.Idle && (r.GetInUse() == nil || r.GetIdle()) // see idleSincePreparing
 		}
 	}
 	return r

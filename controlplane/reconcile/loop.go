@@ -85,7 +85,7 @@ func NewLoop(cfg Config) (*Loop, error) {
 func (l *Loop) Run(ctx context.Context) error {
 	l.past, l.last = memory{}, lastRound{}
 	for ctx.Err() == nil {
-		view := l.cfg.State.View()
+		begun, view := time.Now(), l.cfg.State.View()
 		heard := l.cfg.Soft.Changed()
 		thought, err := l.round(ctx, view)
 		if err != nil {
@@ -96,7 +96,8 @@ func (l *Loop) Run(ctx context.Context) error {
 		}
 		// A large cluster takes long to look over: think for a fifth of the time at most.
 		sleep(ctx, 4*thought)
-		await(ctx, view, heard, l.cfg.Interval-time.Since(l.swept)%l.cfg.Interval)
+		passed := max(0, begun.Sub(l.swept)).Truncate(l.cfg.Interval)
+		await(ctx, view, heard, l.swept.Add(passed+l.cfg.Interval))
 	}
 	return nil
 }
@@ -127,12 +128,12 @@ func (l *Loop) refused(ctx context.Context, err error) {
 	l.cfg.Logger.Log(ctx, level, "reconcile round failed, it is repeated", "err", err)
 }
 
-func await(ctx context.Context, view *raftfsm.View, heard <-chan struct{}, most time.Duration) {
+func await(ctx context.Context, view *raftfsm.View, heard <-chan struct{}, until time.Time) {
 	select {
 	case <-ctx.Done():
 	case <-view.Changed():
 	case <-heard:
-	case <-time.After(most):
+	case <-time.After(time.Until(until)):
 	}
 }
 
