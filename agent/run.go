@@ -16,6 +16,9 @@ import (
 // retireTimeout bounds the unmounting at the end; the dead-man does what is left.
 const retireTimeout = 10 * time.Second
 
+// ErrStillMounted says that an agent has ended without unmounting all its active replicas.
+var ErrStillMounted = errors.New("unmount before the end")
+
 // ErrRestart, as the cause of the end of Run's context, says that another agent follows at once.
 // Shares then stay served, until their leases end.
 var ErrRestart = errors.New("the agent is started again")
@@ -146,7 +149,7 @@ func (a *Agent) retire() error {
 	err := a.pools.orphans.Quiesce(ctx, a.pools.Present()...)
 	a.lease.count("retire", err)
 	if err != nil {
-		return fmt.Errorf("unmount before the end: %w", err)
+		return fmt.Errorf("%w: %w", ErrStillMounted, err)
 	}
 	for _, as := range a.workers.assignments() {
 		a.lease.harmless(as)

@@ -10,7 +10,10 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"tarn/agent/replicate"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -224,12 +227,33 @@ func (o *Orphans) Quiesce(ctx context.Context, pools ...string) error {
 	var problems []error
 	for _, pool := range pools {
 		open, err := o.writable(ctx, pool)
-		problems = append(problems, err)
-		for _, d := range open {
-			problems = append(problems, withdraw(ctx, o.Storage, o.Exports, d))
-		}
+		problems = append(problems, err, o.withdrawAll(ctx, open))
 	}
 	return errors.Join(problems...)
+}
+
+// withdrawAtOnce is how many datasets Quiesce works on at a time. They share the work that grows
+// with the host: writing the table of exports, and the search for open files.
+const withdrawAtOnce = 128
+
+// withdrawAll tries all datasets. The error counts the failures, and has the first.
+func (o *Orphans) withdrawAll(ctx context.Context, datasets []zfs.Dataset) error {
+	var group errgroup.Group
+	var failed atomic.Int64
+	group.SetLimit(withdrawAtOnce)
+	for _, d := range datasets {
+		group.Go(func() error {
+			err := withdraw(ctx, o.Storage, o.Exports, d)
+			if err != nil {
+				failed.Add(1)
+			}
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return fmt.Errorf("%d of %d datasets: %w", failed.Load(), len(datasets), err)
+	}
+	return nil
 }
 
 // unassignedCopies are the divergent copies in a listing of a pool whose replicas are not

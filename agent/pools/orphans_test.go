@@ -2,10 +2,16 @@ package pools
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
+	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"tarn/agent/replicate"
+	"tarn/zfs"
 	"tarn/zfs/memzfs"
 )
 
@@ -51,4 +57,44 @@ func TestSweepLeavesWhatIsAssignedMeanwhile(t *testing.T) {
 	if len(exports.paths) != 1 || exports.paths[0] != "/tank/tarn/early" {
 		t.Errorf("taken away: %v", exports.paths)
 	}
+}
+
+// slowRemovals take a second each, and fail for one mountpoint.
+type slowRemovals struct{ replicate.Exporter }
+
+func (slowRemovals) Remove(ctx context.Context, mountpoint string) error {
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-time.After(time.Second):
+	}
+	if mountpoint == "/tank/tarn/r7" {
+		return zfs.ErrBusy
+	}
+	return nil
+}
+
+// An agent that ends has ten seconds for all its shares.
+func TestQuiesceWithdrawsManyAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fs := memzfs.New(1, "tank")
+		for i := range 500 {
+			id := fmt.Sprint("r", i)
+			if err := fs.Create(t.Context(), "tank/tarn/"+id, map[string]string{markReplica: id, zfs.PropCanMount: "noauto"}, true); err != nil {
+				t.Fatal(err)
+			}
+			if err := fs.Mount(t.Context(), "tank/tarn/"+id); err != nil {
+				t.Fatal(err)
+			}
+		}
+		o := &Orphans{Storage: fs, Exports: slowRemovals{}, Roots: map[string]string{"tank": "tank/tarn"}}
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		if err := o.Quiesce(ctx, "tank"); !errors.Is(err, zfs.ErrBusy) || !strings.HasPrefix(err.Error(), "1 of 500 ") {
+			t.Errorf("ended with %v", err)
+		}
+		if left, err := o.writable(t.Context(), "tank"); err != nil || len(left) != 1 {
+			t.Errorf("%d datasets are still writable: %v", len(left), err)
+		}
+	})
 }

@@ -12,6 +12,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"tarn/agent"
 	"tarn/cmd/tarn/dev"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -43,6 +44,19 @@ func TestChangeAmongMany(t *testing.T) {
 	}
 	t.Logf("FIGURE processor time of a new share, alone and among %d: %s", suite.among, made[1].beside(made[0]))
 	t.Logf("FIGURE processor time of a deleted share, alone and among %d: %s", suite.among, deleted[1].beside(deleted[0]))
+	full.endAgent("agent2")
+}
+
+// endAgent prints how long an agent takes to unmount its shares after SIGTERM.
+func (c *cluster) endAgent(name string) {
+	begun := time.Now()
+	if err := c.Terminate(c.t.Context(), name); err != nil {
+		c.t.Fatal(err)
+	}
+	c.t.Logf("FIGURE the agent ends within %s", time.Since(begun).Round(100*time.Millisecond))
+	if last := c.LogTail(name, 5); strings.Contains(last, agent.ErrStillMounted.Error()) {
+		c.t.Error(last)
+	}
 }
 
 // oneHost starts a cluster that puts all shares on one host. Its clocks are nearly those of production.

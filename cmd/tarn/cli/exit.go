@@ -10,6 +10,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"tarn/agent"
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -47,9 +48,10 @@ func fail(code int, format string, args ...any) *failure {
 
 func usage(format string, args ...any) *failure { return fail(exitUsage, format, args...) }
 
-// interrupted replaces the many faces of a cancelled context by one.
+// interrupted replaces the many faces of a cancelled context by one. What an agent could not do
+// after the signal is none of them.
 func interrupted(ctx context.Context, err error) error {
-	if ctx.Err() != nil {
+	if ctx.Err() != nil && !errors.Is(err, agent.ErrStillMounted) {
 		return fail(exitInterrupted, "interrupted")
 	}
 	return err
