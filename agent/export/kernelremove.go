@@ -31,7 +31,7 @@ func (k *Kernel) Remove(ctx context.Context, mountpoint string) error {
 	if err != nil {
 		return fmt.Errorf("remove export %s: %w", mountpoint, err)
 	}
-	k.settle(ctx, settlePatience, mountpoint)
+	k.settle(ctx, settlePatience+k.flushBacklog(), mountpoint)
 	return nil
 }
 
@@ -162,9 +162,11 @@ func (k *Kernel) unlock(mountpoint string) error {
 	return k.expire(mountpoint)
 }
 
-// How long settle waits for the kernel at most, and how often it looks.
+// How long Remove waits for the kernel after its backlog, how much backlog counts at most, and how
+// often it looks.
 const (
 	settlePatience = 10 * time.Second
+	longestBacklog = 30 * time.Second
 	settleLook     = 50 * time.Millisecond
 )
 
@@ -233,12 +235,23 @@ func (k *Kernel) cached() map[string]bool {
 // flushable tells whether the last flush is in the past, so that another one works
 // at once.
 func (k *Kernel) flushable() bool {
+	at, known := k.lastFlush()
+	return known && at.Unix() < time.Now().Unix()
+}
+
+// flushBacklog is how far ahead the last flush is dated. The kernel lets nothing go before then.
+func (k *Kernel) flushBacklog() time.Duration {
+	at, _ := k.lastFlush()
+	return min(max(time.Until(at), 0), longestBacklog)
+}
+
+func (k *Kernel) lastFlush() (at time.Time, known bool) {
 	data, err := os.ReadFile(filepath.Join(k.config.Caches, "nfsd.export", "flush"))
 	if err != nil {
-		return false
+		return time.Time{}, false
 	}
-	at, err := strconv.ParseInt(strings.TrimSpace(string(data)), 10, 64)
-	return err == nil && at < time.Now().Unix()
+	seconds, err := strconv.ParseInt(strings.TrimSpace(string(data)), 10, 64)
+	return time.Unix(seconds, 0), err == nil
 }
 
 // Run returns when ctx ends: the kernel serves by itself.

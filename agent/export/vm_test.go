@@ -276,6 +276,14 @@ func (g *guest) checkRules(options string) {
 		t.Fatal(err)
 	}
 	defer held.Close()
+	for range 30 { // as after a burst of changes
+		if g.flushBacklog() > settlePatience+2*time.Second {
+			break
+		}
+		if err := g.exportfs(t.Context(), []string{"-f"}); err != nil {
+			t.Fatal(err)
+		}
+	}
 	begun := time.Now()
 	mustRemove(t, g, "/srv/s")
 	t.Logf("removed after %s", time.Since(begun).Round(time.Millisecond))
