@@ -247,6 +247,7 @@ func (h *Host) Set(ctx context.Context, name string, props map[string]string) (e
 		if _, err := h.run(ctx, "set", name, "set", o, name); err != nil {
 			return err
 		}
+		ctx = context.WithoutCancel(ctx) // the properties belong together: a caller that ends leaves all or none
 	}
 	if value, ok := props[PropReadOnly]; ok && h.isFuse() {
 		return h.mountFollows(ctx, name, value == "on")
