@@ -3,7 +3,6 @@ package e2e
 import (
 	"context"
 	"fmt"
-	"strconv"
 	"testing"
 	"time"
 
@@ -20,8 +19,8 @@ func TestManySharesDrained(t *testing.T) {
 	}
 	took := map[int]time.Duration{}
 	part := suite.among / 4
-	for _, shares := range []int{part, part, suite.among, part, part} {
-		t.Run(strconv.Itoa(shares), func(t *testing.T) {
+	for i, shares := range []int{part, part, suite.among, part, part} {
+		t.Run(fmt.Sprintf("%d-of-%d", i+1, shares), func(t *testing.T) {
 			c := start(t, dev.Options{Servers: 1, Agents: 3, Zones: 3, Pace: 4, Storage: suite.storage})
 			c.shareType("gold", "60s")
 			c.raiseQuota(int64(4 * suite.among))
