@@ -24,6 +24,9 @@ import (
 // madeIn is where the clusters of testdata's archives were made: their files name it.
 const madeIn = "/tmp/compat/c"
 
+// divergentCopies has the GUID of the divergent copy in each archive.
+var divergentCopies = map[string]string{"c0f5323.tar.gz": "3034245851139422501", "074b574.tar.gz": "13473090479733415180"}
+
 // TestReleased opens what released builds stored: a cluster with two shares, a copy, a
 // snapshot, a rule, a user, a planned promotion, and a forced one that left a divergent copy.
 // released/COMMIT.tar.gz has the state directory of `tarn dev`, without its certificates,
@@ -56,7 +59,7 @@ func opensReleased(t *testing.T, archive string) {
 	}
 	c := run(t, processes)
 	c.eventually(time.Minute, "all replicas are well", func(ctx context.Context) error { return c.allWell(ctx, 2) })
-	c.hasWhatWasStored()
+	c.hasWhatWasStored(divergentCopies[filepath.Base(archive)])
 	c.must("replica", "promote", "web/az2", "--wait")
 	c.hasFiles("web", "docs/first.txt", "docs/second.txt", "docs/third.txt", "docs/fourth.txt")
 	if out := c.must("operator", "snapshot", "inspect", filepath.Join(dir, "backup")); !strings.Contains(out, "checksum right") {
@@ -65,7 +68,7 @@ func opensReleased(t *testing.T, archive string) {
 }
 
 // hasWhatWasStored compares with what the released build showed.
-func (c *cluster) hasWhatWasStored() {
+func (c *cluster) hasWhatWasStored(divergentCopy string) {
 	c.t.Helper()
 	for command, want := range map[string]string{
 		"share show web":          "team=blue",
@@ -74,11 +77,11 @@ func (c *cluster) hasWhatWasStored() {
 		"access list web":         "127.0.0.0/8",
 		"quota show":              "shares",
 		"user list":               "dave",
-		"replica divergent list":  "3034245851139422501",
+		"replica divergent list":  divergentCopy,
 		"replica show web/az2":    "in_sync",
 		"replica show web/active": "az1",
 	} {
-		if out := c.must(strings.Fields(command)...); !strings.Contains(out, want) {
+		if out := c.must(strings.Fields(command)...); want == "" || !strings.Contains(out, want) {
 			c.t.Errorf("tarn %s lacks %q:\n%s", command, want, out)
 		}
 	}
