@@ -14,14 +14,13 @@ import (
 // versions.
 var shownProperties = []string{
 	"guid", "createtxg", "", // written or unique
-	"mounted", PropMountpoint, PropCanMount, PropReadOnly, "origin", "used", "referenced", "available", PropQuota, PropRefQuota,
+	"mounted", PropMountpoint, PropCanMount, PropReadOnly, "origin", "used", "usedbysnapshots", "referenced", "available", PropQuota, PropRefQuota,
 }
 
-// settable are the native properties that the engine sets.
+// settable are the native properties that the engine sets, beside those that travel.
 var settable = []string{
-	PropQuota, PropReadOnly, PropCanMount, PropMountpoint, PropOverlay, PropZoned, PropATime, PropRefQuota, "reservation", "refreservation", "compression",
-	"recordsize", "sharenfs", "sharesmb", "snapdir", "xattr", "acltype", "exec", "setuid", "devices", "encryption", "keyformat", "keylocation",
-	"copies", "checksum", "aclinherit", "aclmode", "sync",
+	PropQuota, PropReadOnly, PropCanMount, PropMountpoint, PropOverlay, PropZoned, PropRefQuota, "reservation", "refreservation",
+	"sharenfs", "sharesmb", PropSetuid, PropDevices, PropEncryption, PropKeyFormat, PropKeyLocation,
 }
 
 // options turns properties into arguments, natives first, so that a dataset is at
@@ -29,7 +28,7 @@ var settable = []string{
 func (h *Host) options(op, object string, props map[string]string) ([]string, error) {
 	var natives, marks []string
 	for name, value := range props {
-		if slices.Contains(settable, name) {
+		if _, travels := travelling[name]; travels || slices.Contains(settable, name) {
 			if value == "" || strings.ContainsAny(value, "\x00\n") {
 				return nil, &Error{Op: op, Object: object, Class: ErrInvalid, Text: fmt.Sprintf("property %s=%q", name, value)}
 			}
@@ -125,6 +124,22 @@ func (h *Host) Datasets(ctx context.Context, root string) (_ []Dataset, err erro
 }
 
 func (h *Host) describe(ctx context.Context, root string, below bool) ([]Dataset, error) {
+	if err := h.allow(ctx, "get", root); err != nil { // it also finds out which properties there are
+		return nil, err
+	}
+	records, err := h.records(ctx, root, below, h.propertyLists())
+	if err != nil {
+		return nil, err
+	}
+	list, err := datasetsOf(records)
+	if err != nil {
+		return nil, unreadable("get", root, err)
+	}
+	return list, nil
+}
+
+// records runs zfs get once for each list of properties.
+func (h *Host) records(ctx context.Context, root string, below bool, lists []string) ([]record, error) {
 	if err := h.allow(ctx, "get", root); err != nil {
 		return nil, err
 	}
@@ -133,7 +148,7 @@ func (h *Host) describe(ctx context.Context, root string, below bool) ([]Dataset
 		return nil, err
 	}
 	var records []record
-	for _, props := range h.propertyLists() {
+	for _, props := range lists {
 		args := append([]string{"get", "-Hp", "-o", "name,property,value,source"}, targets.flags...)
 		out, err := h.run(ctx, "get", root, append(append(args, props), targets.names...)...)
 		if err != nil && !(below && othersVanished(err, root)) {
@@ -145,11 +160,7 @@ func (h *Host) describe(ctx context.Context, root string, below bool) ([]Dataset
 		}
 		records = append(records, part...)
 	}
-	list, err := datasetsOf(records)
-	if err != nil {
-		return nil, unreadable("get", root, err)
-	}
-	return list, nil
+	return records, nil
 }
 
 func unreadable(op, object string, err error) *Error {
@@ -217,7 +228,7 @@ func (h *Host) propertyLists() []string {
 		named = append(named, "receive_resume_token")
 	}
 	if h.build.raw {
-		named = append(named, "encryption", "encryptionroot", "keystatus")
+		named = append(named, "encryption", "encryptionroot", "keystatus", "prevsnap")
 	}
 	switch {
 	case h.user != nil:
@@ -269,7 +280,7 @@ func (h *Host) setAllTheSame(ctx context.Context, name string, props map[string]
 	}
 	for k, v := range props {
 		// While it is mounted the mount's value is shown, as a temporary one.
-		if got[k].Value != v && got[k].Source != "temporary" {
+		if got[k].Value != v && got[k].Source != SourceTemporary {
 			return &Error{Op: "set", Object: name, Class: ErrBusy, Text: e.Text, Next: "unmount it first"}
 		}
 	}

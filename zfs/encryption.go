@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -17,6 +18,16 @@ const encryptionSince = 202
 // missing, is no key or is another dataset's.
 func (h *Host) LoadKey(ctx context.Context, name, file string) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "load_key", &err)()
+	return h.loadKey(ctx, name, file)
+}
+
+// CheckKey tries a key file as LoadKey would, whether or not a key is loaded. It changes nothing.
+func (h *Host) CheckKey(ctx context.Context, name, file string) (err error) {
+	defer h.cfg.Meter.Time(&ctx, "check_key", &err)()
+	return h.loadKey(ctx, name, file, "-n")
+}
+
+func (h *Host) loadKey(ctx context.Context, name, file string, flags ...string) error {
 	if err := h.allow(ctx, "load-key", name); err != nil {
 		return err
 	}
@@ -26,7 +37,7 @@ func (h *Host) LoadKey(ctx context.Context, name, file string) (err error) {
 	if !h.build.raw {
 		return &Error{Op: "load-key", Object: name, Class: ErrUnsupported, Text: "this version has no encryption"}
 	}
-	_, err = h.run(ctx, "load-key", name, "load-key", "-L", "file://"+file, name)
+	_, err := h.run(ctx, "load-key", name, slices.Concat([]string{"load-key", "-L", "file://" + file}, flags, []string{name})...)
 	var e *Error
 	switch {
 	case !errors.As(err, &e) || strings.Contains(e.Text, "Key already loaded"):

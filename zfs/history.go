@@ -1,5 +1,9 @@
 package zfs
 
+import (
+	"slices"
+)
+
 // History is the versions of one dataset, ordered by createtxg. Its methods look at
 // snapshots alone; bookmarks are skipped.
 type History []Version
@@ -43,4 +47,15 @@ func (h History) GUIDs() []GUID {
 		}
 	}
 	return list
+}
+
+// Snapshots returns the snapshots in a new slice.
+func (h History) Snapshots() History {
+	return slices.DeleteFunc(slices.Clone(h), func(v Version) bool { return v.Kind != KindSnapshot })
+}
+
+// After returns the snapshots after the one with a GUID; all of them if none has it.
+func (h History) After(guid GUID) History {
+	snaps := h.Snapshots()
+	return snaps[slices.IndexFunc(snaps, func(v Version) bool { return v.GUID == guid })+1:]
 }

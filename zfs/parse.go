@@ -80,7 +80,7 @@ func cutSource(text string) (tab int, ok bool) {
 
 func isSource(s string) bool {
 	switch Source(s) {
-	case SourceNone, SourceDefault, SourceLocal, SourceReceived, "temporary":
+	case SourceNone, SourceDefault, SourceLocal, SourceReceived, SourceTemporary:
 		return true
 	}
 	from, ok := strings.CutPrefix(s, "inherited from ")
@@ -178,6 +178,12 @@ func (d *Dataset) fill(r record) (err error) {
 		d.Origin = strings.TrimPrefix(r.value, "-")
 	case "used":
 		d.Used, err = number(r.value)
+	case "usedbysnapshots":
+		d.SnapshotsUsed, err = number(r.value)
+	case "prevsnap": // a clone without snapshots names its origin
+		if name, own := strings.CutPrefix(r.value, d.Name+"@"); own {
+			d.Newest = name
+		}
 	case "referenced":
 		d.Referenced, err = number(r.value)
 	case "available":

@@ -189,7 +189,7 @@ func (h *Host) Capabilities(ctx context.Context) (Capabilities, error) {
 	}
 	b := h.build
 	return Capabilities{
-		Engine: b.engine, Version: b.version,
+		Engine: b.engine, Version: b.version, RenameUnmountsClones: h.isFuse(),
 		Resume: b.resume && f.resume, Bookmarks: b.bookmarks && f.bookmarks,
 		Written: true, MultiSnapshot: b.multiSnapshot, HoldsListed: b.holdsListed, Clones: true, ReceiveChecks: !b.receiveOptions, ReceiveProperties: b.receiveOptions,
 		// Every pool with the feature uses lz4, for its metadata. Whether a stream needs

@@ -25,6 +25,8 @@ const (
 	SourceLocal     Source = "local"
 	SourceInherited Source = "inherited"
 	SourceReceived  Source = "received"
+	// SourceTemporary values are those of a mount's options, which hide the property's own.
+	SourceTemporary Source = "temporary"
 )
 
 // Property is one value with its source.
@@ -70,6 +72,8 @@ type Dataset struct {
 	Available  int64
 	Quota      int64 // 0 for none
 	RefQuota   int64 // of what the head refers to; 0 for none
+	// SnapshotsUsed is the part of Used that destroying all snapshots would free.
+	SnapshotsUsed int64
 	// Written is the bytes changed since the newest snapshot; 0 means the head
 	// equals it. -1 where the version cannot tell. Real ZFS shows the last transaction
 	// group: what was written since (5 s, more on a busy pool) is seen after Sync only.
@@ -78,6 +82,8 @@ type Dataset struct {
 	// host's wall clock (OpenZFS 2.2 and newer); zero where nobody knows. A snapshot that is
 	// renamed does not show.
 	SnapshotsChanged time.Time
+	// Newest is the name of the newest snapshot, after the @; "" if there is none, and on zfs-fuse.
+	Newest string
 	// Encrypted datasets are sent raw. KeyLoaded tells whether they can be mounted.
 	Encrypted bool
 	KeyLoaded bool
@@ -216,6 +222,8 @@ type Capabilities struct {
 	Clones        bool
 	// ReceiveChecks: zfs receive itself does not see whether an increment fits.
 	ReceiveChecks bool
+	// RenameUnmountsClones: Rename fails while a clone of one of the dataset's snapshots is in use.
+	RenameUnmountsClones bool
 	// ReceiveProperties says that those of a ReceiveRequest are in force from the first
 	// byte on; otherwise they are set when a full stream has arrived.
 	ReceiveProperties bool

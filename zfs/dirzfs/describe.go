@@ -84,6 +84,10 @@ func (m meta) describe(ds *datasetRec, written, free int64) (zfs.Dataset, error)
 		return out, err
 	}
 	out.Used, out.Referenced, out.Available = below+own, base.Referenced+own, min(free, room-own)
+	if base.Dataset == ds.GUID {
+		out.Newest = base.Name
+	}
+	out.SnapshotsUsed = max(0, below-base.Referenced) // an estimate: the snapshots' bytes beyond the newest one's
 	if out.RefQuota > 0 {
 		out.Available = min(out.Available, out.RefQuota-out.Referenced)
 	}
@@ -94,7 +98,7 @@ func (m meta) describe(ds *datasetRec, written, free int64) (zfs.Dataset, error)
 	}
 	out.User = map[string]zfs.Property{}
 	for name, p := range props {
-		if isUser(name) {
+		if zfs.IsUserProperty(name) {
 			out.User[name] = p
 		}
 	}
@@ -123,4 +127,34 @@ func (m meta) describeLinks(ds *datasetRec, out *zfs.Dataset) error {
 	}
 	out.ResumeToken, err = part.token()
 	return err
+}
+
+// Written returns for each snapshot of a dataset the bytes that the snapshot before it lacks.
+func (h *Host) Written(ctx context.Context, dataset string) (out map[zfs.GUID]int64, err error) {
+	err = h.read(ctx, "list", dataset, func(m meta, ds *datasetRec) error {
+		list, err := m.snapshots(ds.GUID)
+		out = make(map[zfs.GUID]int64, len(list))
+		for _, s := range list {
+			out[s.GUID] = s.Written
+		}
+		return err
+	})
+	return out, err
+}
+
+// Compare tells whether two snapshots of a dataset have the same files. No access times are kept, so
+// every change counts as one of the data.
+func (h *Host) Compare(ctx context.Context, previous, next zfs.Version) (change zfs.Change, err error) {
+	err = h.read(ctx, "get", next.Dataset, func(m meta, ds *datasetRec) error {
+		a, err := m.snapshot(ds, previous.Name)
+		if err != nil {
+			return err
+		}
+		b, err := m.snapshot(ds, next.Name)
+		if err != nil || a.Root != b.Root {
+			change = zfs.ChangeData
+		}
+		return err
+	})
+	return change, err
 }

@@ -198,3 +198,8 @@ func makeDirs(dir string) error {
 	}
 	return nil
 }
+
+// CheckKey fails as LoadKey does.
+func (h *Host) CheckKey(ctx context.Context, name, file string) error {
+	return h.LoadKey(ctx, name, file)
+}

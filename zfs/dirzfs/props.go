@@ -71,8 +71,6 @@ func inherited(name, value string) bool {
 	return name != zfs.PropMountpoint || value == "none"
 }
 
-func isUser(name string) bool { return strings.Contains(name, ":") }
-
 // properties gives all effective values of a dataset.
 func (m meta) properties(ds *datasetRec) (map[string]zfs.Property, error) {
 	all := m.p.defaults(ds.Name)
@@ -127,6 +125,22 @@ func (h *Host) Get(ctx context.Context, name string, props ...string) (out map[s
 			out[n] = p
 		}
 		return nil
+	})
+	return out, err
+}
+
+// AllProperties returns the properties of root, and with below those of all datasets below it.
+func (h *Host) AllProperties(ctx context.Context, root string, below bool) (out map[string]zfs.Properties, err error) {
+	err = h.read(ctx, "get", root, func(m meta, ds *datasetRec) (err error) {
+		list := []*datasetRec{ds}
+		if below {
+			list, err = m.below(root)
+		}
+		out = make(map[string]zfs.Properties, len(list))
+		for i := 0; i < len(list) && err == nil; i++ {
+			out[list[i].Name], err = m.properties(list[i])
+		}
+		return err
 	})
 	return out, err
 }

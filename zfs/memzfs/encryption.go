@@ -65,6 +65,20 @@ func (h *Host) LoadKey(ctx context.Context, name, file string) error {
 	})
 }
 
+// CheckKey tries a key file, and loads nothing.
+func (h *Host) CheckKey(ctx context.Context, name, file string) error {
+	return h.do(ctx, "check-key", name, func() error {
+		d, err := h.get("check-key", name)
+		if err != nil {
+			return err
+		}
+		if key, err := readKey(file); err != nil || d.secret == nil || fingerprint(key) != d.secret.root.secret.fit {
+			return fail("check-key", name, zfs.ErrKey)
+		}
+		return nil
+	})
+}
+
 // UnloadKeys is what a restart of the host does.
 func (h *Host) UnloadKeys() {
 	h.mu.Lock()

@@ -156,6 +156,9 @@ func (d *dataset) show() zfs.Dataset {
 	if d.props[zfs.PropOverlay] == "off" {
 		out.Bars = []string{zfs.PropOverlay}
 	}
+	if n := len(d.snaps); n > 0 {
+		out.Newest = d.snaps[n-1].name
+	}
 	if d.origin != nil {
 		out.Origin = d.origin.of.name + "@" + d.origin.name
 	}

@@ -3,6 +3,7 @@ package memzfs
 import (
 	"context"
 	"maps"
+	"strings"
 
 	"tarn/zfs"
 )
@@ -34,6 +35,28 @@ func (h *Host) Get(ctx context.Context, name string, props ...string) (out map[s
 			}
 		}
 		return nil
+	})
+	return out, err
+}
+
+// AllProperties shows the properties that were set, and the defaults of a few others.
+func (h *Host) AllProperties(ctx context.Context, root string, below bool) (out map[string]zfs.Properties, err error) {
+	err = h.do(ctx, "get", root, func() error {
+		out = map[string]zfs.Properties{}
+		for name, d := range h.all {
+			if name != root && (!below || !strings.HasPrefix(name, root+"/")) {
+				continue
+			}
+			out[name] = zfs.Properties{}
+			for prop, value := range map[string]string{zfs.PropACLType: "off", "exec": "on", "compression": "off", zfs.PropATime: "on"} {
+				out[name][prop] = zfs.Property{Value: value, Source: zfs.SourceDefault}
+			}
+			for prop, value := range d.props {
+				out[name][prop] = zfs.Property{Value: value, Source: zfs.SourceLocal}
+			}
+		}
+		_, err := h.get("get", root)
+		return err
 	})
 	return out, err
 }

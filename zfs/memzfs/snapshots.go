@@ -1,6 +1,7 @@
 package memzfs
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"maps"
@@ -158,6 +159,39 @@ func (h *Host) Named(ctx context.Context, names ...string) ([]zfs.Version, error
 		return nil
 	})
 	return out, err
+}
+
+// Written counts the bytes by which each snapshot is longer than the one before it.
+func (h *Host) Written(ctx context.Context, name string) (out map[zfs.GUID]int64, err error) {
+	err = h.do(ctx, "list", name, func() error {
+		d, err := h.get("list", name)
+		if err != nil {
+			return err
+		}
+		out = map[zfs.GUID]int64{}
+		before := 0
+		for _, s := range d.snaps {
+			out[s.guid], before = int64(len(s.data)-before), len(s.data)
+		}
+		return nil
+	})
+	return out, err
+}
+
+// Compare compares the data of two snapshots.
+func (h *Host) Compare(ctx context.Context, previous, next zfs.Version) (change zfs.Change, err error) {
+	err = h.do(ctx, "get", next.FullName(), func() error {
+		a, err := h.snapshotNamed("get", previous.FullName())
+		if err != nil {
+			return err
+		}
+		b, err := h.snapshotNamed("get", next.FullName())
+		if err != nil || !bytes.Equal(a.data, b.data) {
+			change = zfs.ChangeData
+		}
+		return err
+	})
+	return change, err
 }
 
 // Hold is idempotent.

@@ -118,6 +118,8 @@ func testKeys(t *testing.T, s *suite) {
 		ok(t, s.Host.LoadKey(ctx, to, file))
 	}
 	s.own(t, to, true)
+	ok(t, s.Host.CheckKey(ctx, to, file))
+	fails(t, s.Host.CheckKey(ctx, to, keyFile(t, "other")), zfs.ErrKey)
 	ok(t, s.Host.Mount(ctx, to))
 	sameTree(t, readTree(t, dir), readTree(t, s.mountpoint(t, to)))
 }

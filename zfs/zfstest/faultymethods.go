@@ -175,3 +175,23 @@ func (f *Faulty) AbortReceive(ctx context.Context, dataset string) error {
 func (f *Faulty) DecodeToken(ctx context.Context, token string) (zfs.TokenInfo, error) {
 	return faultyGet(f, "DecodeToken", func() (zfs.TokenInfo, error) { return f.host.DecodeToken(ctx, token) })
 }
+
+// CheckKey is the wrapped method with its faults.
+func (f *Faulty) CheckKey(ctx context.Context, name, file string) error {
+	return f.do("CheckKey", func() error { return f.host.CheckKey(ctx, name, file) })
+}
+
+// AllProperties is the wrapped method with its faults.
+func (f *Faulty) AllProperties(ctx context.Context, root string, below bool) (map[string]zfs.Properties, error) {
+	return faultyGet(f, "AllProperties", func() (map[string]zfs.Properties, error) { return f.host.AllProperties(ctx, root, below) })
+}
+
+// Written is the wrapped method with its faults.
+func (f *Faulty) Written(ctx context.Context, dataset string) (map[zfs.GUID]int64, error) {
+	return faultyGet(f, "Written", func() (map[zfs.GUID]int64, error) { return f.host.Written(ctx, dataset) })
+}
+
+// Compare is the wrapped method with its faults.
+func (f *Faulty) Compare(ctx context.Context, previous, next zfs.Version) (zfs.Change, error) {
+	return faultyGet(f, "Compare", func() (zfs.Change, error) { return f.host.Compare(ctx, previous, next) })
+}

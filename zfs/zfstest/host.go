@@ -26,6 +26,8 @@ type Host interface {
 	Set(ctx context.Context, name string, props map[string]string) error
 	Inherit(ctx context.Context, name, prop string) error
 	Get(ctx context.Context, name string, props ...string) (map[string]zfs.Property, error)
+	// AllProperties gives every property of root, and with below of all datasets below it.
+	AllProperties(ctx context.Context, root string, below bool) (map[string]zfs.Properties, error)
 	// Destroy removes a filesystem without snapshots, children or clones of them. Never recursive.
 	Destroy(ctx context.Context, name string) error
 	// Rename moves a filesystem (children with it) inside its pool, parents must exist.
@@ -45,6 +47,10 @@ type Host interface {
 	VersionsBelow(ctx context.Context, root string) (map[string][]zfs.Version, error)
 	// Named gives snapshots by full name, the zero Version for one that is not there.
 	Named(ctx context.Context, names ...string) ([]zfs.Version, error)
+	// Written gives the bytes of each snapshot that its predecessor lacks; none where that is not counted.
+	Written(ctx context.Context, dataset string) (map[zfs.GUID]int64, error)
+	// Compare tells how a snapshot differs from the one directly before it.
+	Compare(ctx context.Context, previous, next zfs.Version) (zfs.Change, error)
 
 	// Hold and Release are idempotent.
 	Hold(ctx context.Context, tag string, snapshots ...string) error
@@ -57,6 +63,8 @@ type Host interface {
 	// LoadKey gives the storage a dataset's key, 32 bytes in a file. Idempotent; ErrKey
 	// when there is no key or it does not fit, ErrUnsupported without encryption.
 	LoadKey(ctx context.Context, name, file string) error
+	// CheckKey tries a key file as LoadKey would, also while a key is loaded. It changes nothing.
+	CheckKey(ctx context.Context, name, file string) error
 
 	Clone(ctx context.Context, snapshot, name string, props map[string]string) error
 	Promote(ctx context.Context, name string) error

@@ -13,6 +13,7 @@ func snapshotTests() map[string]func(*testing.T, *suite) {
 		"atomic":    testSnapshotAtomic,
 		"order":     testSnapshotOrder,
 		"written":   testWritten,
+		"compare":   testCompare,
 		"holds":     testHolds,
 		"bookmarks": testBookmarks,
 		"rename":    testRenameSnapshot,
@@ -251,5 +252,38 @@ func (s *suite) looksUp(t *testing.T, ds string, names []string) {
 	ok(t, err)
 	if len(none) != 0 {
 		t.Errorf("no names gave %+v", none)
+	}
+}
+
+// testCompare: a snapshot tells whether, and how much, was written since the one before it.
+func testCompare(t *testing.T, s *suite) {
+	ds, dir := s.create(t, "compare")
+	file := dir + "/file"
+	s.snap(t, ds+"@0")
+	previous := s.version(t, ds+"@0")
+	for _, step := range []struct {
+		name        string
+		do          func() error
+		least, most zfs.Change
+	}{
+		{"written", func() error { return os.WriteFile(file, []byte("data"), 0o644) }, zfs.ChangeData, zfs.ChangeData},
+		{"idle", func() error { return nil }, zfs.ChangeNone, zfs.ChangeNone},
+		{"read", func() error { _, err := os.ReadFile(file); return err }, zfs.ChangeNone, zfs.ChangeAttributes},
+		{"mode", func() error { return os.Chmod(file, 0o600) }, zfs.ChangeAttributes, zfs.ChangeData},
+		{"removed", func() error { return os.Remove(file) }, zfs.ChangeData, zfs.ChangeData},
+	} {
+		ok(t, step.do())
+		s.snap(t, ds+"@"+step.name)
+		next := s.version(t, ds+"@"+step.name)
+		if got, err := s.Host.Compare(t.Context(), previous, next); err != nil || got < step.least || got > step.most {
+			t.Errorf("%s: change %d, %v", step.name, got, err)
+		}
+		previous = next
+	}
+	written, err := s.Host.Written(t.Context(), ds)
+	ok(t, err)
+	newest := s.get(t, ds).Newest
+	if s.caps.Engine != "zfs-fuse" && (written[s.version(t, ds+"@written").GUID] <= 0 || written[s.version(t, ds+"@idle").GUID] != 0 || newest != "removed") {
+		t.Errorf("written %v, newest snapshot %q", written, newest)
 	}
 }

@@ -1,0 +1,124 @@
+package zfs
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// PropertyClass says why a native property travels from a share's active replica to its copies.
+type PropertyClass int
+
+// Classes of properties. docs/storage.md has the table.
+const (
+	// ClassLocal properties belong to one host, and never travel.
+	ClassLocal PropertyClass = iota
+	// ClassAccess properties decide who may use the files.
+	ClassAccess
+	// ClassBehaviour properties change how the file system behaves for its users.
+	ClassBehaviour
+	// ClassStorage properties decide only how a pool stores the data. A host may override them.
+	ClassStorage
+)
+
+// Names of properties that code treats specially.
+const (
+	PropACLType = "acltype"
+	PropXattr   = "xattr"
+	PropSetuid  = "setuid"
+	PropDevices = "devices"
+)
+
+// propertyRule has the class of a native property, and the values that may travel. Values from
+// another host are untrusted, so the list is closed.
+type propertyRule struct {
+	class  PropertyClass
+	values *regexp.Regexp
+	// implied is how an engine behaves that lacks an access property.
+	implied string
+}
+
+func anyOf(values string) *regexp.Regexp { return regexp.MustCompile(`^(` + values + `)$`) }
+
+var travelling = map[string]propertyRule{
+	PropACLType:  {ClassAccess, anyOf(`off|posix|nfsv4`), "off"},
+	"aclmode":    {ClassAccess, anyOf(`discard|groupmask|passthrough|restricted`), "discard"},
+	"aclinherit": {ClassAccess, anyOf(`discard|noallow|restricted|passthrough|passthrough-x`), "restricted"},
+	PropXattr:    {ClassAccess, anyOf(`on|off|sa|dir`), "on"},
+	"exec":       {ClassAccess, anyOf(`on|off`), "on"},
+
+	PropATime:    {class: ClassBehaviour, values: anyOf(`on|off`)},
+	"relatime":   {class: ClassBehaviour, values: anyOf(`on|off`)},
+	"longname":   {class: ClassBehaviour, values: anyOf(`on|off`)},
+	"nbmand":     {class: ClassBehaviour, values: anyOf(`on|off`)},
+	"snapdir":    {class: ClassBehaviour, values: anyOf(`hidden|visible|disabled`)},
+	"sync":       {class: ClassBehaviour, values: anyOf(`standard|always|disabled`)},
+	"direct":     {class: ClassBehaviour, values: anyOf(`standard|always|disabled`)},
+	"recordsize": {class: ClassBehaviour, values: anyOf(`[1-9][0-9]{2,7}`)},
+	"dnodesize":  {class: ClassBehaviour, values: anyOf(`legacy|auto|(1|2|4|8|16)k`)},
+
+	"compression":        {class: ClassStorage, values: anyOf(`on|off|lzjb|zle|lz4|gzip(-[1-9])?|zstd(-fast)?(-[0-9]{1,4})?`)},
+	"checksum":           {class: ClassStorage, values: anyOf(`on|fletcher2|fletcher4|sha256|sha512|skein|edonr|blake3`)},
+	"copies":             {class: ClassStorage, values: anyOf(`[123]`)},
+	"redundant_metadata": {class: ClassStorage, values: anyOf(`all|most|some|none`)},
+	"logbias":            {class: ClassStorage, values: anyOf(`latency|throughput`)},
+	"primarycache":       {class: ClassStorage, values: anyOf(`all|none|metadata`)},
+	"secondarycache":     {class: ClassStorage, values: anyOf(`all|none|metadata`)},
+	"prefetch":           {class: ClassStorage, values: anyOf(`all|none|metadata`)},
+}
+
+// steeringPrefixes begin the names of user properties that tell a tool on one host what to do.
+var steeringPrefixes = []string{
+	"tarn:", "com.sun:auto-snapshot", "org.openzfs.systemd:", "autobackup:", "syncoid:", "sanoid:", "pyznap:", "zrepl:",
+	"org.znapzend:", "org.zfsbootmenu:", "com.ubuntu.zsys:", "org.debian:", "org.freebsd:",
+}
+
+// IsUserProperty reports whether a name is that of a user property.
+func IsUserProperty(name string) bool { return strings.Contains(name, ":") }
+
+// ClassOf returns the class of a native or a user property.
+func ClassOf(name string) PropertyClass {
+	if !IsUserProperty(name) {
+		return travelling[name].class
+	}
+	if slices.ContainsFunc(steeringPrefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) }) {
+		return ClassLocal
+	}
+	return ClassBehaviour
+}
+
+// Travels reports whether a copy may be given this value of a property.
+func Travels(name, value string) bool {
+	switch {
+	case ClassOf(name) == ClassLocal:
+		return false
+	case IsUserProperty(name):
+		return ValidateUserProperty(name, value) == nil
+	}
+	return travelling[name].values.MatchString(value)
+}
+
+// ImpliedValue returns the value by which an engine behaves that lacks an access property.
+func ImpliedValue(name string) string { return travelling[name].implied }
+
+// Properties are the effective native and user properties of a dataset, by name.
+type Properties map[string]Property
+
+// AllProperties returns the properties of root, and with below those of all file systems below
+// it, by dataset. It takes one process, two on zfs-fuse.
+func (h *Host) AllProperties(ctx context.Context, root string, below bool) (_ map[string]Properties, err error) {
+	defer h.cfg.Meter.Time(&ctx, "properties", &err)()
+	records, err := h.records(ctx, root, below, []string{"all"})
+	if err != nil {
+		return nil, err
+	}
+	all := map[string]Properties{}
+	for _, r := range records {
+		if all[r.name] == nil {
+			all[r.name] = Properties{}
+		}
+		all[r.name][r.property] = Property{r.value, r.source}
+	}
+	return all, nil
+}

@@ -1,0 +1,117 @@
+package zfs
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"strings"
+)
+
+// Written returns for each snapshot of a dataset the bytes written since the snapshot before it.
+// The map is empty on zfs-fuse, which does not count them.
+func (h *Host) Written(ctx context.Context, dataset string) (_ map[GUID]int64, err error) {
+	defer h.cfg.Meter.Time(&ctx, "written", &err)()
+	if err := h.allow(ctx, "list", dataset); err != nil || !h.build.written {
+		return nil, err
+	}
+	out, err := h.run(ctx, "list", dataset, "list", "-Hp", "-d", "1", "-t", "snapshot", "-o", "guid,written", dataset)
+	if err != nil {
+		return nil, err
+	}
+	written := map[GUID]int64{}
+	for line := range strings.Lines(string(out)) {
+		first, second, _ := strings.Cut(strings.TrimSpace(line), "\t")
+		guid, badGUID := parseGUID(first)
+		n, badNumber := number(second)
+		if err := errors.Join(badGUID, badNumber); err != nil {
+			return nil, unreadable("list", dataset, err)
+		}
+		written[guid] = n
+	}
+	return written, nil
+}
+
+// Change says how a snapshot differs from the one before it.
+type Change int
+
+// Changes, from the smallest to the largest.
+const (
+	// ChangeNone: nothing at all was written.
+	ChangeNone Change = iota
+	// ChangeAttributes: no file's content and no directory was written, only attributes. Reading a
+	// file changes its access time.
+	ChangeAttributes
+	ChangeData
+)
+
+// Compare tells how a snapshot differs from the one directly before it.
+func (h *Host) Compare(ctx context.Context, previous, next Version) (_ Change, err error) {
+	defer h.cfg.Meter.Time(&ctx, "compare", &err)()
+	if _, _, err := h.allowSnapshot(ctx, "get", next.FullName()); err != nil {
+		return ChangeData, err
+	}
+	if h.build.written {
+		out, err := h.run(ctx, "get", next.FullName(), "get", "-Hp", "-o", "value", "written", next.FullName())
+		if err != nil || strings.TrimSpace(string(out)) == "0" {
+			return ChangeNone, err
+		}
+	}
+	// A raw stream needs no key.
+	stream, err := h.Send(ctx, SendRequest{Dataset: next.Dataset, From: "@" + previous.Name, To: next.Name, Flags: StreamFlags{Raw: h.build.raw}})
+	if err != nil {
+		return ChangeData, err
+	}
+	defer stream.Close()
+	change, err := changeOf(bufio.NewReader(stream))
+	if err != nil {
+		return ChangeData, unreadable("send", next.FullName(), err)
+	}
+	if h.build.written { // it was not 0
+		change = max(change, ChangeAttributes)
+	}
+	return change, nil
+}
+
+// recordObjectRange precedes the objects of a raw stream.
+const recordObjectRange = 9
+
+// changeOf reads an increment up to its first record that writes a block.
+func changeOf(stream *bufio.Reader) (Change, error) {
+	record := make([]byte, StreamHeadSize)
+	if _, err := io.ReadFull(stream, record); err != nil {
+		return ChangeData, err
+	}
+	order := newGuard(record, nil).order
+	for change, payload := ChangeNone, order.Uint32(record[4:]); ; {
+		if _, err := stream.Discard(int(payload)); err != nil {
+			return ChangeData, err
+		}
+		if _, err := io.ReadFull(stream, record); err != nil {
+			return ChangeData, err
+		}
+		payload = 0
+		switch order.Uint32(record) {
+		case recordEnd:
+			return change, nil
+		case recordObject: // its bonus buffer follows; a raw stream has the length in another field
+			change, payload = ChangeAttributes, cmp.Or(order.Uint32(record[36:]), (order.Uint32(record[28:])+7)&^7)
+		case recordFree, recordFreeObjects, recordObjectRange:
+		default:
+			return ChangeData, nil
+		}
+	}
+}
+
+// Freeing returns the bytes of destroyed snapshots that a pool has not made available yet.
+func (h *Host) Freeing(ctx context.Context, pool string) (int64, error) {
+	if err := h.allow(ctx, "get", pool); err != nil || h.isFuse() { // zfs-fuse frees at once
+		return 0, err
+	}
+	out, err := h.output(ctx, invocation{op: "get", object: pool, pool: true, args: []string{"get", "-Hp", "-o", "value", "freeing", pool}})
+	if err != nil {
+		return 0, err
+	}
+	return number(strings.TrimSpace(string(out)))
+}
