@@ -36,6 +36,10 @@ func (e *examiner) answer(ctx context.Context, i *tarnv1.Inquiry) *tarnv1.Inquir
 		a := &tarnv1.InquiryAnswer_Retention{}
 		a.Retention, err = e.previewRetention(ctx, q.Retention)
 		out.Answer = a
+	case *tarnv1.Inquiry_History:
+		a := &tarnv1.InquiryAnswer_History{}
+		a.History, err = e.listHistory(ctx, q.History)
+		out.Answer = a
 	case *tarnv1.Inquiry_Divergent:
 		a := &tarnv1.InquiryAnswer_Divergent{}
 		a.Divergent, err = e.describeCopy(ctx, q.Divergent)
@@ -70,6 +74,14 @@ func (e *examiner) previewRetention(ctx context.Context, q *tarnv1.RetentionQues
 	return worker.Preview(ctx, q.GetKeep())
 }
 
+func (e *examiner) listHistory(ctx context.Context, q *tarnv1.HistoryQuestion) (*tarnv1.HistoryAnswer, error) {
+	worker, err := e.worker(q.GetReplicaId())
+	if err != nil {
+		return nil, err
+	}
+	return worker.History(ctx, q)
+}
+
 // foreseeAdoption says what taking a dataset over would come to.
 func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	if len(q.GetCopyOf()) > 0 {
@@ -79,7 +91,7 @@ func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 	if _, ok := e.cfg.pool(pool); !ok {
 		return nil, fmt.Errorf("pool %s is none of this host's: %w", pool, errNotHere)
 	}
-	found, err := replicate.Foresee(ctx, e.storage, e.cfg.root(pool), q)
+	found, err := replicate.Foresee(ctx, e.storage, e.cfg.root(pool), e.cfg.Helper.Socket != "", q)
 	if err != nil {
 		return nil, fmt.Errorf("look at the dataset: %w", err)
 	}

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"context"
 	"fmt"
 	"time"
 
@@ -35,7 +36,7 @@ func newWorkerFactory(cfg Config, storage *hostStorage, exports Exporter, l *hos
 	}
 	f.common = replicate.Config{
 		Base: cfg.Base, Engine: storage, Source: s.peers.client, Feed: s.feed, Board: p.board,
-		Damage: p.damages.Of, Exports: exports, Publish: f.publish, Settle: s.server.Settle, Users: users{cfg, zfs.NewUsers()}.of, Hooks: f.hooks(), Logger: cfg.Logger,
+		Damage: p.damages.Of, Exports: exports, Publish: f.publish, Pause: f.pause, Settle: s.server.Settle, Users: users{cfg, zfs.NewUsers()}.of, Hooks: f.hooks(), Logger: cfg.Logger,
 	}
 	if cfg.Storage != StorageDir { // which cannot encrypt
 		f.common.Keys, err = keys.Open(cfg.Encryption.KeyDir)
@@ -62,8 +63,15 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (*replicate.Worker, error) {
 	c.ReplicaID, c.ShareID, c.Pool = as.GetReplicaId(), as.GetShareId(), as.GetPool()
 	c.Cadence, c.Survey, c.Lease = cadence, f.surveys[as.GetPool()], ownLease{f.lease.Keeper, as.GetReplicaId()}
 	c.Exports = leasedExports{c.Exports, f.slots, f.lease, &f.nfs.clients, as.GetShareId(), as.GetReplicaId()}
-	c.Lacks, c.Can = replicate.LacksOf(*able), able.StreamFlags()
+	c.Lacks, c.Can, c.Crowded = replicate.LacksOf(*able), able.StreamFlags(), f.pools.rooms[as.GetPool()].Crowded
 	return replicate.NewWorker(c)
+}
+
+func (f *workerFactory) pause(ctx context.Context, replicaID string) error {
+	if _, worker := f.lease.workers.find(replicaID); worker != nil {
+		return worker.Pause(ctx)
+	}
+	return nil
 }
 
 // ownLease wakes a worker for its own replica alone: with a thousand shares on a host, a new

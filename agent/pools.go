@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"path/filepath"
 	"slices"
 
 	"tarn/agent/cadence"
 	"tarn/agent/pools"
+	"tarn/agent/replicate"
 	"tarn/agent/stream"
 	"tarn/metrics"
 	"tarn/zfs"
@@ -18,24 +20,27 @@ import (
 // hostPools looks after the host's pools and what is on them.
 type hostPools struct {
 	*pools.Watch
-	damages  *pools.Damages
-	orphans  *pools.Orphans
-	purges   *pools.Purges
-	sharing  *sharing
-	cadences map[string]*cadence.Cadence // by pool
-	board    *stream.Board               // has the newest snapshots
-	workers  *workers
+	damages    *pools.Damages
+	orphans    *pools.Orphans
+	purges     *pools.Purges
+	sharing    *sharing
+	cadences   map[string]*cadence.Cadence // by pool
+	rooms      map[string]*pools.Room      // likewise
+	properties []*pools.Properties
+	board      *stream.Board // has the newest snapshots
+	workers    *workers
 	// news has a report sent, and again the host registered anew.
 	news, again signal
 }
 
 func newHostPools(cfg Config, storage *hostStorage, exports Exporter, workers *workers, counters *metrics.Agent, news, again signal) (*hostPools, error) {
-	p := &hostPools{workers: workers, news: news, again: again, cadences: map[string]*cadence.Cadence{}, board: stream.NewBoard()}
+	p := &hostPools{workers: workers, news: news, again: again, cadences: map[string]*cadence.Cadence{}, rooms: map[string]*pools.Room{}, board: stream.NewBoard()}
 	var names []string
 	roots := map[string]string{}
 	for _, pool := range cfg.Pools {
 		names = append(names, pool.Name)
 		roots[pool.Name] = cfg.root(pool.Name)
+		p.watchReplicas(storage, pool.Name, roots[pool.Name], cfg.Logger)
 		var err error
 		p.cadences[pool.Name], err = cadence.New(cadence.Config{
 			Engine: storage, Root: roots[pool.Name], Board: p.board, Logger: cfg.Logger, Sync: storage.syncing(pool.Name),
@@ -60,11 +65,29 @@ func newHostPools(cfg Config, storage *hostStorage, exports Exporter, workers *w
 	return p, nil
 }
 
+// watchReplicas prepares the looks at one pool's free space and at its replicas' properties.
+func (p *hostPools) watchReplicas(storage *hostStorage, pool, root string, log *slog.Logger) {
+	p.properties = append(p.properties, &pools.Properties{Storage: storage, Root: root, Log: log, Workers: func() []*replicate.Worker {
+		all, _ := p.workers.on(pool)
+		return all
+	}})
+	p.rooms[pool] = &pools.Room{Storage: storage, Root: root, Freeing: storage.freeing(pool), Log: log, Replicas: func() (list []pools.Shedder, serving bool) {
+		all, serving := p.workers.on(pool)
+		for _, w := range all {
+			list = append(list, w)
+		}
+		return list, serving
+	}}
+}
+
 // Run looks after the pools until ctx ends.
 func (p *hostPools) Run(ctx context.Context) error {
 	parts := []func(context.Context) error{p.Watch.Run, p.damages.Run, p.orphans.Run, p.purges.Run, p.sharing.run}
-	for _, cadence := range p.cadences {
-		parts = append(parts, cadence.Run)
+	for pool, cadence := range p.cadences {
+		parts = append(parts, cadence.Run, p.rooms[pool].Run)
+	}
+	for _, watch := range p.properties {
+		parts = append(parts, watch.Run)
 	}
 	return runAll(ctx, parts...)
 }
@@ -144,7 +167,7 @@ func (p *preparer) properties(pool string) map[string]string {
 	if p.cfg.Storage == StorageDir {
 		return props
 	}
-	for _, name := range []string{propShareNFS, propSetuid, propDevices} {
+	for _, name := range []string{propShareNFS, zfs.PropSetuid, zfs.PropDevices} {
 		props[name] = "off"
 	}
 	props[zfs.PropReadOnly] = "on"
@@ -154,9 +177,4 @@ func (p *preparer) properties(pool string) map[string]string {
 	return props
 }
 
-// Native properties that only this package sets.
-const (
-	propShareNFS = "sharenfs"
-	propSetuid   = "setuid"
-	propDevices  = "devices"
-)
+const propShareNFS = "sharenfs"

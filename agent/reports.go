@@ -202,12 +202,16 @@ func sample(r *tarnv1.ReplicaReport, h *history) metrics.LocalReplica {
 		ConsecutiveFailures: h.failures, Snapshots: len(r.GetSnapshots()),
 		OldestSnapshot: math.NaN(), NewestSnapshot: math.NaN(), Holds: h.holds, Copies: len(r.GetDivergentCopies()),
 		RetentionRun: unix(h.retained.At), RetentionKeep: math.NaN(), RetentionOldest: unix(h.retained.Oldest), Overdue: h.retained.Overdue,
+		HistoryBytes: math.NaN(),
 	}
 	if !h.retained.At.IsZero() {
 		s.Snapshots = h.retained.Total
 	}
 	if keep := h.retained.Keep; keep > 0 {
 		s.RetentionKeep = keep.Seconds()
+	}
+	if r.GetHistory() != nil {
+		s.HistoryBytes = float64(r.GetHistory().GetBytes())
 	}
 	if r.GetLag() != nil {
 		s.Lag = r.GetLag().AsDuration().Seconds()

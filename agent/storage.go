@@ -46,6 +46,15 @@ func (s *hostStorage) syncing(pool string) func(context.Context) error {
 	return func(ctx context.Context) error { return host.Sync(ctx, pool) }
 }
 
+// freeing is how a pool tells the space that it is about to free; nil where that is free at once.
+func (s *hostStorage) freeing(pool string) func(context.Context) (int64, error) {
+	host, ok := s.Storage.(*zfs.Host)
+	if !ok {
+		return nil
+	}
+	return func(ctx context.Context) (int64, error) { return host.Freeing(ctx, pool) }
+}
+
 // openStorage opens the engine that cfg names.
 func openStorage(cfg Config, counters *metrics.Agent) (*hostStorage, error) {
 	open := map[string]func(Config, zfs.Meter) (Storage, error){StorageDir: openDir, StorageZFS: openZFS}[cfg.Storage]

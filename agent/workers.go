@@ -233,6 +233,16 @@ func (w *workers) all() []*unit {
 	return all
 }
 
+// on returns the running workers of a pool, and whether one of them has an active replica.
+func (w *workers) on(pool string) (list []*replicate.Worker, serving bool) {
+	for _, as := range w.assignments() {
+		if worker := w.worker(as.GetReplicaId()); worker != nil && as.GetPool() == pool {
+			list, serving = append(list, worker), serving || as.GetRole() == tarnv1.Role_ROLE_ACTIVE
+		}
+	}
+	return list, serving
+}
+
 // errNotHere is told to a peer that asks for a replica that this host lacks.
 var errNotHere = errors.New("replica is not on this host")
 

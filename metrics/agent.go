@@ -146,6 +146,8 @@ type LocalReplica struct {
 	// overdue; Overdue counts those that retention would remove and cannot.
 	RetentionOldest float64
 	Overdue         int
+	// HistoryBytes is the space that only its snapshots use.
+	HistoryBytes float64
 }
 
 // CopySample is a divergent copy.

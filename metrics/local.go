@@ -37,6 +37,7 @@ func (r LocalReplica) tell(of scrape) {
 	of.gauge("tarn_replica_source_rolled_back", "1 while the primary is at an older snapshot than this copy.", boolValue(r.SourceRolledBack))
 	of.gauge("tarn_oldest_snapshot_timestamp_seconds", "When the oldest snapshot was taken.", r.OldestSnapshot)
 	of.gauge("tarn_newest_snapshot_timestamp_seconds", "When the newest snapshot was taken.", r.NewestSnapshot)
+	of.gauge("tarn_history_bytes", "Space that only the replica's snapshots use.", r.HistoryBytes)
 	of.gauge("tarn_retention_last_run_timestamp_seconds", "When retention last looked at the replica's snapshots.", r.RetentionRun)
 	of.gauge("tarn_retention_keep_seconds", "Age beyond which the share's policy keeps no replication snapshot.", r.RetentionKeep)
 	of.gauge("tarn_retention_oldest_timestamp_seconds", "When the oldest snapshot was taken that is here for the policy's sake, or should not be here any more.", r.RetentionOldest)

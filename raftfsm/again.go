@@ -29,6 +29,7 @@ func sameShare(old, asked *tarnv1.Share) bool {
 	}
 	return old.GetProjectId() == asked.GetProjectId() && old.GetName() == asked.GetName() && old.GetDescription() == asked.GetDescription() &&
 		(asked.GetSizeGib() == 0 || old.GetSizeGib() == asked.GetSizeGib()) && ofType(old, asked.GetShareTypeId()) &&
+		old.GetOrigin().GetShareId() == asked.GetOrigin().GetShareId() &&
 		old.GetSnapshotId() == asked.GetSnapshotId() && old.GetIsPublic() == asked.GetIsPublic() && maps.Equal(old.GetMetadata(), asked.GetMetadata())
 }
 
@@ -40,12 +41,14 @@ func ofType(s *tarnv1.Share, ref string) bool {
 func SameReplica(old, asked *tarnv1.Replica) bool {
 	return old.GetShareId() == asked.GetShareId() && old.GetManagedFrom() == asked.GetManagedFrom() &&
 		(asked.GetAvailabilityZone() == "" || old.GetAvailabilityZone() == asked.GetAvailabilityZone()) &&
+		(asked.GetKeep() == "" || old.GetKeep() == asked.GetKeep()) && old.GetNoHistory() == asked.GetNoHistory() &&
 		maps.Equal(old.GetMetadata(), asked.GetMetadata())
 }
 
 // SameSnapshot says if asked made old.
 func SameSnapshot(old, asked *tarnv1.Snapshot) bool {
 	return old.GetShareId() == asked.GetShareId() && old.GetName() == asked.GetName() && old.GetDescription() == asked.GetDescription() &&
+		old.GetFromHistory() == asked.GetFromHistory() &&
 		(asked.GetManagedFrom() == "" || old.GetManagedFrom() == asked.GetManagedFrom()) && maps.Equal(old.GetMetadata(), asked.GetMetadata())
 }
 

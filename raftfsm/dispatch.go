@@ -115,6 +115,8 @@ func (tx *txn) applyReplica(cmd *raftv1.Command) (proto.Message, *Error) {
 		return answer(tx.createReplica(v.CreateReplica))
 	case *raftv1.Command_UpdateReplicaMetadata:
 		return answer(tx.updateReplicaMetadata(v.UpdateReplicaMetadata))
+	case *raftv1.Command_SetReplicaKeep:
+		return answer(tx.setReplicaKeep(v.SetReplicaKeep))
 	case *raftv1.Command_DeleteReplica:
 		return answer(tx.deleteReplica(v.DeleteReplica))
 	case *raftv1.Command_UnmanageReplica:

@@ -14,7 +14,7 @@ var rootSpecs = []string{"tarn:owner", "tarn:group", "tarn:mode"}
 // that is taken over stays as it is, unless somebody asked for another one for this share.
 func (tx *txn) firstRoot(s *tarnv1.Share, r *tarnv1.Replica) uint64 {
 	asked := slices.ContainsFunc(rootSpecs, func(key string) bool { return slices.Contains(s.GetOwnSpecKeys(), key) })
-	found := s.GetSnapshotId() != "" || r.GetManagedFrom() != ""
+	found := Cloned(s) || r.GetManagedFrom() != ""
 	if tx.s.minVersion < Version7 || found && !asked {
 		return 0
 	}

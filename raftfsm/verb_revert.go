@@ -1,6 +1,8 @@
 package raftfsm
 
 import (
+	"google.golang.org/protobuf/types/known/timestamppb"
+
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -8,18 +10,19 @@ import (
 // revertSpec is the capability of hosts whose agent can revert a share.
 const revertSpec = "revert_to_snapshot_support"
 
-// revertShare begins an epoch of the same owner at a snapshot. Clients get another file system
-// id, as after a loss, so that none goes on with what it has cached of the later data.
 func (tx *txn) revertShare(c *raftv1.RevertShare) (*tarnv1.Share, *Error) {
 	s, ok := tx.s.Share(c.GetId())
 	if !ok {
 		return nil, missing("id", "share", c.GetId())
 	}
+	if c.GetGuid() != 0 {
+		return tx.revertToState(s, c)
+	}
 	snap, ok := tx.s.Snapshot(c.GetSnapshotId())
 	if !ok || snap.GetShareId() != s.GetId() {
 		return nil, missing("snapshot_id", "snapshot of the share", c.GetSnapshotId())
 	}
-	if revertsTo(s, snap) {
+	if revertsTo(s, snap.GetGuid()) {
 		return s, nil
 	}
 	if err := tx.checkRevert(s); err != nil {
@@ -28,15 +31,22 @@ func (tx *txn) revertShare(c *raftv1.RevertShare) (*tarnv1.Share, *Error) {
 	if err := tx.checkRevertTo(s, snap); err != nil {
 		return nil, err
 	}
+	return tx.beginRevert(s, snap.GetGuid(), nil), nil
+}
+
+// beginRevert begins an epoch of the same owner at a snapshot. Clients get another file system
+// id, as after a loss, so that none goes on with what it has cached of the later data.
+func (tx *txn) beginRevert(s *tarnv1.Share, guid uint64, takenAt *timestamppb.Timestamp) *tarnv1.Share {
 	next := changeShare(s)
 	f := next.GetFencing()
-	tx.nextEpoch(f, snap.GetGuid())
-	f.Lineage[len(f.GetLineage())-1].Reverted = true
+	tx.nextEpoch(f, guid)
+	entry := f.GetLineage()[len(f.GetLineage())-1]
+	entry.Reverted, entry.BaseTakenAt = true, takenAt
 	if s.GetExtraSpecs()[fsidOnLossSpec] != fsidKeep {
 		f.FsidEpoch = f.GetEpoch()
 	}
 	next.ResizeStatus, next.AccessRevision = tarnv1.Status_STATUS_REVERTING, tx.s.index
-	return tx.saveShare(s, next), nil
+	return tx.saveShare(s, next)
 }
 
 // reverting reports a revert that has not ended.
@@ -45,15 +55,15 @@ func reverting(s *tarnv1.Share) bool {
 }
 
 // revertsTo reports a revert to the snapshot that has not ended.
-func revertsTo(s *tarnv1.Share, snap *tarnv1.Snapshot) bool {
+func revertsTo(s *tarnv1.Share, guid uint64) bool {
 	l := s.GetFencing().GetLineage()
-	return revertNeeds(s, snap) && l[len(l)-1].GetReverted()
+	return revertNeeds(s, guid) && l[len(l)-1].GetReverted()
 }
 
 // revertNeeds reports that an unfinished revert needs the snapshot, also after a cancelled promotion.
-func revertNeeds(s *tarnv1.Share, snap *tarnv1.Snapshot) bool {
+func revertNeeds(s *tarnv1.Share, guid uint64) bool {
 	l := s.GetFencing().GetLineage()
-	return reverting(s) && len(l) > 0 && l[len(l)-1].GetBaseGuid() == snap.GetGuid()
+	return reverting(s) && len(l) > 0 && l[len(l)-1].GetBaseGuid() == guid
 }
 
 // checkRevert says why a share cannot be reverted to any snapshot now.

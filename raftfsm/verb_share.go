@@ -1,6 +1,8 @@
 package raftfsm
 
 import (
+	"cmp"
+
 	"google.golang.org/protobuf/proto"
 
 	raftv1 "tarn/proto/tarn/raft/v1"
@@ -35,7 +37,7 @@ func (tx *txn) createShare(c *raftv1.CreateShare) (*tarnv1.Share, *Error) {
 	if err := tx.checkManaged(replica, host); err != nil {
 		return nil, err
 	}
-	if err := tx.checkCloneSource(share, host, pool); err != nil {
+	if err := cmp.Or(tx.checkCloneSource(share, host, pool), tx.checkOrigin(share, replica)); err != nil {
 		return nil, err
 	}
 	if err := tx.checkMetadataFits(nil, share.GetMetadata()); err != nil {
@@ -62,7 +64,7 @@ func (tx *txn) checkNewShare(s *tarnv1.Share, r *tarnv1.Replica) *Error {
 		return refuse(InvalidArgument, "project_id", "must be set")
 	case s.GetSizeGib() < 1 && (s.GetSizeGib() < 0 || r.GetManagedFrom() == ""):
 		return refuse(InvalidArgument, "size_gib", "is %d, must be 1 or more", s.GetSizeGib())
-	case r.GetManagedFrom() != "" && s.GetSnapshotId() != "":
+	case r.GetManagedFrom() != "" && Cloned(s):
 		return refuse(InvalidArgument, "snapshot_id", "a share starts from a snapshot or from a dataset, not both")
 	case r.GetId() == "":
 		return refuse(InvalidArgument, "replica.id", "must be set")
@@ -180,7 +182,7 @@ func (tx *txn) storeNewShare(s *tarnv1.Share, r *tarnv1.Replica, h *tarnv1.Host)
 	if s.GetReplicationType() != tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED {
 		first.ReplicaState = tarnv1.ReplicaState_REPLICA_STATE_ACTIVE
 	}
-	if s.GetSnapshotId() != "" {
+	if Cloned(s) {
 		first.Status = tarnv1.Status_STATUS_CREATING_FROM_SNAPSHOT
 	}
 	tx.putReplica(first)
@@ -193,6 +195,7 @@ func (tx *txn) newReplica(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host
 		Status: tarnv1.Status_STATUS_CREATING, AvailabilityZone: tx.zoneOf(h, asked.GetPool()),
 		Host: fullName(h, asked.GetPool()), HostId: h.GetId(), Pool: asked.GetPool(),
 		CreatedAt: tx.now, Metadata: asked.GetMetadata(), ManagedFrom: asked.GetManagedFrom(), ShareServer: asked.GetShareServer(),
+		Keep: asked.GetKeep(), NoHistory: asked.GetNoHistory(),
 	}
 	if r.GetManagedFrom() != "" {
 		r.Status = tarnv1.Status_STATUS_MANAGE_STARTING
@@ -207,7 +210,7 @@ func fullName(h *tarnv1.Host, pool string) string {
 
 func clearShareOutput(s *tarnv1.Share) {
 	s.Status, s.AvailabilityZone, s.Host, s.HasReplicas = 0, "", "", false
-	s.AccessRulesStatus, s.Progress, s.ExportLocations, s.ShareServerId = 0, "", nil, ""
+	s.AccessRulesStatus, s.Progress, s.ExportLocations, s.ShareServerId, s.Histories = 0, "", nil, "", nil
 }
 
 func (tx *txn) updateShare(c *raftv1.UpdateShare) (*tarnv1.Share, *Error) {

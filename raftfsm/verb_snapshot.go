@@ -34,6 +34,9 @@ func (tx *txn) createSnapshot(c *raftv1.CreateSnapshot) (*tarnv1.Snapshot, *Erro
 		Name: asked.GetName(), Description: asked.GetDescription(), SizeGib: s.GetSizeGib(),
 		ShareProto: s.GetShareProto(), Metadata: asked.GetMetadata(), CreatedAt: tx.now, ManagedFrom: asked.GetManagedFrom(),
 	}
+	if asked.GetFromHistory() {
+		snap.FromHistory, snap.Guid, snap.TakenAt = true, asked.GetGuid(), asked.GetTakenAt()
+	}
 	if err := tx.checkQuotaOf(snap.GetProjectId(), snap.GetUserId(), s.GetShareTypeId(), snapshotUse(snap)); err != nil {
 		return nil, err
 	}
@@ -56,7 +59,7 @@ func (tx *txn) checkSnapshottable(s *tarnv1.Share, asked *tarnv1.Snapshot) *Erro
 	if st := tx.s.ShareStatus(s); st != tarnv1.Status_STATUS_AVAILABLE {
 		return refuse(FailedPrecondition, "share_id", "share is %s; take the snapshot when it is available", statusWord(st))
 	}
-	if err := tx.checkManagedSnapshot(s, asked.GetManagedFrom()); err != nil {
+	if err := tx.checkSnapshotSource(s, asked); err != nil {
 		return err
 	}
 	if err := tx.checkNames(asked.GetName(), asked.GetDescription()); err != nil {
@@ -141,7 +144,7 @@ func (tx *txn) deleteSnapshot(c *raftv1.DeleteSnapshot) (*tarnv1.Snapshot, *Erro
 }
 
 func (tx *txn) checkSnapshotDeletable(snap *tarnv1.Snapshot, force bool) *Error {
-	if s, _ := tx.s.Share(snap.GetShareId()); revertNeeds(s, snap) {
+	if s, _ := tx.s.Share(snap.GetShareId()); revertNeeds(s, snap.GetGuid()) {
 		return refuse(FailedPrecondition, "id", "the share is being reverted to the snapshot; wait until it is available")
 	}
 	st := tx.s.SnapshotStatus(snap)

@@ -27,13 +27,19 @@ const (
 	// than their names, and shares that are locked, deleted softly, reverted or served in isolation.
 	// It has address pools and share networks. It bounds what one thing of a member's can hold.
 	Version7 = 7
+	// Version8 has retention policies of single replicas, and shares, snapshots and reverts that
+	// start from a state of a share's history.
+	Version8 = 8
 	// CommandVersion is the newest version of Command that this build understands.
-	CommandVersion = Version7
+	CommandVersion = Version8
 )
 
 // VersionOf returns the version of the cluster that the command needs. A verb that
 // nobody has thought about needs the newest.
 func VersionOf(cmd *raftv1.Command) uint32 {
+	if usesHistory(cmd) {
+		return Version8
+	}
 	switch v := cmd.GetVerb().(type) {
 	case *raftv1.Command_SetCommandVersion:
 		return v.SetCommandVersion.GetVersion()
@@ -70,6 +76,13 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 		return versionWith(false, v.CreateSnapshot.GetSnapshot().GetManagedFrom() != "")
 	}
 	return versionOfVerb(cmd)
+}
+
+// usesHistory reports whether an older verb has a field of Version8.
+func usesHistory(cmd *raftv1.Command) bool {
+	replica := cmd.GetCreateReplica().GetReplica()
+	return cmd.GetCreateShare().GetShare().GetOrigin() != nil || replica.GetKeep() != "" || replica.GetNoHistory() ||
+		cmd.GetCreateSnapshot().GetSnapshot().GetFromHistory() || cmd.GetRevertShare().GetGuid() != 0
 }
 
 // versionWith is what a verb of the first version needs with what came later.
@@ -109,6 +122,12 @@ func versionOfVerb(cmd *raftv1.Command) uint32 {
 		*raftv1.Command_PurgeDivergentCopy, *raftv1.Command_RevokeUser, *raftv1.Command_DismissUnknownReplica,
 		*raftv1.Command_SetLeaseWait:
 		return Version6
+	case *raftv1.Command_SetShareSpecs, *raftv1.Command_SoftDeleteShare, *raftv1.Command_RestoreShare, *raftv1.Command_RevertShare,
+		*raftv1.Command_BeginPromotion, *raftv1.Command_AcknowledgeLoss, *raftv1.Command_PurgeUnknownReplica,
+		*raftv1.Command_RevokeJoinToken, *raftv1.Command_CreateLock, *raftv1.Command_UpdateLock, *raftv1.Command_DeleteLock,
+		*raftv1.Command_PutAddressPool, *raftv1.Command_DeleteAddressPool,
+		*raftv1.Command_PutShareNetwork, *raftv1.Command_DeleteShareNetwork:
+		return Version7
 	}
 	return CommandVersion
 }

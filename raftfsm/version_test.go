@@ -29,6 +29,13 @@ var versionSix = []string{
 	"dismiss_unknown_replica", "set_lease_wait",
 }
 
+// versionSeven are those that the second release knew besides.
+var versionSeven = []string{
+	"set_share_specs", "soft_delete_share", "restore_share", "revert_share", "begin_promotion", "acknowledge_loss",
+	"purge_unknown_replica", "revoke_join_token", "create_lock", "update_lock", "delete_lock", "put_address_pool",
+	"delete_address_pool", "put_share_network", "delete_share_network",
+}
+
 // TestEveryVerbHasItsVersion: whoever adds a verb gets the newest version for it, and
 // whoever raises the version writes down here what the one before knew.
 func TestEveryVerbHasItsVersion(t *testing.T) {
@@ -48,6 +55,9 @@ func TestEveryVerbHasItsVersion(t *testing.T) {
 		if slices.Contains(versionSix, string(fd.Name())) {
 			want = Version6
 		}
+		if slices.Contains(versionSeven, string(fd.Name())) {
+			want = Version7
+		}
 		if got := VersionOf(c); got != want {
 			t.Errorf("%s needs version %d, want %d", fd.Name(), got, want)
 		}
@@ -60,6 +70,17 @@ func TestEveryVerbHasItsVersion(t *testing.T) {
 	} {
 		if got := VersionOf(wrap(t, verb)); got != Version6 {
 			t.Errorf("%s: version %d, want 6", name, got)
+		}
+	}
+	for name, verb := range map[string]any{
+		"clone of a state":    &raftv1.CreateShare{Share: &tarnv1.Share{Origin: &tarnv1.ShareOrigin{}}},
+		"own policy":          &raftv1.CreateReplica{Replica: &tarnv1.Replica{Keep: "none"}},
+		"no history":          &raftv1.CreateReplica{Replica: &tarnv1.Replica{NoHistory: true}},
+		"snapshot of a state": &raftv1.CreateSnapshot{Snapshot: &tarnv1.Snapshot{FromHistory: true, ManagedFrom: "daily"}},
+		"revert to a state":   &raftv1.RevertShare{Guid: 1},
+	} {
+		if got := VersionOf(wrap(t, verb)); got != Version8 {
+			t.Errorf("%s: version %d, want 8", name, got)
 		}
 	}
 }

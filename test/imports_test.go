@@ -54,12 +54,13 @@ var arrows = map[string][]string{
 	"controlplane/gossip/control": {"controlplane/gossip", "controlplane/consensus", "controlplane/observe", "raftfsm", "proto/tarn/v1"},
 	"agent/keys":                  {}, // names of files, for the storage to read: nobody is to see their content
 	"agent/lease":                 {"proto/tarn/v1"},
-	"agent/pools":                 {"agent/replicate", "zfs", "proto/tarn/v1"},
+	"agent/pools":                 {"agent/replicate", "agent/retention", "zfs", "proto/tarn/v1"},
 	"agent/privsep":               {"agent/endpoint", "agent/export", "zfs", "proto/tarn/v1"}, // the helper serves exports and starts zfs; nothing decides there
 	"agent/cadence":               {"agent/catalog", "agent/naming", "agent/stream", "zfs"},
 	"agent/catalog":               {"zfs"},
+	"agent/properties":            {"zfs"},
 	"agent/naming":                {"zfs"},
-	"agent/replicate":             {"agent/cadence", "agent/catalog", "agent/naming", "agent/retention", "agent/stream", "zfs", "proto/tarn/v1"},
+	"agent/replicate":             {"agent/cadence", "agent/catalog", "agent/naming", "agent/properties", "agent/retention", "agent/stream", "zfs", "proto/tarn/v1"},
 	"agent/retention":             {"agent/catalog", "agent/naming", "zfs", "proto/tarn/v1"},
 	"agent/stream":                {"agent/naming", "zfs", "proto/tarn/v1"},
 	"metrics":                     {},

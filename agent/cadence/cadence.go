@@ -52,8 +52,13 @@ type Tracked struct {
 	// Every is the interval between snapshots; 0: 15 s. Due times are its multiples on the
 	// calendar, so that shares of equal intervals are due together.
 	Every time.Duration
-	// Peers are the ids of the hosts that follow. Without any, only wanted snapshots are taken.
+	// Peers are the ids of the hosts that follow. Without any, and without History, only wanted snapshots
+	// are taken.
 	Peers []string
+	// History says that a retention policy keeps the share's past.
+	History bool
+	// Renewals counts the times that a snapshot was needed although nothing was written.
+	Renewals uint64
 	// Wanted are the names of users' snapshots that have to exist. A missing one is taken at once.
 	Wanted []string
 	// Resyncs are the generations of the resyncs that followers were asked for, by replica.
@@ -67,13 +72,15 @@ type Tracked struct {
 
 // Tracking is what the cadence last saw of a replica.
 type Tracking struct {
-	Head    zfs.Version // newest snapshot; zero if there is none yet
-	AsOf    time.Time   // when the live data were last known equal to Head; zero: never
-	Dirty   int64       // bytes written since; -1 unknown
-	Idle    bool        // nobody had written since Head when this was seen last
-	Used    int64       // bytes
-	Mounted bool
-	Below   string // a dataset below this one, which no snapshot of it holds; "" for none
+	Head  zfs.Version // newest snapshot; zero if there is none yet
+	AsOf  time.Time   // when the live data were last known equal to Head; zero: never
+	Dirty int64       // bytes written since; -1 unknown
+	Idle  bool        // nobody had written since Head when this was seen last
+	Used  int64       // bytes
+	// SnapshotsUsed is the part of Used that only snapshots use.
+	SnapshotsUsed int64
+	Mounted       bool
+	Below         string // a dataset below this one, which no snapshot of it holds; "" for none
 	// Listed is when this was seen; zero: not yet.
 	Listed time.Time
 	// Taken counts snapshots taken since the replica is tracked.
@@ -113,6 +120,8 @@ type entry struct {
 	previous zfs.GUID
 	seq      uint64 // last number used in this epoch
 	due      time.Time
+	// renewed is Renewals as of the newest snapshot, renewing as of the one that is being taken.
+	renewed, renewing uint64
 	// serving are the resyncs that the running round began with.
 	serving map[string]uint64
 }
@@ -143,7 +152,8 @@ func (c *Cadence) Set(t Tracked) {
 	defer c.mu.Unlock()
 	e, ok := c.all[t.Replica]
 	if ok && e.Epoch == t.Epoch && e.Dataset == t.Dataset && e.Share == t.Share {
-		if e.Every == t.Every && slices.Equal(e.Peers, t.Peers) && slices.Equal(e.Wanted, t.Wanted) && maps.Equal(e.Resyncs, t.Resyncs) {
+		if e.Every == t.Every && slices.Equal(e.Peers, t.Peers) && slices.Equal(e.Wanted, t.Wanted) && maps.Equal(e.Resyncs, t.Resyncs) &&
+			e.History == t.History && e.Renewals == t.Renewals {
 			e.Notify = t.Notify
 			return
 		}
@@ -155,6 +165,7 @@ func (c *Cadence) Set(t Tracked) {
 		}
 		// What names the dataset stays as it is: a running batch reads it.
 		e.Every, e.Peers, e.Wanted, e.Resyncs, e.Notify = t.Every, t.Peers, t.Wanted, t.Resyncs, t.Notify
+		e.History, e.Renewals = t.History, t.Renewals
 	} else {
 		t.Catalog = cmp.Or(t.Catalog, new(catalog.Catalog))
 		e = &entry{Tracked: t}

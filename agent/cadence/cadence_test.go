@@ -150,9 +150,9 @@ func TestOneBadDatasetStopsNobody(t *testing.T) {
 	})
 }
 
-// TestForeignSnapshotIsTheHead: somebody else's snapshot makes the data look
-// clean; they are equal to that one, not to ours.
-func TestForeignSnapshotIsTheHead(t *testing.T) {
+// TestForeignSnapshotGetsOneOfOurs: another tool's snapshot makes the data look clean, and the tool
+// may destroy it at any time.
+func TestForeignSnapshotGetsOneOfOurs(t *testing.T) {
 	rig(t, 1, func(c *Cadence, fs *memzfs.Host, names []string) {
 		c.Set(track(names[0], time.Second))
 		synctest.Wait()
@@ -163,7 +163,7 @@ func TestForeignSnapshotIsTheHead(t *testing.T) {
 		time.Sleep(time.Second)
 		synctest.Wait()
 		after, _ := c.Tracking(names[0])
-		if after.Head.GUID == before.Head.GUID || after.Head.Name != "operators" {
+		if after.Head.GUID == before.Head.GUID || !naming.IsReplication(after.Head.Name) || after.Taken != before.Taken+1 {
 			t.Errorf("head is %+v", after.Head)
 		}
 	})

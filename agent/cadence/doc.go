@@ -6,8 +6,8 @@
 // followers read.
 //
 // A round lists the datasets, and then snapshots only where they decide something: where
-// nothing seems written, where a user's snapshot is wanted, and after five minutes. A
-// snapshot that somebody else takes in between is then younger than the claim "equal as
-// of", never older. What was taken is looked up by name, so that a round costs the same
-// however long snapshots are kept. What a round has seen goes into the replica's catalog.
+// nothing seems written, where another tool has taken one, where a user's snapshot is wanted, and
+// after five minutes. A snapshot that is taken by others in between is then younger than the claim
+// "equal as of", never older. A new snapshot is looked up by name, so that a round costs the same
+// however long snapshots are kept. Every listing goes into the replica's catalog.
 package cadence

@@ -41,7 +41,8 @@ func (l *lateEngine) sync(context.Context) error {
 func (l *lateEngine) Datasets(context.Context, string) ([]zfs.Dataset, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return []zfs.Dataset{{Name: testRoot + "/r", Mounted: true, Written: l.shown, SnapshotsChanged: l.changed}}, nil
+	newest := zfs.History(l.snaps).Newest().Name
+	return []zfs.Dataset{{Name: testRoot + "/r", Mounted: true, Written: l.shown, SnapshotsChanged: l.changed, Newest: newest}}, nil
 }
 
 func (l *lateEngine) Versions(context.Context, string) ([]zfs.Version, error) {

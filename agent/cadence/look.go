@@ -126,7 +126,8 @@ func byName(list []zfs.Dataset) map[string]*zfs.Dataset {
 
 // unsure picks those whose snapshots have to be listed before anything is decided:
 // where nothing was written the head is what counts, and a user's snapshot may be there.
-// What was written to gets a new head, of whatever name is free.
+// A dataset that was written to gets a new head, unless another tool has taken a snapshot that
+// copies have to hear of.
 func (c *Cadence) unsure(due []*entry, there map[string]*zfs.Dataset, now time.Time) []*entry {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -136,7 +137,7 @@ func (c *Cadence) unsure(due []*entry, there map[string]*zfs.Dataset, now time.T
 		if d == nil || wanted || now.Sub(e.listedAt) >= relist {
 			return false
 		}
-		return d.Written > 0 && len(e.Peers) > 0 || !e.changed.IsZero() && e.changed.Equal(d.SnapshotsChanged)
+		return d.Written > 0 && e.snapshotted() && d.Newest == e.seen.Head.Name || !e.changed.IsZero() && e.changed.Equal(d.SnapshotsChanged)
 	})
 }
 
@@ -186,7 +187,9 @@ func (c *Cadence) learn(e *entry, asked catalog.Moment, versions zfs.History) {
 	e.Catalog.Put(asked, versions)
 	e.listedAt = time.Now()
 	for _, v := range versions {
-		e.seq = max(e.seq, naming.Sequence(v.Name, e.Share, e.Epoch))
+		if epoch, seq := naming.Position(v.Name, e.Share); epoch == e.Epoch {
+			e.seq = max(e.seq, seq)
+		}
 	}
 	if head := versions.Newest(); head.GUID != e.seen.Head.GUID {
 		e.seen.Head, e.seen.AsOf = head, time.Time{}
@@ -213,6 +216,7 @@ func (c *Cadence) look(due []*entry, there map[string]*zfs.Dataset, begun time.T
 			defer e.Notify() // the lease is over, or somebody fenced it behind our back
 		}
 		e.seen.Dirty, e.seen.Used, e.seen.Mounted, e.seen.Listed = d.Written, d.Used, d.Mounted, begun
+		e.seen.SnapshotsUsed = d.SnapshotsUsed
 		if e.seen.Below != below[e.Dataset] {
 			e.seen.Below = below[e.Dataset]
 			defer e.Notify()
@@ -227,7 +231,7 @@ func (c *Cadence) look(due []*entry, there map[string]*zfs.Dataset, begun time.T
 			e.seen.AsOf, e.seen.Resynced = begun, e.serving
 		}
 		if name, ok := e.wants(clean); ok {
-			batch = append(batch, pending{e: e, name: name})
+			batch, e.renewing = append(batch, pending{e: e, name: name}), e.Renewals
 		} else if e.seen.Err != nil {
 			e.note(nil, begun) // what could not be taken is gone again
 			defer e.Notify()
@@ -242,13 +246,21 @@ func (e *entry) wants(clean bool) (string, bool) {
 	if name, ok := e.missing(); ok {
 		return name, true
 	}
-	// A revert that was given up can leave a head with which no secondary counts as ready.
-	clean = clean && !strings.HasPrefix(e.seen.Head.Name, naming.DivergentPrefix)
-	if clean || len(e.Peers) == 0 {
+	if clean && e.Renewals == e.renewed && e.lasts(e.seen.Head.Name) || !e.snapshotted() {
 		return "", false
 	}
 	e.seq++
-	return naming.Replication(e.Share, e.Epoch, e.seq), true
+	return naming.Replication(e.Share, e.Epoch, e.seq, time.Now()), true
+}
+
+// snapshotted reports whether changes get replication snapshots.
+func (e *entry) snapshotted() bool { return len(e.Peers) > 0 || e.History }
+
+// lasts reports whether a snapshot can stand for the live data. Another tool may destroy its own at
+// any time, and a user's may be deleted while the history needs that state. With the head that a revert
+// left when it was given up, no secondary counts as ready.
+func (e *entry) lasts(name string) bool {
+	return naming.IsReplication(name) || strings.HasPrefix(name, naming.UserPrefix) && !e.History
 }
 
 // missing is a user's snapshot that has to exist and does not.

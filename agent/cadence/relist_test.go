@@ -55,7 +55,8 @@ func TestListsOnlyWhereThatDecides(t *testing.T) {
 		tracked.Wanted = nil
 		tick("no more", true, 1)
 		e.snaps = e.snaps[:1] // an administrator's rollback
-		tick("rolled back, and written to", true, 0)
+		tick("rolled back, and written to", true, 1)
+		tick("written to after that", true, 0)
 		time.Sleep(relist)
 		tick("after a time", true, 1)
 		if n := len(c.Listed("r")); n != len(e.snaps) {

@@ -89,7 +89,7 @@ func (c *Cadence) settle(ctx context.Context, batch []pending, begun time.Time, 
 		}
 		p.e.froze, p.e.previous = p.e.seen.Dirty, heads[i]
 		p.e.seen.AsOf, p.e.seen.Dirty, p.e.seen.Idle, p.e.seen.Resynced = begun, 0, false, p.e.serving
-		p.e.seen.Taken++
+		p.e.seen.Taken, p.e.renewed = p.e.seen.Taken+1, p.e.renewing
 		if _, more := p.e.wants(true); more {
 			p.e.due = time.Time{}
 			c.poke()

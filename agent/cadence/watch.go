@@ -71,7 +71,7 @@ func (c *Cadence) count(there map[string]*zfs.Dataset, begun time.Time) {
 			defer e.Notify()
 		}
 		if d := there[e.Dataset]; d != nil && e.watched() {
-			e.seen.Dirty, e.seen.Used, e.seen.Idle = d.Written, d.Used, d.Written == 0
+			e.seen.Dirty, e.seen.Used, e.seen.SnapshotsUsed, e.seen.Idle = d.Written, d.Used, d.SnapshotsUsed, d.Written == 0
 		}
 	}
 }

@@ -93,15 +93,16 @@ func (k *Kernel) Apply(ctx context.Context, mountpoint string, want *tarnv1.Expo
 	if err != nil {
 		return nil, nil, err
 	}
-	k.mu.Lock()
-	defer k.mu.Unlock()
 	if err := k.apply(ctx, export); err != nil {
 		return nil, nil, fmt.Errorf("export %s: %w", mountpoint, err)
 	}
+	k.releaseSnapshots(ctx, mountedSnapshots(mountpoint, want.GetExpiredSnapshots()))
 	return reported(k.config.Host, mountpoint, new("")), refused, nil
 }
 
 func (k *Kernel) apply(ctx context.Context, export Export) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
 	if err := errors.Join(checkConfigPath(export.Mountpoint), checkFSID(export.FSID)); err != nil {
 		return err
 	}
@@ -120,10 +121,10 @@ func (k *Kernel) apply(ctx context.Context, export Export) error {
 	if err := k.table.put(export); err != nil {
 		return err
 	}
-	if err := k.writeFile(export.Mountpoint, entries); err != nil {
-		return err
+	if len(k.table.rows) == maxBrowsable+1 {
+		err = k.withdrawSnapshots(ctx)
 	}
-	return k.enforce(ctx, export.Mountpoint, entries)
+	return errors.Join(err, k.offer(ctx, export, entries))
 }
 
 // displace removes the export of a share from where it was mounted before: nothing is
@@ -238,8 +239,8 @@ func (k *Kernel) file(mountpoint string) string {
 	return filepath.Join(k.config.Dir, "tarn-"+hex.EncodeToString(sum[:8])+".exports")
 }
 
-func (k *Kernel) writeFile(mountpoint string, entries []kernelEntry) error {
-	file, text := k.file(mountpoint), kernelText(mountpoint, entries)
+func (k *Kernel) writeFile(mountpoint string, entries, snapshots []kernelEntry) error {
+	file, text := k.file(mountpoint), append(kernelText(mountpoint, entries), exportLine(mountpoint+controlDir, snapshots)...)
 	if old, err := os.ReadFile(file); err == nil && bytes.Equal(old, text) {
 		return nil
 	}

@@ -1,6 +1,7 @@
 package export
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,6 +33,7 @@ func (k *Kernel) Remove(ctx context.Context, mountpoint string) error {
 		return fmt.Errorf("remove export %s: %w", mountpoint, err)
 	}
 	k.settle(ctx, settlePatience+k.flushBacklog(), mountpoint)
+	k.releaseSnapshots(ctx, mountedBelow(mountpoint+snapshotDir))
 	return nil
 }
 
@@ -92,7 +94,7 @@ func (k *Kernel) withdraw(ctx context.Context, mountpoints ...string) map[string
 	after, unread := k.etab()
 	for _, m := range clear {
 		if failed[m] = errors.Join(err, unread); failed[m] == nil {
-			failed[m] = k.verify(after, m, nil)
+			failed[m] = cmp.Or(k.verify(after, m, nil), k.verify(after, m+controlDir, nil))
 		}
 	}
 	return failed
@@ -111,7 +113,7 @@ func (k *Kernel) oneByOne(ctx context.Context, mountpoints []string, failed map[
 	after, unread := k.etab()
 	for _, m := range mountpoints {
 		if failed[m] = errors.Join(failed[m], err, unread); failed[m] == nil {
-			failed[m] = k.verify(after, m, nil)
+			failed[m] = cmp.Or(k.verify(after, m, nil), k.verify(after, m+controlDir, nil))
 		}
 	}
 }
@@ -145,9 +147,17 @@ func (k *Kernel) exportfsEach(ctx context.Context, flags, args []string) error {
 	return errors.Join(errs...)
 }
 
-// unlock ends the locks and the NFSv4 state of a file system. The kernel acts on
-// the whole of it, hence only on one that is mounted at mountpoint itself.
+// unlock ends the locks and the NFSv4 state of a share and of its mounted snapshots.
 func (k *Kernel) unlock(mountpoint string) error {
+	for _, dir := range mountedBelow(mountpoint + snapshotDir) {
+		_ = k.unlockOne(dir) // ZFS may have unmounted it meanwhile; if not, the share stays busy
+	}
+	return k.unlockOne(mountpoint)
+}
+
+// unlockOne ends the locks and the NFSv4 state of a file system. The kernel acts on
+// the whole of it, hence only on one that is mounted at mountpoint itself.
+func (k *Kernel) unlockOne(mountpoint string) error {
 	if mounted(mountpoint) != nil || k.serving() != nil {
 		return nil // nobody has anything there
 	}
@@ -155,7 +165,7 @@ func (k *Kernel) unlock(mountpoint string) error {
 	if err != nil {
 		return fmt.Errorf("end the state of clients: %w", err)
 	}
-	_, err = f.WriteString(mountpoint + "\n")
+	_, err = f.WriteString(escapeSpaces(mountpoint) + "\n")
 	if err = errors.Join(err, f.Close()); err != nil {
 		return fmt.Errorf("end the state of clients: %w", err)
 	}
@@ -213,7 +223,7 @@ func (k *Kernel) settleEach(ctx context.Context, patience time.Duration, mountpo
 	}
 }
 
-// cached are the paths that the kernel still knows.
+// cached are the paths that the kernel still knows, and the shares of the snapshots among them.
 func (k *Kernel) cached() map[string]bool {
 	known := map[string]bool{}
 	for _, cache := range []string{"nfsd.fh", "nfsd.export"} {
@@ -224,7 +234,8 @@ func (k *Kernel) cached() map[string]bool {
 		for line := range strings.Lines(string(data)) {
 			for _, field := range strings.Fields(line) {
 				if field[0] == '/' {
-					known[mounts.Unescape(field)] = true
+					dir := mounts.Unescape(field)
+					known[dir], known[shareOfPath(dir)] = true, true
 				}
 			}
 		}

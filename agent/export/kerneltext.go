@@ -124,17 +124,24 @@ func flip(a netip.Addr, bit int) netip.Addr {
 
 // kernelText is the export's own file, in the format of exports(5).
 func kernelText(mountpoint string, entries []kernelEntry) []byte {
-	var b strings.Builder
-	b.WriteString("# Written by the tarn agent, which owns this file: changes are lost.\n")
-	if len(entries) > 0 {
-		b.WriteString(strings.ReplaceAll(mountpoint, " ", `\040`))
-		for _, e := range entries {
-			b.WriteString(" \\\n\t" + e.client + "(" + e.options + ")")
-		}
-		b.WriteString("\n")
-	}
-	return []byte(b.String())
+	return []byte("# Written by the tarn agent, which owns this file: changes are lost.\n" + exportLine(mountpoint, entries))
 }
+
+// exportLine exports one directory; it is empty without clients.
+func exportLine(dir string, entries []kernelEntry) string {
+	if len(entries) == 0 {
+		return ""
+	}
+	var b strings.Builder
+	b.WriteString(escapeSpaces(dir))
+	for _, e := range entries {
+		b.WriteString(" \\\n\t" + e.client + "(" + e.options + ")")
+	}
+	return b.String() + "\n"
+}
+
+// escapeSpaces makes one word of a path, as exports(5) and the kernel's control files read it.
+func escapeSpaces(dir string) string { return strings.ReplaceAll(dir, " ", `\040`) }
 
 // exportArgument is client:path, an IPv6 address in brackets.
 func exportArgument(client, mountpoint string) string {
@@ -179,11 +186,15 @@ func (t etab) crossed(mountpoint string) error {
 	return nil
 }
 
-// of lists the clients of mountpoint as arguments of exportfs.
+// of lists the clients of a share and of its snapshots, as arguments of exportfs.
 func (t etab) of(mountpoint string) []string {
+	return append(t.clientsOf(mountpoint), t.clientsOf(mountpoint+controlDir)...)
+}
+
+func (t etab) clientsOf(dir string) []string {
 	var clients []string
-	for client := range t.at(mountpoint) {
-		clients = append(clients, exportArgument(client, mountpoint))
+	for client := range t.at(dir) {
+		clients = append(clients, exportArgument(client, dir))
 	}
 	return clients
 }

@@ -99,6 +99,7 @@ func (n *Nfsd) Apply(ctx context.Context, mountpoint string, want *tarnv1.Export
 	if err != nil {
 		return nil, nil, fmt.Errorf("export %s: %w", mountpoint, err)
 	}
+	n.where.releaseSnapshots(ctx, export, want.GetExpiredSnapshots())
 	return reported(n.config.Host, export.path(), new("")), refused, nil
 }
 

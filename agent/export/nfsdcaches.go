@@ -2,6 +2,7 @@ package export
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -9,6 +10,8 @@ import (
 	"os"
 	"strings"
 	"time"
+
+	"tarn/internal/mounts"
 
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
@@ -29,6 +32,7 @@ const (
 	optionAnyPort    = 0x2
 	optionSquashRoot = 0x4
 	optionSquashAll  = 0x8
+	optionNoHide     = 0x200
 	optionNoSubtree  = 0x400
 	optionFSID       = 0x2000
 	optionV4Root     = 0x10000
@@ -99,7 +103,7 @@ func (n *Nfsd) answer(cache, question string, now time.Time) string {
 		found = n.optionsOf(words[0], words[1])
 	}
 	life := grantLife
-	if found == "" {
+	if found == "" || strings.Contains(question+found, snapshotDir) { // a cached snapshot cannot be unmounted
 		life = refusalLife
 	}
 	return fmt.Sprintf("%s %d %s\n", strings.Join(words, " "), now.Add(life).Unix(), found)
@@ -127,6 +131,35 @@ func (n *Nfsd) pathOf(client, fsid string) string {
 		if fsid == fmt.Sprintf(`%d \x%s`, fsidUUID, fsidHex(e)) {
 			return n.where.root() + e.Name
 		}
+		if id, ok := strings.CutPrefix(fsid, fmt.Sprintf(`%d \x`, fsidUUID)); ok && strings.HasPrefix(id, snapshotFSID(e, "")[:16]) {
+			return n.snapshotOf(e, id)
+		}
+	}
+	return ""
+}
+
+// snapshotFSID is the fsid of a share's snapshot, in hex: half of it names the share, and half the
+// snapshot. It is the same on every host.
+func snapshotFSID(e Export, name string) string {
+	share, snapshot := sha256.Sum256([]byte(e.FSID)), sha256.Sum256([]byte(name))
+	return hex.EncodeToString(share[:8]) + hex.EncodeToString(snapshot[:8])
+}
+
+// snapshotOf returns the path of a share's snapshot as the kernel reads it, and has ZFS mount the
+// snapshot. It returns "" if the share has none with that fsid.
+func (n *Nfsd) snapshotOf(e Export, fsid string) string {
+	dir := n.where.root() + e.Name + snapshotDir
+	if !hasSnapshotDir(e.Mountpoint) {
+		return ""
+	}
+	entries, _ := os.ReadDir(dir)
+	for _, entry := range entries {
+		if snapshotFSID(e, entry.Name()) != fsid {
+			continue
+		}
+		if _, err := os.Stat(dir + entry.Name() + "/."); err == nil {
+			return escapeSpaces(dir + entry.Name())
+		}
 	}
 	return ""
 }
@@ -141,14 +174,18 @@ func (n *Nfsd) optionsOf(client, path string) string {
 		return fmt.Sprintf(format, options|optionReadOnly|optionSquashRoot|optionFSID|optionV4Root)
 	}
 	for _, e := range n.reachedBy(client) {
-		if path != n.where.root()+e.Name {
+		fsid, share := fsidHex(e), n.where.root()+e.Name
+		name, below := strings.CutPrefix(mounts.Unescape(path), share+snapshotDir)
+		if below && !strings.Contains(name, "/") && hasSnapshotDir(e.Mountpoint) {
+			fsid, options = snapshotFSID(e, name), options|optionReadOnly|optionNoHide
+		} else if path != share {
 			continue
 		}
 		options |= map[Squash]int{SquashRoot: optionSquashRoot, SquashAll: optionSquashRoot | optionSquashAll}[e.Squash]
 		if e.ReadOnly {
 			options |= optionReadOnly
 		}
-		return fmt.Sprintf(format, options) + ` uuid \x` + fsidHex(e)
+		return fmt.Sprintf(format, options) + ` uuid \x` + fsid
 	}
 	return ""
 }

@@ -7,13 +7,11 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"tarn/agent/netns"
-	"tarn/internal/mounts"
 )
 
 // nfsdPlace is how any process reaches an Nfsd. Dir has:
@@ -110,12 +108,18 @@ func (p nfsdPlace) flush() error {
 	})
 }
 
+// offer binds a share into the server's root. The two mounts are peers: ZFS mounts a snapshot at
+// either of them, by its version, and it has to appear at both.
 func (p nfsdPlace) offer(e Export) error {
+	if hasSnapshotDir(e.Mountpoint) {
+		if err := unix.Mount("", e.Mountpoint, "", unix.MS_SHARED, ""); err != nil {
+			return fmt.Errorf("share the mount %s: %w", e.Mountpoint, err)
+		}
+	}
 	if err := mountOnce(e.Mountpoint, p.root()+e.Name, "", unix.MS_BIND, ""); err != nil {
 		return err
 	}
-	// Snapshots that ZFS mounts in the share are not to be mounted here, too.
-	return errors.Join(unix.Mount("", p.root()+e.Name, "", unix.MS_PRIVATE, ""), os.WriteFile(p.marker(e), nil, 0o600))
+	return os.WriteFile(p.marker(e), nil, 0o600)
 }
 
 func (p nfsdPlace) offered(e Export) bool {
@@ -143,32 +147,44 @@ func (p nfsdPlace) stopIfIdle() error {
 
 // release unmounts what was withdrawn, as soon as the kernel lets go of it: see Kernel.settle.
 func (p nfsdPlace) release(ctx context.Context, e Export) error {
-	ctx, cancel := context.WithTimeout(ctx, settlePatience)
-	defer cancel()
 	at := p.root() + e.Name
+	// From here on an unmount below the bind mount leaves the share's own mounts alone.
+	_ = unix.Mount("", at, "", unix.MS_REC|unix.MS_PRIVATE, "") // it may be gone
+	err := p.whileBusy(ctx, settlePatience, func() error {
+		unlocked := p.kernel().unlock(at)
+		unmountEach(mountedBelow(at + "/"))
+		return errors.Join(unlocked, unmount(at, 0))
+	})
+	unmountEach(mountedBelow(e.Mountpoint + snapshotDir))
+	return err
+}
+
+// releaseSnapshots ends the open files of clients in the named snapshots, and unmounts them. One
+// that stays mounted cannot be destroyed, which retention reports.
+func (p nfsdPlace) releaseSnapshots(ctx context.Context, e Export, names []string) {
+	for _, dir := range mountedSnapshots(p.root()+e.Name, names) {
+		_ = p.whileBusy(ctx, settlePatience, func() error {
+			return errors.Join(p.kernel().unlockOne(dir), unix.Unmount(dir, unix.UMOUNT_NOFOLLOW))
+		})
+	}
+}
+
+// whileBusy repeats an unmount, and flushes the caches in between, until it is not refused as busy.
+func (p nfsdPlace) whileBusy(ctx context.Context, patience time.Duration, try func() error) error {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
 	for ticker := time.Tick(settleLook / 2); ; {
-		err := errors.Join(p.kernel().unlock(at), unmount(at, 0))
+		err := try()
 		if !errors.Is(err, unix.EBUSY) || ctx.Err() != nil {
 			return err
 		}
-		unmountBelow(at)
-		_ = p.Namespace.Do(func() error { // what fails shows when it stays busy
+		_ = p.Namespace.Do(func() error { // a failure shows when the mount stays busy
 			if p.kernel().flushable() {
 				return p.flush()
 			}
 			return nil
 		})
 		<-ticker
-	}
-}
-
-// unmountBelow is for snapshots that clients have looked into. One that stays keeps dir busy.
-func unmountBelow(dir string) {
-	table, _ := mounts.Current()
-	for _, m := range table {
-		if strings.HasPrefix(m.Dir, dir+"/.zfs/") {
-			_ = unix.Unmount(m.Dir, unix.UMOUNT_NOFOLLOW)
-		}
 	}
 }
 

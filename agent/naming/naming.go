@@ -10,6 +10,7 @@ import (
 	"path"
 	"strconv"
 	"strings"
+	"time"
 
 	"tarn/zfs"
 )
@@ -33,23 +34,48 @@ const (
 // share8 is the end of a share's id: of a UUID version 7 that is the random part.
 func share8(share string) string { return share[max(0, len(share)-8):] }
 
-// Replication returns the name of a replication snapshot.
-func Replication(share string, epoch, seq uint64) string {
-	return fmt.Sprintf("%s%s.%d.%d", replicationPrefix, share8(share), epoch, seq)
+// stampLayout is the time in a snapshot's name: UTC, and without the colons that Windows clients
+// cannot open.
+const stampLayout = "2006-01-02_15-04-05Z"
+
+// Replication returns the name of a replication snapshot that is taken at a time. Released builds
+// left the time out.
+func Replication(share string, epoch, seq uint64, at time.Time) string {
+	return fmt.Sprintf("%s%s.%s.%d.%d", replicationPrefix, at.UTC().Format(stampLayout), share8(share), epoch, seq)
 }
 
-// Sequence reads the number back from a name that Replication gave in the epoch. It
-// returns 0 for every other name.
-func Sequence(name, share string, epoch uint64) uint64 {
-	rest, ok := strings.CutPrefix(name, fmt.Sprintf("%s%s.%d.", replicationPrefix, share8(share), epoch))
-	if !ok {
-		return 0
+// Final returns the name of the last snapshot of an epoch's owner.
+func Final(epoch uint64, at time.Time) string {
+	return fmt.Sprintf("%s%d.%s", FinalPrefix, epoch, at.UTC().Format(stampLayout))
+}
+
+// HasTime reports whether the name of a replication snapshot has its time in it.
+func HasTime(name string) bool {
+	_, rest, _ := strings.Cut(name, ".")
+	stamp, _, _ := strings.Cut(rest, ".")
+	return len(stamp) == len(stampLayout) && stamp[len(stamp)-1] == 'Z' && IsReplication(name)
+}
+
+// Position reads epoch and number back from the name of one of the share's replication snapshots,
+// with or without a time. Both are 0 for every other name.
+func Position(name, share string) (epoch, seq uint64) {
+	rest, ok := strings.CutPrefix(name, replicationPrefix)
+	if ok && HasTime(name) {
+		_, rest, _ = strings.Cut(rest, ".")
 	}
-	n, err := strconv.ParseUint(rest, 10, 64)
-	if err != nil {
-		return 0
+	rest, ours := strings.CutPrefix(rest, share8(share)+".")
+	first, second, _ := strings.Cut(rest, ".")
+	epoch, badEpoch := strconv.ParseUint(first, 10, 64)
+	seq, badSeq := strconv.ParseUint(second, 10, 64)
+	if !ok || !ours || badEpoch != nil || badSeq != nil {
+		return 0, 0
 	}
-	return n
+	return epoch, seq
+}
+
+// IsForeign reports whether a snapshot was taken by another tool, or by hand.
+func IsForeign(name string) bool {
+	return !strings.HasPrefix(name, replicationPrefix) && !strings.HasPrefix(name, "tarn-")
 }
 
 // IsFinal reports that a snapshot is the last one of an epoch's owner.

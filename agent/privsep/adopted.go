@@ -32,9 +32,11 @@ type original struct {
 	// Mountpoint is the value of that property. Replicas may be mounted there once it is Taken.
 	Mountpoint string
 	Taken      bool
-	// Assignments put its properties back.
+	// Assignments put its properties back. NAME=inherit lets one be inherited again.
 	Assignments []string
 }
+
+const inheritedValue = "=inherit"
 
 // OpenAdopted reads what was noted in dir. With more, further datasets may be taken over.
 func OpenAdopted(dir string, more bool) (*Adopted, error) {
@@ -153,9 +155,28 @@ func (s *Server) noteAdoption(ctx context.Context, args []string) error {
 	}
 	o := original{Assignments: strings.Split(strings.ReplaceAll(strings.TrimSuffix(string(out), "\n"), "\t", "="), "\n")}
 	o.Mountpoint = strings.TrimPrefix(o.Assignments[0], "mountpoint=")
+	rights, err := s.rights(ctx, dataset)
+	if err != nil {
+		return err
+	}
+	o.Assignments = append(o.Assignments, rights...)
 	was := p.Adopted.list()[dataset]
 	o.Taken = was.Taken && was.Mountpoint == o.Mountpoint
 	return p.Adopted.put(dataset, o)
+}
+
+// rights returns the assignments that give a dataset setuid and devices back as they are now.
+func (s *Server) rights(ctx context.Context, dataset string) (assignments []string, err error) {
+	out, err := s.zfs(ctx, "get", "-H", "-o", "property,value,source", "setuid,devices", dataset)
+	for line := range strings.Lines(string(out)) {
+		name, rest, _ := strings.Cut(strings.TrimSpace(line), "\t")
+		if value, source, _ := strings.Cut(rest, "\t"); source == "local" || source == "received" {
+			assignments = append(assignments, name+"="+value)
+		} else {
+			assignments = append(assignments, name+inheritedValue)
+		}
+	}
+	return assignments, err
 }
 
 // beforeRename disarms a dataset that enters or leaves the base: files that the agent could write

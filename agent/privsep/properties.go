@@ -9,15 +9,12 @@ import (
 )
 
 // natives are the properties that may be set, with the values that keep a replica from
-// becoming reachable, privileged or bootable by itself. exec is a share's own business.
+// becoming reachable, privileged or bootable by itself. Package zfs has the closed list of the
+// others, which travel with a share.
 var natives = map[string]func(p Policy, value string) error{
-	"quota": amount, "refquota": amount, "reservation": amount, "refreservation": amount, "recordsize": amount,
-	"readonly": enum("on", "off"), "atime": enum("on", "off"), "exec": enum("on", "off"),
+	"quota": amount, "refquota": amount, "reservation": amount, "refreservation": amount, "readonly": enum("on", "off"),
 	"canmount": enum("off", "noauto"), "overlay": enum("on"), "zoned": enum("off"), "setuid": enum("off"), "devices": enum("off"),
-	"sharenfs": enum("off"), "sharesmb": enum("off"),
-	"snapdir": enum("hidden", "visible"), "xattr": enum("on", "off", "sa", "dir"),
-	"acltype": enum("off", "noacl", "posix", "posixacl", "nfsv4"), "compression": word, "encryption": word,
-	"copies": amount, "checksum": word, "aclinherit": word, "aclmode": word, "sync": word,
+	"sharenfs": enum("off"), "sharesmb": enum("off"), "encryption": word,
 	"keyformat": enum("raw"),
 	"keylocation": func(p Policy, v string) error {
 		if v == "prompt" {
@@ -64,7 +61,7 @@ func (p Policy) assignment(text string) error {
 		}
 		return nil
 	}
-	if slices.Contains(p.also, text) {
+	if slices.Contains(p.also, text) || zfs.Travels(name, value) {
 		return nil
 	}
 	return p.mark(name, value)

@@ -266,7 +266,10 @@ func (p Policy) checkInherit(args []string) error {
 		if (args[0] == "readonly" || args[0] == "mountpoint") && p.Adopted.has(args[1]) {
 			return nil
 		}
-		if _, known := natives[args[0]]; known {
+		if slices.Contains(p.Adopted.list()[args[1]].Assignments, args[0]+inheritedValue) {
+			return nil
+		}
+		if _, known := natives[args[0]]; known || zfs.ClassOf(args[0]) != zfs.ClassLocal {
 			// What the base has is what keeps all below it harmless.
 			return p.below(args[1])
 		}
@@ -305,7 +308,7 @@ func (p Policy) checkLoadKey(args []string) error {
 	if len(args) == 0 || args[0] != "-L" {
 		return errors.New("the key's file is named: -L comes first")
 	}
-	return shape(args, options{"-L": p.keyFile}, one(p.below))
+	return shape(args, options{"-L": p.keyFile, "-n": nil}, one(p.below))
 }
 
 // keyFile allows files directly in the directory of keys.

@@ -57,6 +57,10 @@ const (
 	doGiveBack      kind = "give back dataset"
 	doRestore       kind = "restore properties"
 	doRestoreFormer kind = "restore what was given back"
+	doProperties    kind = "copy properties"
+	doExamineTail   kind = "examine another tool's snapshots"
+	doClearTail     kind = "remove another tool's snapshots"
+	doKeepStates    kind = "keep states as snapshots"
 )
 
 // action is the next thing to do. The fields that a kind does not need are zero.

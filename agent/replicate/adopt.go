@@ -82,7 +82,12 @@ func before(ctx context.Context, e Properties, d zfs.Dataset) (was, error) {
 	if err != nil {
 		return out, err
 	}
-	for _, group := range []map[string]zfs.Property{native, exports} {
+	rights, err := getKnown(ctx, e, d.Name, zfs.PropSetuid, zfs.PropDevices)
+	if err != nil {
+		return out, err
+	}
+	out.rights = len(rights) > 0
+	for _, group := range []map[string]zfs.Property{native, exports, rights} {
 		for name, p := range group {
 			if p.Source == zfs.SourceLocal || p.Source == zfs.SourceReceived {
 				out.props[name] = p.Value
@@ -93,13 +98,17 @@ func before(ctx context.Context, e Properties, d zfs.Dataset) (was, error) {
 }
 
 // Former returns the name that a dataset had before its adoption, or "" if it was not adopted. The
-// assignments are NAME=VALUE pairs that restore its properties.
+// assignments are NAME=VALUE pairs that restore its properties; "inherit" is the value of setuid and
+// devices if they were inherited.
 func Former(d zfs.Dataset) (name string, assignments []string) {
 	before, _ := parseWas(local(d, markWas)) // a damaged mark is told when it is given back
 	for prop, value := range before.props {
 		if prop != zfs.PropMountpoint || value == d.Mountpoint || !strings.HasPrefix(value, "/") {
 			assignments = append(assignments, prop+"="+value)
 		}
+	}
+	for _, prop := range before.inheritedRights() {
+		assignments = append(assignments, prop+"=inherit")
 	}
 	return local(d, markFrom), append(assignments, zfs.PropCanMount+"="+on)
 }
@@ -160,8 +169,8 @@ func (w *Worker) adoptSnapshots(ctx context.Context) error {
 }
 
 // untie takes away what tarn holds on the dataset's history, and its replication
-// snapshots. The newest and what replicas acknowledged last stay, without holds:
-// whatever replicates the data next can go on from there.
+// snapshots. The history that its policy keeps stays. So do the newest snapshot and those that
+// replicas acknowledged last, without holds: the next tool can go on from there.
 func (w *Worker) untie(ctx context.Context) error {
 	if err := w.listVersions(ctx); err != nil {
 		return err
@@ -173,14 +182,15 @@ func (w *Worker) untie(ctx context.Context) error {
 			return err
 		}
 	}
-	newest := w.s.f.versions.Newest().GUID
+	staying := retention.Kept(w.s.a.GetKeep(), w.s.f.versions, time.Now(), false)
+	staying[w.s.f.versions.Newest().GUID] = true
 	for _, v := range w.s.f.versions {
 		var err error
 		switch {
 		case naming.CursorOwner(v) != "":
 			err = ignore(w.cfg.Engine.DestroyBookmark(ctx, v.FullName()), zfs.ErrNotExist)
 		case v.Kind == zfs.KindSnapshot:
-			err = w.untieSnapshot(ctx, v, v.GUID == newest)
+			err = w.untieSnapshot(ctx, v, staying[v.GUID])
 		}
 		if err != nil {
 			return err
@@ -190,7 +200,7 @@ func (w *Worker) untie(ctx context.Context) error {
 	return nil
 }
 
-func (w *Worker) untieSnapshot(ctx context.Context, v zfs.Version, newest bool) error {
+func (w *Worker) untieSnapshot(ctx context.Context, v zfs.Version, stays bool) error {
 	held, err := retention.HoldsOn(ctx, w.cfg.Engine, v)
 	if err != nil {
 		return err
@@ -199,7 +209,7 @@ func (w *Worker) untieSnapshot(ctx context.Context, v zfs.Version, newest bool) 
 		return err
 	}
 	acknowledged := slices.ContainsFunc(held, func(h zfs.Hold) bool { return strings.HasPrefix(h.Tag, naming.HoldStep) })
-	if newest || acknowledged || !naming.IsReplication(v.Name) {
+	if stays || acknowledged || !naming.IsReplication(v.Name) {
 		return nil
 	}
 	err = w.cfg.Engine.DestroySnapshots(ctx, v.Dataset, v.Name)
@@ -251,7 +261,7 @@ func (w *Worker) restoreProps(ctx context.Context, d zfs.Dataset) error {
 			return fmt.Errorf("put properties back: %w", err)
 		}
 	}
-	for _, prop := range managedProps() {
+	for _, prop := range append(managedProps(), before.inheritedRights()...) {
 		_, own := before.props[prop]
 		switch {
 		case own, prop == zfs.PropMountpoint && text == "":

@@ -48,10 +48,10 @@ func (w *Worker) putAside(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := e.Rename(ctx, w.l.dataset(), name); err != nil {
+	if err := w.rename(ctx, name); err != nil {
 		return err
 	}
-	w.s.diverged, w.s.heldLast, w.s.pathTried = nil, 0, false
+	w.s.diverged, w.s.heldLast, w.s.pathTried, w.s.tail = nil, 0, false, tail{}
 	w.mu.Lock()
 	w.view.clock.reset()
 	w.mu.Unlock()
@@ -105,7 +105,7 @@ func (w *Worker) rebase(ctx context.Context) error {
 	props := resting(m)
 	// The holds of noted peers come along with the snapshots, the clone's blocks are those of
 	// the copy, and what was taken over once keeps its path and can be given back.
-	for _, mark := range []string{markPeers, markFlags, markFrom, markWas} {
+	for _, mark := range []string{markPeers, markFlags, markFrom, markWas, markReceived} {
 		if value := local(*w.s.f.moved, mark); value != "" {
 			props[mark] = value
 		}

@@ -3,80 +3,66 @@ package replicate
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
+	"tarn/agent/properties"
 	"tarn/zfs"
 )
 
-// carriedProps are what an administrator may have set on a copy itself, and what tarn has
-// no opinion on: how data are written there, and what is seen of them. Not what limits,
-// reserves, exports or mounts. In groups, as some engines and versions lack some of them.
-func carriedProps() [][]string {
-	return [][]string{
-		{zfs.PropATime}, {"compression", "recordsize", "exec", "snapdir", "copies", "checksum", "aclinherit"},
-		{"xattr"}, {"acltype", "aclmode", "sync"},
+// allProperties reads the properties of one dataset.
+func allProperties(ctx context.Context, e Properties, name string) (zfs.Properties, error) {
+	all, err := e.AllProperties(ctx, name, false)
+	if err != nil {
+		return nil, fmt.Errorf("look at properties of %s: %w", name, err)
 	}
+	return all[name], nil
 }
 
-// carried are the properties that a dataset put aside has of its own, for what takes its
-// place. Those that this agent may not read are left out, and told.
-func (w *Worker) carried(ctx context.Context, from string) (map[string]string, error) {
-	own := map[string]string{}
-	for _, group := range carriedProps() {
-		found, err := getKnown(ctx, w.cfg.Engine, from, group...)
-		if errors.Is(err, zfs.ErrPermission) {
-			w.log.Warn("properties of data put aside are not carried over: set them by hand", "dataset", from, "properties", group, "err", err)
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-		for name, p := range found {
-			if p.Source == zfs.SourceLocal {
-				own[name] = p.Value
-			}
-		}
-	}
-	return own, nil
-}
-
-// carrying runs what takes props, with those that from has of its own, too. If they are
-// refused, it does without them, and tells.
+// carrying runs a command that makes a dataset in the place of from, or as its clone. It adds the
+// properties that are set on from to props.
 func (w *Worker) carrying(ctx context.Context, from string, props map[string]string, run func(props map[string]string) error) error {
-	all, err := w.carried(ctx, from)
+	own, err := allProperties(ctx, w.cfg.Engine, from)
 	if err != nil {
 		return err
 	}
-	if len(all) == 0 {
-		return run(props)
-	}
-	names := slices.Sorted(maps.Keys(all))
-	maps.Copy(all, props)
-	err = run(all)
-	for _, class := range []error{zfs.ErrInvalid, zfs.ErrUnsupported, zfs.ErrPermission} {
-		if errors.Is(err, class) {
-			w.log.Warn("properties of data put aside are not carried over: set them by hand", "dataset", from, "properties", strings.Join(names, ","), "err", err)
-			return run(props)
-		}
-	}
-	return err
+	return w.with(properties.Local(own), props, run)
 }
 
-// pinInherited sets on a dataset what it would stop inheriting below the base, such as acltype.
+// with runs a command with the share's properties beside props. If they are refused, it does with
+// those that decide who may use the files, and logs the others.
+func (w *Worker) with(share properties.Values, props map[string]string, run func(props map[string]string) error) error {
+	all, access := maps.Clone(share), maps.Clone(share)
+	maps.DeleteFunc(access, func(name, _ string) bool { return zfs.ClassOf(name) != zfs.ClassAccess })
+	maps.Copy(all, props)
+	maps.Copy(access, props)
+	err := run(all)
+	if len(access) == len(all) || !refusedValue(err) {
+		return err
+	}
+	w.log.Warn("some of the share's properties are refused: set them by hand", "properties", slices.Sorted(maps.Keys(share)), "err", err)
+	return run(access)
+}
+
+// refusedValue reports an error that may be about one property or value, and not about the dataset.
+func refusedValue(err error) bool {
+	return errors.Is(err, zfs.ErrInvalid) || errors.Is(err, zfs.ErrUnsupported) || errors.Is(err, zfs.ErrPermission) || errors.Is(err, zfs.ErrUnclassified)
+}
+
+// pinInherited sets on a dataset the properties that it would stop inheriting below the base, such as
+// acltype. The way in which data are stored follows the base, unless the dataset had another.
 func (w *Worker) pinInherited(ctx context.Context, name string) error {
+	now, err := allProperties(ctx, w.cfg.Engine, name)
+	base, unread := allProperties(ctx, w.cfg.Engine, w.l.root())
+	if err = errors.Join(err, unread); err != nil {
+		return err
+	}
 	pinned := map[string]string{}
-	for _, group := range carriedProps() {
-		now, err := getKnown(ctx, w.cfg.Engine, name, group...)
-		below, unread := getKnown(ctx, w.cfg.Engine, w.l.root(), group...)
-		if err = errors.Join(err, unread); err != nil {
-			return err
-		}
-		for prop, p := range now {
-			if p.Source == zfs.SourceInherited && p.Value != below[prop].Value {
-				pinned[prop] = p.Value
-			}
+	for prop, p := range now {
+		chosen := p.Source == zfs.SourceInherited || p.Source == zfs.SourceDefault && zfs.ClassOf(prop) != zfs.ClassStorage
+		if chosen && p.Value != base[prop].Value && zfs.Travels(prop, p.Value) {
+			pinned[prop] = p.Value
 		}
 	}
 	if len(pinned) == 0 {

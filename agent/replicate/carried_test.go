@@ -7,9 +7,7 @@ import (
 	"tarn/zfs"
 )
 
-// TestPropertiesSurviveARebase: what an administrator has set on a copy itself is set on
-// what takes its place, too: on a clone, and on what is sent again in full. What tarn
-// manages, and what he did not set, is not.
+// TestPropertiesSurviveARebase: the clone that takes a copy's place has the share's properties.
 func TestPropertiesSurviveARebase(t *testing.T)      { plainly(t, propertiesSurviveARebase) }
 func TestPropertiesSurviveARebaseOnZFS(t *testing.T) { onReal(t, propertiesSurviveARebase) }
 
@@ -17,8 +15,12 @@ func propertiesSurviveARebase(t *testing.T, on maker) {
 	c, a, b := pairOn(t, on)
 	a.write("one\n")
 	c.until("in sync", inSync(a, b))
-	c.must(b.fs.Set(t.Context(), b.dataset(), b.administered()))
-	b.kill() // ZFS would put a stream that is under way on top of a snapshot without changes
+	a.set(a.administered())
+	c.until("the copy has them", func() bool { _, exported := b.exported(); return b.has(a.administered())() && exported })
+	b.kill()
+	c.must(errors.Join(b.fs.Unmount(t.Context(), b.dataset(), false), b.fs.Set(t.Context(), b.dataset(), map[string]string{zfs.PropReadOnly: "off"}),
+		b.fs.Mount(t.Context(), b.dataset())))
+	b.write("by hand\n")
 	c.must(b.fs.Snapshot(t.Context(), b.dataset()+"@by-hand"))
 	b.start()
 	a.write("two\n")
@@ -31,7 +33,7 @@ func TestPropertiesSurviveAFullStream(t *testing.T) { plainly(t, propertiesSurvi
 
 func propertiesSurviveAFullStream(t *testing.T, on maker) {
 	c, a, b := strangersOn(t, on)
-	c.must(b.fs.Set(t.Context(), b.dataset(), b.administered()))
+	a.set(a.administered())
 	b.lease.set(0)
 	a.lease.set(2)
 	a.assign(a.active(2))
@@ -42,7 +44,7 @@ func propertiesSurviveAFullStream(t *testing.T, on maker) {
 
 // administered is what an administrator sets, of what the engine has.
 func (h *testHost) administered() map[string]string {
-	props := map[string]string{zfs.PropATime: on}
+	props := map[string]string{zfs.PropATime: "off", "com.example:owner": "sales"}
 	if pooled(h.fs) != nil {
 		props["compression"], props["recordsize"] = "gzip-2", "32768"
 		props["copies"], props["checksum"], props["aclinherit"] = "2", "sha256", "passthrough"
@@ -55,7 +57,7 @@ func (h *testHost) keptWhatWasSet(what string) {
 	for name, want := range h.administered() {
 		props, err := h.fs.Get(h.c.t.Context(), h.dataset(), name)
 		h.c.must(err)
-		if p := props[name]; p.Value != want || p.Source != zfs.SourceLocal {
+		if p := props[name]; p.Value != want {
 			h.c.t.Errorf("%s has %s %v", what, name, p)
 		}
 	}

@@ -421,6 +421,9 @@ func (h *testHost) tags() map[string]int {
 	h.c.t.Helper()
 	tags := map[string]int{}
 	for _, v := range h.snapshots(h.dataset()) {
+		if v.Kind != zfs.KindSnapshot {
+			continue
+		}
 		holds, err := h.fs.Holds(context.Background(), v.FullName())
 		switch {
 		case errors.Is(err, zfs.ErrUnsupported): // counted, not named: its own and each peer's

@@ -7,6 +7,8 @@ import (
 	"strconv"
 
 	"tarn/agent/naming"
+	"tarn/agent/properties"
+	"tarn/agent/retention"
 	"tarn/zfs"
 )
 
@@ -40,7 +42,9 @@ func (w *Worker) cloneLocal(ctx context.Context) error {
 	if !ok {
 		return &zfs.Error{Op: "clone", Object: from, Class: zfs.ErrNotExist, Text: "no snapshot of GUID " + zfs.GUID(src.GetGuid()).String()}
 	}
-	return w.cfg.Engine.Clone(ctx, v.FullName(), w.l.dataset(), resting(w.newMarks(rolePrimary)))
+	return w.carrying(ctx, from, resting(w.newMarks(rolePrimary)), func(props map[string]string) error {
+		return w.cfg.Engine.Clone(ctx, v.FullName(), w.l.dataset(), props)
+	})
 }
 
 // adoptStaging gives a completely received dataset its marks and its name. The
@@ -50,10 +54,14 @@ func (w *Worker) adoptStaging(ctx context.Context) error {
 	props := resting(w.newMarks(roleReplica))
 	maps.Copy(props, w.s.f.managed())
 	set := func(props map[string]string) error { return w.cfg.Engine.Set(ctx, w.l.staging(), props) }
+	props[markReceived] = retention.Always.String()
 	var err error
-	if replaced := w.s.f.replaced(); replaced != "" {
+	switch replaced := w.s.f.replaced(); {
+	case w.s.a.GetCloneSource() != nil:
+		err = w.withOriginsProperties(ctx, props, set)
+	case replaced != "":
 		err = w.carrying(ctx, replaced, props, set)
-	} else {
+	default:
 		err = set(props)
 	}
 	if err != nil {
@@ -68,6 +76,21 @@ func (w *Worker) adoptStaging(ctx context.Context) error {
 	return w.cfg.Engine.Rename(ctx, w.l.staging(), w.l.dataset())
 }
 
+// withOriginsProperties runs a command with the properties of the share that this one is made from.
+func (w *Worker) withOriginsProperties(ctx context.Context, props map[string]string, run func(props map[string]string) error) error {
+	asked, cancel := context.WithTimeout(ctx, comparePatience)
+	defer cancel()
+	origin, err := w.askProperties(asked, w.request(action{kind: doPullStaging, want: zfs.GUID(w.s.a.GetCloneSource().GetGuid())}))
+	if err != nil {
+		return err
+	}
+	base, err := allProperties(ctx, w.cfg.Engine, w.l.root())
+	if err != nil {
+		return err
+	}
+	return w.with(properties.Initial(origin.Values, base), props, run)
+}
+
 // renameCloned takes the snapshot that a new share started from out of the names
 // of users' snapshots: it is the other share's, not this one's.
 func (w *Worker) renameCloned(ctx context.Context) error {
@@ -75,8 +98,8 @@ func (w *Worker) renameCloned(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("list received snapshots: %w", err)
 	}
-	name := naming.Replication(w.cfg.ShareID, w.s.a.GetEpoch(), 0)
 	for _, v := range versions {
+		name := naming.Replication(w.cfg.ShareID, w.s.a.GetEpoch(), 0, v.Creation)
 		if v.Kind == zfs.KindSnapshot && v.GUID == w.s.f.arrived && v.Name != name {
 			return w.cfg.Engine.RenameSnapshot(ctx, w.l.staging(), v.Name, name)
 		}

@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"errors"
 	"math/rand/v2"
 	"testing"
 
@@ -8,14 +9,17 @@ import (
 )
 
 // TestHalfAReceiveThatCannotEnd: while half an increment is there, somebody changes what it
-// stands on. It could be resumed for ever and would never fit: it is dropped, and what is
-// there is put aside like any other divergence.
+// stands on. It could be resumed for ever and would never fit: it is dropped, and data that
+// were written are put aside like any other divergence.
 func TestHalfAReceiveThatCannotEnd(t *testing.T) { plainly(t, halfThatCannotEnd) }
 
 func halfThatCannotEnd(t *testing.T, on maker) {
 	for name, change := range map[string]func(*testHost) error{
 		"snapshot": func(b *testHost) error { return b.fs.Snapshot(t.Context(), b.dataset()+"@by-hand") },
 		"written":  func(b *testHost) error { return b.fs.Write(b.dataset(), "by hand\n", true) },
+		"both": func(b *testHost) error {
+			return errors.Join(b.fs.Write(b.dataset(), "by hand\n", true), b.fs.Snapshot(t.Context(), b.dataset()+"@by-hand"))
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, a, b := pairOn(t, on)
@@ -34,7 +38,7 @@ func halfThatCannotEnd(t *testing.T, on maker) {
 			b.assign(b.secondary(1, a))
 			b.start()
 			c.until("in sync again", inSync(a, b))
-			c.until("what was changed is kept", func() bool { return len(b.report().GetDivergentCopies()) == 1 })
+			c.until("what was written is kept", func() bool { return len(b.report().GetDivergentCopies()) == 1 != (name == "snapshot") })
 			b.clean()
 		})
 	}

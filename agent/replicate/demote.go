@@ -3,7 +3,7 @@ package replicate
 import (
 	"context"
 	"fmt"
-	"strconv"
+	"time"
 
 	"tarn/agent/naming"
 )
@@ -16,9 +16,9 @@ func (w *Worker) finalSnapshot(ctx context.Context) error {
 		return err
 	}
 	f := &w.s.f
-	name := f.versions.Newest().Name
+	name := w.s.head().Name
 	if !naming.IsFinal(name, w.s.a.GetEpoch()) || f.ds.Written > 0 {
-		name = w.unused(naming.FinalPrefix + strconv.FormatUint(w.s.a.GetEpoch(), 10))
+		name = w.unused(naming.Final(w.s.a.GetEpoch(), time.Now()))
 		if err := w.cfg.Engine.Snapshot(ctx, w.l.dataset()+"@"+name); err != nil {
 			return err
 		}

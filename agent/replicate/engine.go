@@ -24,6 +24,7 @@ type Properties interface {
 	Set(ctx context.Context, name string, props map[string]string) error
 	Inherit(ctx context.Context, name, prop string) error
 	Get(ctx context.Context, name string, props ...string) (map[string]zfs.Property, error)
+	AllProperties(ctx context.Context, root string, below bool) (map[string]zfs.Properties, error)
 }
 
 // Mounter makes a filesystem reachable, or certain that it is not.
@@ -41,6 +42,8 @@ type Snapshots interface {
 	Versions(ctx context.Context, dataset string) ([]zfs.Version, error)
 	VersionsBelow(ctx context.Context, root string) (map[string][]zfs.Version, error)
 	Named(ctx context.Context, names ...string) ([]zfs.Version, error)
+	Written(ctx context.Context, dataset string) (map[zfs.GUID]int64, error)
+	Compare(ctx context.Context, previous, next zfs.Version) (zfs.Change, error)
 }
 
 // Holds keeps snapshots from being destroyed.
@@ -67,6 +70,8 @@ type Receiver interface {
 // loaded already is no error. The error is zfs.ErrKey if the key does not fit.
 type KeyLoader interface {
 	LoadKey(ctx context.Context, dataset, file string) error
+	// CheckKey tries the file, also while a key is loaded, and loads nothing.
+	CheckKey(ctx context.Context, dataset, file string) error
 }
 
 // Engine is the storage of one host; every method as zfstest.Host describes it.

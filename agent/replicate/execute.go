@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -22,6 +23,10 @@ func (w *Worker) execute(ctx context.Context, a action) error {
 		return w.expose(ctx, a)
 	case doRoot:
 		return w.setRoot(ctx)
+	case doProperties:
+		return w.copyProperties(ctx)
+	case doExamineTail:
+		return w.examineTail(ctx)
 	case doMount, doUnmount, doWritable, doReadOnly, doMark, doKeepFlags, doQuota:
 		return w.change(ctx, a)
 	}
@@ -67,6 +72,10 @@ func (w *Worker) transform(ctx context.Context, a action) error {
 		return w.finalSnapshot(ctx)
 	case doNotePeers:
 		return w.notePeers(ctx)
+	case doClearTail:
+		return w.clearTail(ctx)
+	case doKeepStates:
+		return w.keepStates(ctx)
 	case doRetire:
 		return w.retire(ctx)
 	case doDropSnapshots:
@@ -108,7 +117,7 @@ func (w *Worker) manage(ctx context.Context, a action) error {
 	case doAdoptSnaps:
 		return w.adoptSnapshots(ctx)
 	case doGiveBack:
-		return w.cfg.Engine.Rename(ctx, w.l.dataset(), w.s.a.GetManagedFrom())
+		return w.rename(ctx, w.s.a.GetManagedFrom())
 	case doRestore:
 		return w.restore(ctx, *w.s.f.ds)
 	case doRestoreFormer:
@@ -144,10 +153,7 @@ func (w *Worker) change(ctx context.Context, a action) error {
 		}
 		ds.ReadOnly = a.kind == doReadOnly
 	case doMark:
-		if err := w.cfg.Engine.Set(ctx, name, a.marks.properties()); err != nil {
-			return err
-		}
-		w.s.f.marks = a.marks
+		return w.mark(ctx, a.marks)
 	case doKeepFlags:
 		if err := w.cfg.Engine.Set(ctx, name, map[string]string{markFlags: w.s.flags}); err != nil {
 			return err
@@ -156,6 +162,26 @@ func (w *Worker) change(ctx context.Context, a action) error {
 	case doQuota:
 		return w.quota(ctx, name)
 	}
+	return nil
+}
+
+// mark sets the dataset's marks. A period in which it follows another replica begins and ends with them.
+func (w *Worker) mark(ctx context.Context, m marks) error {
+	f, props := &w.s.f, m.properties()
+	received := f.received
+	switch last := f.versions.Newest().CreateTXG; {
+	case m.role == roleReplica && m.op == "":
+		received = received.Begin(last)
+	case m.role == rolePrimary:
+		received = received.End(last)
+	}
+	if !slices.Equal(received, f.received) {
+		props[markReceived] = received.String()
+	}
+	if err := w.cfg.Engine.Set(ctx, w.l.dataset(), props); err != nil {
+		return err
+	}
+	f.marks, f.received = m, received
 	return nil
 }
 

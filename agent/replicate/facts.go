@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"tarn/agent/retention"
 	"tarn/zfs"
 )
 
@@ -15,7 +16,8 @@ type facts struct {
 	ds       *zfs.Dataset // nil: there is none
 	away     string       // the name that it has now, if somebody renamed it
 	marks    marks
-	versions zfs.History // of ds, as the catalog had them when the step began
+	received retention.Periods // in which ds followed another replica
+	versions zfs.History       // of ds, as the catalog had them when the step began
 	staging  *zfs.Dataset
 	// base is the snapshot that half an increment of ds stands on; 0 when there is none.
 	base zfs.GUID
@@ -108,6 +110,9 @@ type was struct {
 	mounted bool
 	// path is where it was or would have been mounted; "" for none.
 	path string
+	// rights says that props has setuid and devices unless they were inherited. Released builds did
+	// not record them.
+	rights bool
 }
 
 // exports are the exports of ZFS's own that have to be switched off.
@@ -121,6 +126,11 @@ func (w was) exports() []string {
 	return list
 }
 
+// inheritedRights are those of setuid and devices that the dataset is known to have inherited.
+func (w was) inheritedRights() []string {
+	return slices.DeleteFunc([]string{zfs.PropSetuid, zfs.PropDevices}, func(name string) bool { return !w.rights || w.props[name] != "" })
+}
+
 // String is the value of markWas.
 func (w was) String() string {
 	v := url.Values{}
@@ -129,6 +139,9 @@ func (w was) String() string {
 	}
 	if w.mounted {
 		v.Set("mounted", "yes")
+	}
+	if w.rights {
+		v.Set("rights", "yes")
 	}
 	v.Set("path", w.path)
 	return v.Encode()
@@ -141,13 +154,13 @@ func parseWas(text string) (was, error) {
 	if err != nil {
 		return was{}, fmt.Errorf("read %s %q: %v: %w", markWas, text, err, zfs.ErrInvalid)
 	}
-	w := was{props: map[string]string{}, mounted: v.Get("mounted") == "yes", path: v.Get("path")}
+	w := was{props: map[string]string{}, mounted: v.Get("mounted") == "yes", path: v.Get("path"), rights: v.Get("rights") == "yes"}
 	for key := range v {
 		name, prop := strings.CutPrefix(key, "prop.")
 		switch {
-		case prop && slices.Contains(append(managedProps(), propShareNFS, propShareSMB), name):
+		case prop && slices.Contains(append(managedProps(), propShareNFS, propShareSMB, zfs.PropSetuid, zfs.PropDevices), name):
 			w.props[name] = v.Get(key)
-		case prop || key != "mounted" && key != "path":
+		case prop || key != "mounted" && key != "path" && key != "rights":
 			return was{}, fmt.Errorf("%s has %q: %w", markWas, key, zfs.ErrInvalid)
 		}
 	}

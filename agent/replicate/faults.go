@@ -55,7 +55,7 @@ func soon(err error) bool {
 // heard what this one was told.
 func quiet(err error) bool {
 	return errors.Is(err, stream.ErrNothing) || errors.Is(err, stream.ErrEpoch) || errors.Is(err, stream.ErrDenied) ||
-		errors.Is(err, context.Canceled)
+		errors.Is(err, context.Canceled) || errors.Is(err, errOvertaken)
 }
 
 // quietFor is how long such errors are nobody's business.
@@ -109,6 +109,10 @@ func explain(doing kind, err error) (code tarnv1.ReplicaErrorCode, sentence stri
 	if errors.Is(err, zfs.ErrQuota) && (doing == doPull || doing == doPullStaging) {
 		// A copy has no size: the limit is this host's, and extending the share does not help.
 		return tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_OUT_OF_SPACE, sentence + " (a copy has no quota of its own: look above it on its host)"
+	}
+	if _, refused := errors.AsType[propertiesRefused](err); refused {
+		return tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PROPERTIES_DIFFER,
+			sentence + " (upgrade ZFS and the pool on this host, change the property on the active replica, or override it here as docs/storage.md says)"
 	}
 	for _, c := range codes() {
 		if errors.Is(err, c.err) {

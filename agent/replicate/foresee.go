@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"path"
 	"slices"
 	"strings"
@@ -18,8 +19,9 @@ import (
 const maxForeseen = 4096
 
 // Foresee returns what a Worker would find if it were to take a dataset over. It changes
-// nothing. root is the dataset above all replicas of the pool.
-func Foresee(ctx context.Context, e Engine, root string, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
+// nothing. root is the dataset above all replicas of the pool. unprivileged says that the agent has
+// a root helper, which turns setuid and devices off on every dataset that it takes over.
+func Foresee(ctx context.Context, e Engine, root string, unprivileged bool, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	name := q.GetDataset()
 	if err := zfs.ValidateDataset(name); err != nil {
 		return nil, fmt.Errorf("check name: %w", err)
@@ -52,7 +54,7 @@ func Foresee(ctx context.Context, e Engine, root string, q *tarnv1.ManageQuestio
 	if err != nil {
 		return nil, fmt.Errorf("list snapshots: %w", err)
 	}
-	if err := tellAccess(ctx, e, name, out); err != nil {
+	if err := tellAccess(ctx, e, name, unprivileged, out); err != nil {
 		return nil, err
 	}
 	tellSnapshots(out, versions)
@@ -86,7 +88,7 @@ func tellBookmarks(out *tarnv1.ManageFinding, versions zfs.History) {
 }
 
 // tellAccess adds what decides who may use the files, also where it is inherited.
-func tellAccess(ctx context.Context, e Properties, name string, out *tarnv1.ManageFinding) error {
+func tellAccess(ctx context.Context, e Properties, name string, unprivileged bool, out *tarnv1.ManageFinding) error {
 	shared, err := getKnown(ctx, e, name, propShareNFS)
 	if v := shared[propShareNFS].Value; v != "" && v != off && v != "-" && !slices.Contains(out.SwitchedOff, propShareNFS) {
 		out.SwitchedOff = append(out.SwitchedOff, propShareNFS)
@@ -95,5 +97,11 @@ func tellAccess(ctx context.Context, e Properties, name string, out *tarnv1.Mana
 	if v := acl["acltype"].Value; strings.HasPrefix(v, "posix") {
 		out.AclType = v
 	}
-	return errors.Join(err, unread)
+	rights, hidden := getKnown(ctx, e, name, zfs.PropSetuid, zfs.PropDevices)
+	for _, prop := range slices.Sorted(maps.Keys(rights)) {
+		if p := rights[prop]; p.Value == on && (unprivileged || p.Source != zfs.SourceLocal) {
+			out.SuspendedProperties = append(out.SuspendedProperties, prop)
+		}
+	}
+	return errors.Join(err, unread, hidden)
 }

@@ -13,9 +13,11 @@ import (
 )
 
 // unused gives the first of name, name.1, name.2 ... that no snapshot has.
-func (w *Worker) unused(name string) string {
+func (w *Worker) unused(name string) string { return unusedAmong(w.s.f.versions, name) }
+
+func unusedAmong(versions zfs.History, name string) string {
 	for n, try := 1, name; ; n++ {
-		if _, taken := w.s.f.versions.Named(try); !taken {
+		if _, taken := versions.Named(try); !taken {
 			return try
 		}
 		try = name + "." + strconv.Itoa(n)
@@ -24,7 +26,7 @@ func (w *Worker) unused(name string) string {
 
 // holdLast holds the newest snapshot as last received, then lets older ones go.
 func (w *Worker) holdLast(ctx context.Context) error {
-	newest, tag := w.s.f.versions.Newest(), naming.HoldLast+w.cfg.ReplicaID
+	newest, tag := w.s.head(), naming.HoldLast+w.cfg.ReplicaID
 	if err := w.cfg.Engine.Hold(ctx, tag, newest.FullName()); err != nil {
 		return err
 	}

@@ -22,11 +22,7 @@ const pruneAfter = 8
 // way of a step.
 func (w *Worker) maintain(ctx context.Context) bool {
 	f, now := &w.s.f, time.Now()
-	if f.ds == nil || w.s.gone || f.moved != nil || w.refusal != nil || !w.s.conforms() || w.backingOff(doPrune) {
-		return false
-	}
-	role := w.s.a.GetRole()
-	if role != tarnv1.Role_ROLE_ACTIVE && role != tarnv1.Role_ROLE_SECONDARY {
+	if !w.retains() || w.backingOff(doPrune) {
 		return false
 	}
 	pile := len(f.versions)-w.pruned.count >= pruneAfter || w.s.heldOlder
@@ -40,7 +36,26 @@ func (w *Worker) maintain(ctx context.Context) bool {
 	}
 	delete(w.failures, doPrune)
 	w.pruned = pruned{at: now, count: len(w.s.f.versions)}
+	w.measureHistory(ctx)
 	return true
+}
+
+// retains reports whether the replica is in a state in which snapshots may be removed.
+func (w *Worker) retains() bool {
+	f, role := &w.s.f, w.s.a.GetRole()
+	return f.ds != nil && !w.s.gone && f.moved == nil && w.refusal == nil && w.s.conforms() &&
+		(role == tarnv1.Role_ROLE_ACTIVE || role == tarnv1.Role_ROLE_SECONDARY)
+}
+
+// measureHistory takes the space of the snapshots from the survey that retention has just used.
+func (w *Worker) measureHistory(ctx context.Context) {
+	if w.cfg.Survey == nil {
+		return
+	}
+	seen, _ := w.cfg.Survey.Since(ctx, time.Now().Add(-maintainEvery)) // retention has reported its failure
+	if d, listed := seen.Datasets[w.l.dataset()]; listed {
+		w.s.f.ds.SnapshotsUsed = d.SnapshotsUsed
+	}
 }
 
 // keepUp looks first at what the pool's survey says, which all replicas share, and

@@ -369,7 +369,7 @@ func takesACopyOver(t *testing.T, on maker) {
 	b.assign(manages(b.assignment(tarnv1.Role_ROLE_RELEASING, 1), backupName))
 	c.until("copy given back", func() bool { return b.report().GetGone() })
 	ds, versions, ok := b.fs.Peek(backupName)
-	if !ok || len(ds.User) != 0 || versions[len(versions)-1].UserRefs != 0 {
+	if !ok || len(ds.User) != 1 || ds.User["com.example:owner"].Value != "web" || versions[len(versions)-1].UserRefs != 0 {
 		t.Errorf("given back as %+v %v", ds, versions)
 	}
 }
@@ -460,7 +460,7 @@ func foresees(t *testing.T, on maker) {
 	h, ctx := c.hosts[0], t.Context()
 	h.foreign(foreignName)
 	before := h.portrait(foreignName)
-	f, err := Foresee(ctx, h.fs, testRoot, &tarnv1.ManageQuestion{Dataset: foreignName})
+	f, err := Foresee(ctx, h.fs, testRoot, false, &tarnv1.ManageQuestion{Dataset: foreignName})
 	if err != nil || f.GetObstacle() != "" || f.GetSizeGib() != 3 || !f.GetMounted() || f.GetSnapshots() != 3 ||
 		f.GetNewestSnapshot() != "daily-2" || len(f.GetGuids()) != 3 || f.GetRenamedBelow() != testRoot {
 		t.Errorf("foresaw %v, %v", f, err)
@@ -475,7 +475,7 @@ func foresees(t *testing.T, on maker) {
 		}
 	}
 	for name, says := range map[string]string{testPool + "/nothing": "does not exist", testPool: "not on pool"} {
-		if f, err := Foresee(ctx, h.fs, testRoot, &tarnv1.ManageQuestion{Dataset: name}); err != nil || !strings.Contains(f.GetObstacle(), says) {
+		if f, err := Foresee(ctx, h.fs, testRoot, false, &tarnv1.ManageQuestion{Dataset: name}); err != nil || !strings.Contains(f.GetObstacle(), says) {
 			t.Errorf("%s: foresaw %v, %v", name, f, err)
 		}
 	}

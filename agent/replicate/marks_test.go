@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"tarn/agent/properties"
 )
 
 // TestMarksAreAllListed: an engine that is told which user properties matter must be
@@ -18,7 +20,10 @@ func TestMarksAreAllListed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	found := 0
+	found := 1 // properties.Mark
+	if !slices.Contains(Marks(), properties.Mark) {
+		t.Errorf("%s is not among Marks", properties.Mark)
+	}
 	for _, f := range files {
 		if !strings.HasSuffix(f.Name(), ".go") || strings.HasSuffix(f.Name(), "_test.go") {
 			continue

@@ -126,6 +126,7 @@ func (m *machine) worker(key workKey, b *box) *Worker {
 func (mem memory) restore(w *Worker) {
 	w.s.released, w.s.opened, w.s.looked = mem.released, mem.opened, !mem.entering
 	w.s.confirmed, w.s.modified = mem.confirmed, mem.modified
+	w.s.props.own, w.s.props.of = zfs.Properties{}, modelDatasetGUID
 	w.s.wantPull, w.s.caughtUp, w.stale = true, mem.caughtUp, true
 	if mem.export != 0 {
 		w.s.export = &exportState{active: mem.export-1 != exportedNone, readOnly: mem.export-1 == exportedRO}

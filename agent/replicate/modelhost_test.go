@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"tarn/agent/naming"
+	"tarn/agent/retention"
 	"tarn/zfs"
 )
 
@@ -162,6 +163,8 @@ const (
 	modelPool  = "p"
 	modelBase  = "tarn"
 	modelShare = "share"
+
+	modelDatasetGUID = 99
 )
 
 var modelTime = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -170,9 +173,9 @@ func (b *box) layout() layout {
 	return layout{pool: modelPool, base: modelBase, share: modelShare, replica: b.name}
 }
 
-// Get: nobody set a property by hand.
-func (b *box) Get(context.Context, string, ...string) (map[string]zfs.Property, error) {
-	return nil, nil
+// AllProperties: properties are no part of the model.
+func (b *box) AllProperties(_ context.Context, name string, _ bool) (map[string]zfs.Properties, error) {
+	return map[string]zfs.Properties{name: {}}, nil
 }
 
 // find gives the dataset of a name, nil if there is none.
@@ -231,7 +234,7 @@ func (b *box) snapName(guid uint8) string {
 	}
 	switch s.kind {
 	case bornPlain:
-		name = naming.Replication(modelShare, uint64(s.epoch), uint64(guid))
+		name = naming.Replication(modelShare, uint64(s.epoch), uint64(guid), time.Unix(int64(guid), 0))
 	case bornFinal:
 		name = naming.FinalPrefix + strconv.Itoa(int(s.epoch)) + nth
 	case bornDivergent:
@@ -244,7 +247,7 @@ func (b *box) snapName(guid uint8) string {
 
 func (b *box) show(d *dataset) zfs.Dataset {
 	out := zfs.Dataset{
-		Name: b.nameOf(d), GUID: 99, Mounted: d.mounted, Mountpoint: "/" + b.nameOf(d), ReadOnly: d.readOnly,
+		Name: b.nameOf(d), GUID: modelDatasetGUID, Mounted: d.mounted, Mountpoint: "/" + b.nameOf(d), ReadOnly: d.readOnly,
 		User: map[string]zfs.Property{},
 	}
 	if d.dirty {
@@ -260,6 +263,9 @@ func (b *box) show(d *dataset) zfs.Dataset {
 	m := marks{share: modelShare, replica: b.name, role: roleNames[d.role], epoch: uint64(d.epoch), op: opName(d.op)}
 	for k, v := range m.properties() {
 		out.User[k] = zfs.Property{Value: v, Source: zfs.SourceLocal}
+	}
+	if m.role == roleReplica { // no other tool takes snapshots
+		out.User[markReceived] = zfs.Property{Value: retention.Always.String(), Source: zfs.SourceLocal}
 	}
 	return out
 }

@@ -3,6 +3,8 @@ package replicate
 import (
 	"context"
 	"fmt"
+	"regexp"
+	"slices"
 	"strings"
 
 	"tarn/agent/naming"
@@ -114,9 +116,19 @@ func (b *box) Snapshot(_ context.Context, names ...string) error {
 	if err := b.change(); err != nil {
 		return err
 	}
-	b.snapshot(d, bornAs(name))
+	s := bornAs(timeInName.ReplaceAllString(name, ""))
+	for timeInName.MatchString(name) && slices.ContainsFunc(b.versions(d), func(v zfs.Version) bool {
+		other := b.past[v.GUID-1]
+		return other.kind == s.kind && other.epoch == s.epoch && other.nth == s.nth
+	}) {
+		s.nth++
+	}
+	b.snapshot(d, s)
 	return nil
 }
+
+// timeInName is left out of the model's names, which have a number in its place.
+var timeInName = regexp.MustCompile(`\.[0-9_-]{19}Z$`)
 
 // snapshot takes one of a dataset.
 func (b *box) snapshot(d *dataset, s born) {
@@ -156,7 +168,7 @@ func (b *box) Hold(_ context.Context, _ string, names ...string) error {
 		d, found := b.find(ds), false
 		if d != nil {
 			for _, v := range b.versions(d) {
-				found = found || v.Name == name
+				found = found || v.Name == name || v.Name == timeInName.ReplaceAllString(name, "")
 			}
 		}
 		if !found {

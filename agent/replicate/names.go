@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"tarn/agent/properties"
 	"tarn/zfs"
 )
 
@@ -30,6 +31,9 @@ const (
 	// markRoot is the last wish for the root directory that was put in force: a later agent
 	// does not undo what clients have done to it since.
 	markRoot = "tarn:root"
+	// markReceived are the periods in which the dataset followed another replica, as the text of
+	// retention.Periods.
+	markReceived = "tarn:received"
 )
 
 // Marks of a dataset that was there before tarn.
@@ -44,7 +48,8 @@ const (
 
 // Marks are the user properties that this package reads.
 func Marks() []string {
-	return []string{markShare, markReplica, markRole, markEpoch, markOp, markPeers, markSince, markFrom, markWas, markBase, markFlags, markRoot}
+	return []string{markShare, markReplica, markRole, markEpoch, markOp, markPeers, markSince, markFrom, markWas, markBase, markFlags, markRoot,
+		markReceived, properties.Mark}
 }
 
 // Values of tarn:role.

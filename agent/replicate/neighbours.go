@@ -22,7 +22,7 @@ func (w *Worker) tracked() (t cadence.Tracked, ok bool) {
 	t = cadence.Tracked{
 		Share: a.GetShareId(), Replica: a.GetReplicaId(), Dataset: w.l.dataset(), Epoch: a.GetEpoch(),
 		Every: a.GetCadence().AsDuration(), Peers: peerHosts(a), Notify: w.poke,
-		Resyncs: peerResyncs(a), Catalog: &w.catalog,
+		Resyncs: peerResyncs(a), Catalog: &w.catalog, History: a.GetKeep() != nil, Renewals: w.renewals,
 	}
 	for _, s := range a.GetSnapshots() {
 		if s.GetGuid() == 0 && s.GetManagedFrom() == "" {
@@ -93,7 +93,7 @@ func (w *Worker) lostMount(lasted time.Duration) {
 // postFrozen lets the followers of a demoted owner see its final snapshot; others
 // post nothing.
 func (w *Worker) postFrozen() {
-	a, n := w.s.a, w.s.f.versions.Newest()
+	a, n := w.s.a, w.s.head()
 	if !w.s.acked() || n.GUID == 0 {
 		w.cfg.Board.Withdraw(w.cfg.ReplicaID)
 		return
@@ -122,13 +122,16 @@ func (w *Worker) followSource() {
 	if seen.Resynced[w.cfg.ReplicaID] >= w.resync.wanted {
 		w.resync.servedBy(seen.GUID)
 	}
+	if w.s.props.hear(seen.Properties) {
+		w.s.wantPull = true
+	}
 	if seen.GUID != w.s.news {
 		w.s.news = seen.GUID
 		if f := w.failures[doPullStaging]; f != nil && quiet(f.err) {
 			f.until = time.Time{}
 		}
-		_, held := w.s.f.versions.Find(seen.GUID)
-		w.s.wantPull = w.s.wantPull || !held
+		// Also for an older one: the source may have been rolled back.
+		w.s.wantPull = w.s.wantPull || seen.GUID != w.s.head().GUID
 	}
 }
 
@@ -155,6 +158,6 @@ func (w *Worker) holdsEnough() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.view.measure()
-	w.view.clock.holds(w.s.f.versions.Newest().GUID)
+	w.view.clock.holds(w.s.head().GUID)
 	return w.view.clock.asOf.After(w.resync.asked)
 }

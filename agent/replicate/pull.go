@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,8 @@ import (
 	"time"
 
 	"tarn/agent/catalog"
+	"tarn/agent/naming"
+	"tarn/agent/properties"
 	"tarn/agent/stream"
 	"tarn/zfs"
 )
@@ -23,23 +26,44 @@ func (w *Worker) startPull(ctx context.Context, a action) error {
 			return fmt.Errorf("make staging area: %w", err)
 		}
 	}
+	if !staging && w.crowding() {
+		return errCrowding
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	w.pull = &running{cancel: cancel, done: make(chan pullResult, 1), staging: staging}
-	w.s.pulling, w.s.wantPull = true, false
-	req, done, raw := w.request(a), w.pull.done, w.s.a.GetEncrypted()
-	if w.s.lighter != "" {
-		req.Flags = w.s.lighter
-	}
-	var known []zfs.Version
-	if !staging {
-		known = w.s.f.versions
-	}
+	w.s.pulling, w.s.wantPull, w.s.asked = true, false, w.s.news
+	job, done := w.job(a, target), w.pull.done
 	go func() {
-		r := w.transfer(ctx, req, target, raw, known)
+		r := w.transfer(ctx, job)
 		r.staging = staging
 		done <- r
 	}()
 	return nil
+}
+
+// pullJob is all that a pull in the background knows of the worker's state.
+type pullJob struct {
+	req    stream.Request
+	target string
+	raw    bool
+	// known are the versions that the target had when it was looked at last.
+	known zfs.History
+	// askProperties has the source asked for the share's properties first. A full stream sets them
+	// with setProperties.
+	askProperties, setProperties bool
+}
+
+func (w *Worker) job(a action, target string) pullJob {
+	p := &w.s.props
+	job := pullJob{req: w.request(a), target: target, raw: w.s.a.GetEncrypted()}
+	job.req.Flags = cmp.Or(w.s.lighter, job.req.Flags)
+	if a.kind == doPullStaging {
+		job.askProperties, job.setProperties = true, !w.s.bareStream
+	} else {
+		job.known, job.askProperties = w.s.f.versions, p.ask || p.source != job.req.Source.GetReplicaId()
+	}
+	p.ask = false
+	return job
 }
 
 func (w *Worker) request(a action) stream.Request {
@@ -57,27 +81,21 @@ func (w *Worker) request(a action) stream.Request {
 		}
 		return req
 	}
-	req.Have, req.Token, req.Flags = f.versions.GUIDs(), f.ds.ResumeToken, f.flags()
+	req.Have, req.Token, req.Flags = w.s.have(), f.ds.ResumeToken, f.flags()
 	if req.Flags == "" {
 		req.Flags = w.s.otherFlags
 	}
 	return req
 }
 
-// transfer does one step: ask, receive, verify that the GUID arrived. Known are the
-// versions that the target had when it was looked at last.
-func (w *Worker) transfer(ctx context.Context, req stream.Request, target string, raw bool, known []zfs.Version) (r pullResult) {
-	r.begun = time.Now()
-	var have []zfs.Version
-	var err error
-	if w.cfg.Lacks.ReceiveChecks && len(req.Have) > 0 {
-		// Before the source starts its sender, which would wait for this.
-		if have, err = w.present(ctx, target, known); err != nil {
-			r.err = err
-			return r
-		}
+// transfer does one step: ask, receive, verify that the GUID arrived.
+func (w *Worker) transfer(ctx context.Context, job pullJob) (r pullResult) {
+	r.begun, r.source = time.Now(), job.req.Source.GetReplicaId()
+	receive := zfs.ReceiveRequest{Raw: job.raw, Resumable: true, Properties: map[string]string{}}
+	if r.properties, r.err = w.beforePull(ctx, job, &receive); r.err != nil {
+		return r
 	}
-	p, err := w.cfg.Source.Pull(ctx, req)
+	p, err := w.cfg.Source.Pull(ctx, job.req)
 	if err != nil {
 		r.err = err
 		return r
@@ -87,6 +105,39 @@ func (w *Worker) transfer(ctx context.Context, req stream.Request, target string
 	if p.Step.UpToDate() {
 		return r
 	}
+	// The promotion may end as soon as the final snapshot is here.
+	if naming.IsFinal(p.Step.ToName, job.req.Epoch) && r.properties == nil {
+		if r.properties, r.err = w.askProperties(ctx, job.req); r.err != nil {
+			p.Close()
+			return r
+		}
+	}
+	// Another tool may have given a snapshot here the same name.
+	r.step.ToName = unusedAmong(job.known, p.Step.ToName)
+	receive.Target, receive.Expect, receive.Properties[markFlags] = job.target+"@"+r.step.ToName, p.Step.To, p.Step.Flags
+	return w.receive(ctx, job, r, p, receive)
+}
+
+// beforePull does the work for which the source's sender would otherwise wait, and completes receive. It
+// returns the share's properties if the job asks for them.
+func (w *Worker) beforePull(ctx context.Context, job pullJob, receive *zfs.ReceiveRequest) (share *stream.Properties, err error) {
+	if w.cfg.Lacks.ReceiveChecks && len(job.req.Have) > 0 {
+		if receive.Have, err = w.present(ctx, job.target, job.known); err != nil {
+			return nil, err
+		}
+	}
+	if !job.askProperties {
+		return nil, nil
+	}
+	if share, err = w.askProperties(ctx, job.req); err != nil || !job.setProperties {
+		return share, err
+	}
+	base, err := allProperties(ctx, w.cfg.Engine, w.l.root())
+	receive.Properties = properties.Initial(share.Values, base)
+	return share, err
+}
+
+func (w *Worker) receive(ctx context.Context, job pullJob, r pullResult, p *stream.Pull, req zfs.ReceiveRequest) pullResult {
 	w.mu.Lock()
 	w.view.pull = p
 	p.SetRate(w.assigned.GetOptions().GetRateLimit()) // it may have changed since the request
@@ -94,16 +145,14 @@ func (w *Worker) transfer(ctx context.Context, req stream.Request, target string
 	// The rate of a stream that takes hours is of interest before its end.
 	p.Moved = func(n int) { w.hooks.Bytes(w.cfg.ShareID, w.cfg.ReplicaID, int64(n)) }
 	received := time.Now()
-	err = w.cfg.Engine.Receive(ctx, zfs.ReceiveRequest{
-		Target: target + "@" + p.Step.ToName, Expect: p.Step.To, Raw: raw, Resumable: true, Properties: map[string]string{markFlags: p.Step.Flags}, Have: have,
-	}, p)
+	err := w.cfg.Engine.Receive(ctx, req, p)
 	sent := finish(p, err)
 	w.phase("receive", received)
 	w.mu.Lock()
 	w.view.pull = nil
 	w.mu.Unlock()
 	r.bytes = p.Bytes()
-	return w.verify(ctx, target, r, known, err, sent)
+	return w.verify(ctx, job.target, r, job.known, err, sent)
 }
 
 // finish ends a pull and gives the sender's own result, if that matters: what stopped the
@@ -151,7 +200,9 @@ func (w *Worker) verify(ctx context.Context, target string, r pullResult, known 
 		r.versions = versions
 		return r
 	}
-	switch {
+	switch newest := zfs.History(versions).Newest(); {
+	case len(known) > 0 && newest.GUID != 0 && naming.IsForeign(newest.Name) && newest.GUID != zfs.History(known).Newest().GUID:
+		r.err = errOvertaken
 	case received == nil && sent == nil && err == nil:
 		r.err = fmt.Errorf("receive ended well but snapshot %s is not there: %w", r.step.To, zfs.ErrStreamCorrupt)
 	case received == nil && sent == nil:
@@ -202,7 +253,7 @@ func (w *Worker) stopPull() {
 	}
 	w.pull.cancel()
 	<-w.pull.done
-	w.pull, w.s.pulling, w.stale = nil, false, true
+	w.pull, w.s.pulling, w.stale, w.s.props.ask = nil, false, true, true
 }
 
 func (w *Worker) unfollow() {

@@ -14,6 +14,12 @@ func (w *Worker) pulled(r pullResult) {
 	w.pull.cancel()
 	w.pull, w.s.pulling, w.s.changedAt = nil, false, time.Now()
 	w.count(r)
+	if p := &w.s.props; r.properties != nil {
+		p.share, p.source = *r.properties, r.source
+		p.plan()
+	} else if r.err != nil {
+		p.ask = true
+	}
 	if r.err != nil {
 		w.pullFailed(r)
 		return
@@ -21,6 +27,7 @@ func (w *Worker) pulled(r pullResult) {
 	delete(w.failures, doPull)
 	delete(w.failures, doPullStaging)
 	w.s.confirmed, w.s.flags, w.s.otherFlags, w.s.lighter = true, r.step.Flags, "", ""
+	w.s.tail.shared, w.s.tail.newest, w.s.aheadSince = r.step.To, 0, time.Time{}
 	if r.staging {
 		w.stale = true
 	} else {
@@ -78,9 +85,13 @@ func (w *Worker) pullFailed(r pullResult) {
 	w.s.wantPull, w.stale = true, true
 	k := doPull
 	if r.staging {
-		k = doPullStaging
+		k, w.s.bareStream = doPullStaging, w.s.bareStream || r.step.To != 0 && refusedValue(r.err)
 	}
 	cured := w.cure(r)
+	if _, forked := commonOf(r); forked && w.s.diverged == nil { // no failure: a tail is in the way, or the copy waits
+		delete(w.failures, k)
+		return
+	}
 	if cured && r.bytes > 0 {
 		delete(w.failures, k) // it went on from where it was: a first failure again
 	}
@@ -93,17 +104,20 @@ func (w *Worker) pullFailed(r pullResult) {
 // cure notes what has to be done before the next try; true when that makes an
 // immediate one worthwhile.
 func (w *Worker) cure(r pullResult) bool {
-	var d *stream.DivergedError
-	switch {
+	switch common, forked := commonOf(r); {
+	case forked:
+		w.forked(common, r.err)
+		return true
+	case errors.Is(r.err, errOvertaken):
+		return true
+	case w.s.overTail() && (errors.Is(r.err, zfs.ErrDiverged) || errors.Is(r.err, zfs.ErrModified)):
+		if w.s.deadToken = w.s.token(); !w.s.deadToken {
+			w.s.diverged = new(w.s.tail.pinnedOn)
+		}
+		return true
 	case errors.Is(r.err, zfs.ErrTokenInvalid), errors.Is(r.err, zfs.ErrBaseMissing):
 		w.s.deadToken = w.s.token() || w.s.stagingToken()
 		return w.s.deadToken
-	case errors.As(r.err, &d) && !r.staging:
-		w.s.diverged = &d.Common
-		return true
-	case errors.Is(r.err, stream.ErrNoCommon) && !r.staging:
-		w.s.diverged = new(zfs.GUID)
-		return true
 	case errors.Is(r.err, zfs.ErrUnsupported) && lighter(r.step.Flags) != "":
 		w.s.lighter = lighter(r.step.Flags)
 		return true
@@ -120,6 +134,14 @@ func (w *Worker) cure(r pullResult) bool {
 		return r.bytes > 0 && !w.cfg.Lacks.Resume // what arrived is a token now
 	}
 	return false
+}
+
+// commonOf returns the newest common snapshot, 0 for none, if the source answered that histories have forked.
+func commonOf(r pullResult) (common zfs.GUID, forked bool) {
+	if d, ok := errors.AsType[*stream.DivergedError](r.err); ok {
+		return d.Common, !r.staging
+	}
+	return 0, errors.Is(r.err, stream.ErrNoCommon) && !r.staging
 }
 
 // largeBlocks turns -L over in flags that were a guess: what tool made a copy that was

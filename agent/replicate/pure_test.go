@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"tarn/agent/naming"
+	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -51,7 +52,10 @@ func stateFor(role tarnv1.Role, epoch uint64, m marks, change func(*state)) *sta
 	}
 	m.share, m.replica = "s", "r"
 	s.f = facts{ds: &zfs.Dataset{ReadOnly: true, Mountpoint: "/p/r"}, marks: m, versions: []zfs.Version{version(1, "tarn.s.1.1", 0)}}
-	s.heldLast, s.released, s.opened = 1, true, true
+	s.heldLast, s.released, s.opened, s.props.own = 1, true, true, zfs.Properties{}
+	if m.role == roleReplica {
+		s.f.received = retention.Always
+	}
 	if change != nil {
 		change(s)
 	}

@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -26,7 +27,7 @@ func (w *Worker) readFacts(ctx context.Context, l layout) (facts, error) {
 	}
 	if f.ds != nil {
 		w.seek = true
-		f.marks = marksOf(*f.ds)
+		f.marks, f.received = marksOf(*f.ds), retention.ParsePeriods(local(*f.ds, markReceived))
 		if f.versions, err = w.catalog.Read(ctx, w.cfg.Engine, l.dataset()); err != nil {
 			return f, err
 		}

@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"path"
@@ -18,10 +19,9 @@ import (
 // report builds what is observed and publishes it when it changed.
 func (w *Worker) report() {
 	r := w.observation()
-	further := w.ahead(zfs.GUID(r.GetHeadGuid()), time.Now())
 	w.mu.Lock()
-	w.view.ahead = further.after(w.view.ahead)
 	w.view.report, w.view.head, w.view.flags = r, zfs.GUID(r.GetHeadGuid()), w.s.f.flags()
+	w.view.received = w.s.f.received
 	w.mu.Unlock()
 	if proto.Equal(r, w.last) {
 		return
@@ -37,6 +37,7 @@ func (w *Worker) observation() *tarnv1.ReplicaReport {
 		Ready: w.ready(), Exports: w.paths, RuleErrors: w.ruleErrs, Gone: w.s.gone, DirtyBytes: -1,
 		ResyncGeneration: w.resync.done, Error: w.problem(), DivergentCopies: copies(f.asides),
 		Snapshots: w.snapshots(), AppliedAccessRevision: w.accessRevision(), InUse: w.use,
+		DifferingProperties: w.s.differing(), EarlyPruning: w.early.current(time.Now()),
 	}
 	if f.ds != nil && !w.s.gone {
 		w.describe(r)
@@ -50,10 +51,10 @@ func (w *Worker) observation() *tarnv1.ReplicaReport {
 
 // describe adds what only a dataset has.
 func (w *Worker) describe(r *tarnv1.ReplicaReport) {
-	f, n := &w.s.f, w.s.f.versions.Newest()
+	f, n := &w.s.f, w.s.head()
 	r.Writable = r.GetReady() && r.GetObservedRole() == tarnv1.Role_ROLE_ACTIVE && w.s.lease && f.ds.Mounted &&
 		!f.ds.ReadOnly && w.s.exported(false)
-	r.UsedBytes, r.HeadGuid = f.ds.Used, uint64(n.GUID)
+	r.UsedBytes, r.HeadGuid, r.History = f.ds.Used, uint64(n.GUID), f.extent()
 	if n.GUID != 0 && !n.Creation.IsZero() {
 		r.HeadCreatedAt = timestamppb.New(n.Creation)
 	}
@@ -88,13 +89,13 @@ func (w *Worker) describeKey(r *tarnv1.ReplicaReport) {
 		r.KeyFile = w.cfg.Keys.Path(w.cfg.ShareID)
 	}
 	r.KeyState = tarnv1.KeyState_KEY_STATE_AVAILABLE
-	if w.s.locked() {
+	if w.s.locked() || w.key.misfit != nil {
 		r.KeyState = tarnv1.KeyState_KEY_STATE_MISSING
 	}
 }
 
 func (w *Worker) acknowledge(r *tarnv1.ReplicaReport) {
-	n := w.s.f.versions.Newest()
+	n := w.s.head()
 	ack := &tarnv1.DemoteAck{OpId: w.s.a.GetOpId(), Epoch: w.s.a.GetEpoch(), HeadGuid: uint64(n.GUID)}
 	if !n.Creation.IsZero() {
 		ack.HeadCreatedAt = timestamppb.New(n.Creation)
@@ -155,7 +156,7 @@ func (w *Worker) accessRevision() uint64 {
 		return 0
 	case e.active:
 		return e.revision
-	case w.s.a.GetRole() == tarnv1.Role_ROLE_SECONDARY && (!w.s.readable() || w.s.locked()):
+	case w.s.a.GetRole() == tarnv1.Role_ROLE_SECONDARY && (!w.s.readable() || w.s.locked() || len(w.s.differing()) > 0):
 		return w.s.a.GetExports().GetRevision()
 	}
 	return 0
@@ -204,25 +205,16 @@ func copies(asides []zfs.Dataset) []*tarnv1.DivergentCopy {
 	return list
 }
 
-// ahead compares the newest snapshot here with the last word of the source.
-func (w *Worker) ahead(head zfs.GUID, now time.Time) ahead {
-	if w.follow == nil || w.s.a.GetRole() != tarnv1.Role_ROLE_SECONDARY {
-		return ahead{}
-	}
-	seen, ok := w.follow.Seen()
-	if !ok || seen.GUID == head || seen.Epoch != w.s.a.GetEpoch() {
-		return ahead{}
-	}
-	if _, held := w.s.f.versions.Find(seen.GUID); !held {
-		return ahead{}
-	}
-	return ahead{head: head, source: seen.GUID, since: now}
-}
-
 // problem is the error that the control plane hears: what stands in the way now.
 func (w *Worker) problem() *tarnv1.ReplicaError {
 	if w.refusal != nil {
 		return w.refusalReport()
+	}
+	if !w.s.aheadSince.IsZero() {
+		return w.rollbackReport()
+	}
+	if len(w.s.differing()) > 0 {
+		return w.propertiesReport()
 	}
 	var worst *failure
 	var of kind
@@ -235,13 +227,19 @@ func (w *Worker) problem() *tarnv1.ReplicaError {
 		// Followers fall behind, and this replica alone knows why.
 		worst, of = &failure{since: t.Failing, err: t.Err}, doSnapshot
 	}
-	if worst == nil && w.s.damage != nil {
+	switch {
+	case worst != nil:
+	case w.s.damage != nil:
 		return w.damageReport()
-	}
-	if worst == nil {
-		return w.childReport()
+	case w.key.misfit != nil:
+		return w.keyReport()
+	default:
+		return cmp.Or(w.childReport(), w.propertiesReport())
 	}
 	code, sentence := explain(of, worst.err)
+	if code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_OUT_OF_SPACE {
+		sentence += w.historyAdvice()
+	}
 	return &tarnv1.ReplicaError{Code: code, Message: sentence, Since: timestamppb.New(worst.since), Retrying: true}
 }
 

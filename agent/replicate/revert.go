@@ -8,7 +8,7 @@ import (
 	"tarn/zfs"
 )
 
-// A revert is an epoch that begins at a user's snapshot although the share has newer data.
+// A revert is an epoch that begins at a snapshot although the share has newer data.
 // Each replica that has the snapshot puts aside what is newer and goes on from there, so that
 // nothing is copied and nothing is thrown away. Until the active replica has done so, nobody
 // pulls from it: its dataset is still the old one, or none.
@@ -28,7 +28,7 @@ func (s *state) reverting() bool { return reverts(s.a) != 0 && s.f.marks.epoch <
 // if it has nothing newer, as far as is known.
 func (s *state) forked() *zfs.GUID {
 	base := reverts(s.a)
-	if _, here := s.f.versions.Find(base); s.reverting() && here && s.f.versions.Newest().GUID != base {
+	if _, here := s.f.versions.Find(base); s.reverting() && here && s.head().GUID != base {
 		return &base
 	}
 	return s.diverged
@@ -53,6 +53,7 @@ func parting(s *state) []rule {
 		may(!s.barred() && s.misplaced(), do(doPath)),
 		must(f.marks.role == rolePrimary && !rebasing && s.unread(), do(doReadLog)),
 		must(dirty && !rebasing, do(doSealHead)),
+		must(s.following() && s.unexamined(), do(doExamineTail)),
 		must(s.dead(), do(doAbort)),
 		must(rebasing, do(doPutAside)),
 		must(forked != nil, s.rebaseTo(forked)),

@@ -65,6 +65,7 @@ func serving(s *state) []rule {
 		// Before the first client comes.
 		may(s.lease && s.unrooted(), do(doRoot)),
 		may(s.lease && !s.exported(false), action{kind: doExport}),
+		may(len(s.unkept()) > 0, do(doKeepStates)),
 		may(s.unadopted(), do(doAdoptSnaps)),
 		may(s.unwanted(), do(doRetire)),
 	}
@@ -137,7 +138,7 @@ func secondary(s *state) []rule {
 	empty := f.versions.Newest().GUID == 0 && !s.pulling && f.ds.ResumeToken == ""
 	rules := append(parting(s),
 		must(empty, s.rebaseTo(new(zfs.GUID))),
-		must(f.marks.role != roleReplica || f.marks.epoch < epoch, s.marksFor(roleReplica, epoch, "")),
+		must(f.marks.role != roleReplica || f.marks.epoch < epoch || !f.received.Lasting(), s.marksFor(roleReplica, epoch, "")),
 		must(s.unheld() && s.promised(), do(doHoldLast)),
 		fitting(s),
 	)
@@ -157,7 +158,7 @@ func leftover(s *state) []rule {
 // retention holds what was received last, before it removes anything.
 func (s *state) promised() bool {
 	final := zfs.GUID(s.a.GetFinalGuid())
-	return final != 0 && s.f.versions.Newest().GUID == final
+	return final != 0 && s.head().GUID == final
 }
 
 func (s *state) marksFor(role string, epoch uint64, op string) action {
@@ -174,21 +175,25 @@ func (s *state) rebaseTo(common *zfs.GUID) action {
 
 // following is the steady life of a secondary: seen by its clients, and pulling.
 func following(s *state) []rule {
-	show := s.readable() && !s.locked()
+	differs := len(s.differing()) > 0
+	show := s.readable() && !s.locked() && !differs
 	return []rule{
 		may(s.f.ds.Quota != 0 || s.f.ds.RefQuota != 0, do(doQuota)),
 		may(s.locked() && s.keyless == nil, do(doLoadKey)),
 		// Clients would look at the directory that is below.
 		may(s.reachable() && !s.f.ds.Mounted || s.elsewhere(), do(doUnexport)),
-		may(show && s.confirmed && !s.f.ds.Mounted && !s.reachable(), do(doMount)),
-		may(show && s.confirmed && s.f.ds.Mounted && !s.exported(true), action{kind: doExport, readOnly: true}),
 		may(!show && s.reachable(), do(doUnexport)),
 		may(!show && s.f.ds.Mounted, do(doUnmount)),
+		may(s.propertiesDue(), do(doProperties)),
+		may(show && s.confirmed && s.propertiesRead() && !s.f.ds.Mounted && !s.reachable(), do(doMount)),
+		may(show && s.confirmed && s.propertiesRead() && s.f.ds.Mounted && !s.exported(true), action{kind: doExport, readOnly: true}),
+		may(len(s.unkept()) > 0, do(doKeepStates)),
 		may(s.unwanted(), do(doRetire)),
 		may(s.a.GetSource() == nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoSource)),
 		// What cannot be read is not built on.
 		may(s.damage != nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED, s.damage)),
 		may(!s.pulling && s.flags != "" && (s.f.flags() == "" || s.flags == lighter(s.f.flags())), do(doKeepFlags)),
+		must(s.tailInTheWay(), do(doClearTail)),
 		may(s.wantPull && !s.pulling, do(doPull)),
 	}
 }
@@ -204,6 +209,7 @@ func fenced(s *state) []rule {
 	if s.a.GetSeal() {
 		return []rule{
 			must(s.token(), do(doAbort)),
+			may(s.unexamined(), do(doExamineTail)),
 			must(!s.floored(), floor),
 			may(s.reachable(), do(doUnexport)),
 			may(f.ds.Mounted, do(doUnmount)),
@@ -213,6 +219,7 @@ func fenced(s *state) []rule {
 		must(s.reachable(), do(doUnexport)),
 		must(s.open(), do(doUnmount)),
 		must(!f.ds.ReadOnly, do(doReadOnly)),
+		may(s.floored() && s.unexamined(), do(doExamineTail)),
 		must(!s.final(), do(doFinal)),
 		must(!s.floored(), floor),
 	}
@@ -221,7 +228,7 @@ func fenced(s *state) []rule {
 // final reports that the newest snapshot is the epoch's last and nothing was
 // written after it.
 func (s *state) final() bool {
-	return naming.IsFinal(s.f.versions.Newest().Name, s.a.GetEpoch()) && s.f.ds.Written <= 0 && s.heldLast == s.f.versions.Newest().GUID
+	return naming.IsFinal(s.head().Name, s.a.GetEpoch()) && s.f.ds.Written <= 0 && s.heldLast == s.head().GUID
 }
 
 // acked reports that the promotion may count on this side.

@@ -2,12 +2,10 @@ package replicate
 
 import (
 	"context"
+	"errors"
 	"testing"
-	"time"
 
-	"google.golang.org/protobuf/proto"
-
-	"tarn/agent/stream"
+	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -35,6 +33,9 @@ func rollBack(t *testing.T, h *testHost, to zfs.GUID) {
 			continue
 		}
 		holds, err := admin.Holds(t.Context(), s.FullName())
+		if errors.Is(err, zfs.ErrUnsupported) {
+			holds, err = []zfs.Hold{{Tag: naming.HoldStep + h.c.hosts[1].replica}}, nil
+		}
 		check(t, err)
 		for _, hold := range holds {
 			check(t, admin.Release(t.Context(), hold.Tag, s.FullName()))
@@ -47,8 +48,12 @@ func rollBack(t *testing.T, h *testHost, to zfs.GUID) {
 // An administrator rolls the active replica back. The copy is ahead then, and stays as it
 // is until the active one goes on in another way: what the copy has alone is put aside,
 // readable, and not destroyed with what the active one lost.
-func TestRolledBackPrimaryShrinksNoCopy(t *testing.T) {
-	c, a, b := pairOn(t, onDirectory)
+// No restart, resync or snapshot of another tool does that.
+func TestRolledBackPrimaryShrinksNoCopy(t *testing.T)      { rolledBackPrimaryShrinksNoCopy(t, onDirectory) }
+func TestRolledBackPrimaryShrinksNoCopyOnZFS(t *testing.T) { onReal(t, rolledBackPrimaryShrinksNoCopy) }
+
+func rolledBackPrimaryShrinksNoCopy(t *testing.T, on maker) {
+	c, a, b := pairOn(t, on)
 	a.write("kept\n")
 	as := a.active(1)
 	as.Snapshots = []*tarnv1.WantedSnapshot{{SnapshotId: "user"}}
@@ -70,20 +75,32 @@ func TestRolledBackPrimaryShrinksNoCopy(t *testing.T) {
 		text, err := b.fs.Read(b.dataset())
 		return err == nil && text == "kept\nlater\n" && inSync(a, b)()
 	})
-	// A pull that the death cuts off is repeated, and any pull puts the copy aside at once.
-	as, bs = proto.CloneOf(as), proto.CloneOf(bs)
-	as.Peers[0].ResyncGeneration, bs.ResyncGeneration = 1, 1
-	a.assign(as)
-	b.assign(bs)
-	c.until("the copy wants no pull", b.resynced(1))
 	a.kill()
 	rollBack(t, a, zfs.GUID(base))
 	a.start()
-	c.until("the active one is back", func() bool { return a.report().GetWritable() && a.head() == base })
-	c.until("the copy says so", func() bool {
-		r := b.report()
-		return r.GetError().GetCode() == rolledBackCode && r.GetReady() && r.GetError().GetRetrying()
-	})
+	c.until("the active one is back", func() bool { return a.report().GetWritable() })
+	waits := func(after string) {
+		t.Helper()
+		b.kill()
+		b.start()
+		c.until("the copy says so after "+after, func() bool {
+			r := b.report()
+			return r.GetError().GetCode() == rolledBackCode && r.GetReady() && r.GetError().GetRetrying()
+		})
+		if r := b.report(); len(r.GetDivergentCopies()) > 0 {
+			t.Fatalf("after %s the copy has put its data aside", after)
+		}
+		c.reads(b, b.dataset(), "kept\nlater\n")
+	}
+	waits("the rollback")
+	c.reads(a, a.dataset(), "kept\n")
+	a.change(func(as *tarnv1.Assignment) { as.Peers[0].ResyncGeneration = 1 })
+	b.change(func(as *tarnv1.Assignment) { as.ResyncGeneration = 1 })
+	c.until("the resync is served", func() bool { return a.serves(b, 1) })
+	waits("a read and a resync")
+	c.must(errors.Join(a.fs.Snapshot(t.Context(), a.dataset()+"@hourly"), b.fs.Snapshot(t.Context(), b.dataset()+"@hourly")))
+	c.until("tarn has taken its own", func() bool { return naming.IsReplication(zfs.History(a.snapshots(a.dataset())).Newest().Name) })
+	waits("snapshots of another tool")
 	a.write("anew\n")
 	c.until("the copy follows", func() bool {
 		text, err := b.fs.Read(b.dataset())
@@ -98,33 +115,3 @@ func TestRolledBackPrimaryShrinksNoCopy(t *testing.T) {
 }
 
 const rolledBackCode = tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK
-
-// A copy is ahead of what its source said a moment ago all the time, and of a source that
-// went away. Only a source whose data are the older ones after the copy had newer ones has
-// lost these.
-func TestAheadIsNotOldNews(t *testing.T) {
-	begun := time.Now()
-	a := ahead{head: 3, source: 2, since: begun}
-	if again := (ahead{head: 3, source: 2, since: begun.Add(time.Hour)}).after(a); again != a {
-		t.Errorf("what goes on begins at %v", again.since)
-	}
-	if next := (ahead{head: 4, source: 2, since: begun.Add(time.Hour)}).after(a); !next.since.After(begun) {
-		t.Error("another head has been here since the first one was")
-	}
-	for name, c := range map[string]struct {
-		a    ahead
-		seen stream.Seen
-		told bool
-	}{
-		"before the copy had its head": {a, stream.Seen{GUID: 2, AsOf: begun.Add(-time.Second)}, false},
-		"at the same moment":           {a, stream.Seen{GUID: 2, AsOf: begun}, false},
-		"never known":                  {a, stream.Seen{GUID: 2}, false},
-		"another head by now":          {a, stream.Seen{GUID: 3, AsOf: begun.Add(time.Second)}, false},
-		"not ahead":                    {ahead{}, stream.Seen{AsOf: begun.Add(time.Second)}, false},
-		"after the copy had its head":  {a, stream.Seen{GUID: 2, AsOf: begun.Add(time.Second)}, true},
-	} {
-		if e := c.a.problem(c.seen); (e != nil) != c.told || e != nil && e.GetCode() != rolledBackCode {
-			t.Errorf("%s: %v", name, e)
-		}
-	}
-}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tarn/agent/naming"
+	"tarn/agent/properties"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -30,6 +31,8 @@ func (w *Worker) Run(ctx context.Context) error {
 		case <-lease:
 		case r := <-w.pullDone():
 			w.pulled(r)
+		case job := <-w.jobs:
+			job(ctx)
 		case <-timer.C:
 		}
 	}
@@ -58,6 +61,8 @@ func (w *Worker) round(ctx context.Context) {
 			return
 		}
 		w.lookForKey()
+		w.tryKeyFile(ctx)
+		w.takeListing()
 		if w.cfg.Damage != nil {
 			w.s.damage = w.cfg.Damage(w.l.dataset())
 		}
@@ -102,7 +107,7 @@ func (w *Worker) adopt() {
 		w.preparing = time.Now()
 	}
 	if w.resync.ask(a.GetResyncGeneration(), time.Now()) {
-		w.s.wantPull, w.compare = true, true
+		w.s.wantPull, w.compare, w.s.props.ask = true, true, true
 	}
 	if w.s.mayCome(old) {
 		w.s.wantPull, w.s.caughtUp = true, false
@@ -131,6 +136,9 @@ func (w *Worker) begin(old *tarnv1.Assignment) {
 	w.stopPull()
 	w.unfollow()
 	w.s.episode = episode{wantPull: true}
+	if old.GetRole() != w.s.a.GetRole() { // an administrator may change the properties of an active replica
+		w.s.props = shareProperties{base: w.s.props.base, aliases: map[properties.Alias]bool{}}
+	}
 	w.seek, w.stale = w.seek || w.s.a.GetEstablished(), true
 	w.mu.Lock()
 	w.view.clock.reset()
@@ -305,9 +313,9 @@ func (w *Worker) forget(begun time.Time) {
 
 // idle is how long nothing has to be done unless somebody calls.
 func (w *Worker) idle(now time.Time) time.Duration {
-	wait := maintainEvery
-	if w.obstructed() {
-		wait = lookAgain
+	wait := min(maintainEvery, w.untilKeyTry(now))
+	if w.obstructed() || w.early.untold != nil {
+		wait = min(wait, lookAgain)
 	}
 	if w.s.a != nil && w.s.locked() {
 		wait = min(wait, keyEvery)

@@ -53,6 +53,8 @@ type state struct {
 	keyed bool
 	// keyless is why the key of a locked dataset cannot be loaded; nil when it can be tried.
 	keyless error
+	props   shareProperties
+	tail    tail
 	// backoff tells actions that failed a moment ago.
 	backoff func(kind) bool
 }
@@ -69,6 +71,14 @@ type episode struct {
 	wantPull bool
 	// news is the head that the feed told last.
 	news zfs.GUID
+	// asked is news as it was when the last pull began.
+	asked zfs.GUID
+	// aheadSince is when the source was found rolled back; zero if it is not.
+	aheadSince time.Time
+	// uncopied counts the active replica's user properties beyond those that travel.
+	uncopied int
+	// bareStream: a full stream failed that set the share's properties; the next one sets none.
+	bareStream bool
 	// caughtUp: a pull ended with nothing left to send.
 	caughtUp bool
 	// confirmed: what is here belongs to the source's history, as far as is known.
@@ -143,7 +153,7 @@ func (s *state) token() bool { return s.f.ds != nil && s.f.ds.ResumeToken != "" 
 // dataset got another newest snapshot since, which ZFS finds out at its very end, each time
 // that it is resumed.
 func (s *state) dead() bool {
-	stranded := s.f.base != 0 && s.f.versions.Newest().GUID != s.f.base && !s.pulling
+	stranded := s.f.base != 0 && s.f.versions.Newest().GUID != s.f.base && !s.pulling && !s.onlyTailAfter(s.f.base)
 	return s.token() && (s.deadToken || stranded)
 }
 
@@ -193,7 +203,7 @@ func (s *state) unseen() bool { return !s.opened && !s.floored() }
 // unheld reports that the newest snapshot is not yet held as last received. A
 // sealed head is not: it was never received.
 func (s *state) unheld() bool {
-	n := s.f.versions.Newest()
+	n := s.head()
 	return n.GUID != 0 && n.GUID != s.heldLast && !strings.HasPrefix(n.Name, naming.DivergentPrefix)
 }
 

@@ -1,12 +1,11 @@
 package replicate
 
 import (
-	"fmt"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/agent/retention"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -17,14 +16,14 @@ const knownHeads = 128
 
 // view is what other goroutines may see of a worker.
 type view struct {
-	report *tarnv1.ReplicaReport // everything but lag and progress
-	head   zfs.GUID
-	clock  lagClock
-	behind int
-	follow *stream.Following
-	ahead  ahead
-	pull   *stream.Pull
-	flags  string // of the streams by which the dataset came to be
+	report   *tarnv1.ReplicaReport // everything but lag and progress
+	head     zfs.GUID
+	clock    lagClock
+	behind   int
+	follow   *stream.Following
+	pull     *stream.Pull
+	received retention.Periods
+	flags    string // of the streams by which the dataset came to be
 }
 
 // measure tells the clock what the source said last, which it gives, too.
@@ -43,9 +42,6 @@ func (v *view) measure() (seen stream.Seen, ok bool) {
 func (v *view) addLag(r *tarnv1.ReplicaReport, now time.Time) {
 	r.LagBytes, r.LagSnapshots = -1, int64(v.behind)
 	if seen, ok := v.measure(); ok {
-		if r.Error == nil {
-			r.Error = v.ahead.problem(seen)
-		}
 		if seen.GUID == v.head {
 			r.LagBytes, r.LagSnapshots = seen.Dirty, 0
 		} else {
@@ -54,36 +50,6 @@ func (v *view) addLag(r *tarnv1.ReplicaReport, now time.Time) {
 	}
 	if lag, ok := v.clock.lag(now); ok && r.GetReady() {
 		r.Lag = durationpb.New(lag)
-	}
-}
-
-// ahead is a copy whose source named one of the copy's older snapshots as its newest. That
-// alone is nothing: word of a head may be older than the pull that went beyond it.
-type ahead struct {
-	head   zfs.GUID  // newest here
-	source zfs.GUID  // newest there, which is here too; 0: the copy is not ahead
-	since  time.Time // from here on at the latest the copy had head
-}
-
-// after keeps the beginning of what goes on.
-func (a ahead) after(before ahead) ahead {
-	if a.head == before.head && a.source == before.source {
-		a.since = before.since
-	}
-	return a
-}
-
-// problem is what the source's word says of it: an instant after this copy had its newest
-// snapshot, the source's live data were equal to an older one. nil as long as that may be
-// old news.
-func (a ahead) problem(seen stream.Seen) *tarnv1.ReplicaError {
-	if a.source == 0 || seen.GUID != a.source || !seen.AsOf.After(a.since) {
-		return nil
-	}
-	return &tarnv1.ReplicaError{
-		Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK, Since: timestamppb.New(a.since), Retrying: true,
-		Message: fmt.Sprintf("follow: the primary is at snapshot %s, and this copy has newer ones, up to %s: somebody has rolled the primary back, or destroyed its snapshots "+
-			"(what only the copy has is put aside at the next write to the primary, resync, or restart of this agent; to go back to it, promote this replica before)", a.source, a.head),
 	}
 }
 

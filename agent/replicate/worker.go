@@ -21,6 +21,8 @@ import (
 type Source interface {
 	// Pull asks for the next step of a replica. The caller finishes or closes the pull.
 	Pull(ctx context.Context, req stream.Request) (*stream.Pull, error)
+	// Properties asks for the ZFS properties of the share.
+	Properties(ctx context.Context, req stream.Request) (stream.Properties, error)
 }
 
 // HeadFeed tells when a source has a new snapshot.
@@ -51,6 +53,8 @@ type Config struct {
 	Keys Keys
 	// Damage tells what the pool has found unreadable in a dataset; optional.
 	Damage func(dataset string) error
+	// Crowded reports that the pool's last space is needed for its active replicas; optional.
+	Crowded func() bool
 	// Hooks are optional.
 	Hooks Hooks
 	// Users lists the processes and clients that block an unmount, except tarn's own NFS servers.
@@ -61,6 +65,8 @@ type Config struct {
 	AwayBudget time.Duration
 	// Lacks is what Engine cannot do; optional.
 	Lacks Lacks
+	// Pause is Worker.Pause of another replica on this host; nil for an id that is none. Optional.
+	Pause func(ctx context.Context, replicaID string) error
 	// Can are the flags of streams that Engine takes; optional: plain ones.
 	Can zfs.StreamFlags
 	// Settle holds the snapshots that the receivers of a replica stand on. It runs before
@@ -79,11 +85,13 @@ type Lacks struct {
 	// ReceiveChecks: zfs receive does not check that an increment fits, so the worker compares snapshots
 	// before it pulls.
 	ReceiveChecks bool
+	// RenameBesideClones: a dataset cannot be renamed while one of its clones is in use.
+	RenameBesideClones bool
 }
 
 // LacksOf says what an engine of these capabilities is without.
 func LacksOf(c zfs.Capabilities) Lacks {
-	return Lacks{HoldList: !c.HoldsListed, Resume: !c.Resume, ReceiveChecks: c.ReceiveChecks}
+	return Lacks{HoldList: !c.HoldsListed, Resume: !c.Resume, ReceiveChecks: c.ReceiveChecks, RenameBesideClones: c.RenameUnmountsClones}
 }
 
 func (c *Config) validate() error {
@@ -108,15 +116,19 @@ type Worker struct {
 	l     layout
 	log   *slog.Logger
 	wake  chan struct{}
+	jobs  chan func(run context.Context)
 
 	pruner  *retention.Pruner
 	catalog catalog.Catalog
 
-	mu       sync.Mutex
-	assigned *tarnv1.Assignment
-	view     view
-	changed  bool // the storage was, by somebody else
-	lapsed   bool // the export has
+	mu        sync.Mutex
+	assigned  *tarnv1.Assignment
+	view      view
+	changed   bool                // the storage was, by somebody else
+	lapsed    bool                // the export has
+	listing   *propertyListing    // not taken in yet
+	followers map[string]follower // by replica
+	hurry     time.Time           // when the running promotion began
 
 	// The rest belongs to Run.
 	s        state
@@ -143,6 +155,10 @@ type Worker struct {
 	last     *tarnv1.ReplicaReport
 	// preparing is when the worker heard of the promotion that is being prepared.
 	preparing time.Time
+	key       keyFile
+	// renewals counts the snapshots that were asked for to carry a new key.
+	renewals uint64
+	early    earlyPruning
 }
 
 // running is a pull in the background.
@@ -162,6 +178,9 @@ type pullResult struct {
 	asked    catalog.Moment // for those
 	err      error
 	staging  bool
+	// properties are the share's, if the replica source was asked for them.
+	properties *stream.Properties
+	source     string
 }
 
 // pruned is what the last run of retention left.
@@ -181,6 +200,7 @@ func NewWorker(cfg Config) (*Worker, error) {
 		l:   layout{pool: cfg.Pool, base: cfg.Base, share: cfg.ShareID, replica: cfg.ReplicaID},
 		log: cfg.Logger.With("share", cfg.ShareID, "replica", cfg.ReplicaID),
 		s:   state{unlisted: cfg.Lacks.HoldList}, wake: make(chan struct{}, 1), failures: map[kind]*failure{}, errorsOf: map[string]string{}, stale: true,
+		jobs: make(chan func(context.Context)), followers: map[string]follower{},
 	}
 	w.pruner = w.newPruner()
 	return w, nil
@@ -190,8 +210,15 @@ func NewWorker(cfg Config) (*Worker, error) {
 func (w *Worker) newPruner() *retention.Pruner {
 	return retention.New(retention.Config{
 		Engine: w.cfg.Engine, Replica: w.cfg.ReplicaID, Dataset: w.l.dataset(), Root: w.l.root(), Survey: w.cfg.Survey,
-		Catalog: &w.catalog, Recent: w.cfg.KeepRecent, Away: w.cfg.AwayBudget, Logger: w.log,
+		Catalog: &w.catalog, Recent: w.cfg.KeepRecent, Away: w.cfg.AwayBudget, Logger: w.log, Received: w.received, Evict: w.evict,
 	})
+}
+
+// received returns the periods in which the dataset followed another replica, as of the last report.
+func (w *Worker) received() retention.Periods {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.view.received
 }
 
 // Dataset returns the name of the replica's dataset, which may not exist.
@@ -201,6 +228,7 @@ func (w *Worker) Dataset() string { return w.l.dataset() }
 func (w *Worker) Assign(a *tarnv1.Assignment) {
 	w.mu.Lock()
 	w.assigned = proto.CloneOf(a)
+	w.noteAssignment(a)
 	if w.view.pull != nil {
 		w.view.pull.SetRate(a.GetOptions().GetRateLimit())
 	}
@@ -237,6 +265,7 @@ func (w *Worker) Grant(peerHostID string) (stream.Grant, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	g := stream.Grant{Dataset: w.l.dataset(), Epoch: w.assigned.GetEpoch(), Raw: w.assigned.GetEncrypted(), Flags: w.view.flags}
+	g.Past, g.Properties = w.past, w.tellProperties
 	if said := w.view.report; reverts(w.assigned) != 0 && (!said.GetReady() || said.GetObservedEpoch() != g.Epoch) {
 		g.Epoch-- // the data are still those of the epoch before
 	}
@@ -270,6 +299,9 @@ func (w *Worker) Report() *tarnv1.ReplicaReport {
 	case tarnv1.Role_ROLE_ACTIVE:
 		if t, ok := w.cfg.Cadence.Tracking(w.cfg.ReplicaID); ok && !t.Listed.IsZero() {
 			r.DirtyBytes, r.UsedBytes = t.Dirty, t.Used
+			if r.History != nil {
+				r.History.Bytes = t.SnapshotsUsed
+			}
 			r.Idle = t.Idle && (r.GetInUse() == nil || r.GetIdle()) // see idleSincePreparing
 		}
 	}

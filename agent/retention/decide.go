@@ -34,6 +34,8 @@ type input struct {
 	// policy keeps more, by the age at now.
 	policy policy
 	now    time.Time
+	// awaited names a peer for each snapshot that its policy keeps and that it has not received.
+	awaited map[zfs.GUID]string
 	// clones are datasets that stand on a snapshot, by its name; stuck says what kept
 	// a snapshot from being destroyed when that was tried.
 	clones map[string][]string
@@ -99,6 +101,7 @@ const (
 	whyForeign   = tarnv1.RetentionReason_RETENTION_REASON_FOREIGN
 	whyDivergent = tarnv1.RetentionReason_RETENTION_REASON_DIVERGENT
 	whyStuck     = tarnv1.RetentionReason_RETENTION_REASON_STUCK
+	whyAwaited   = tarnv1.RetentionReason_RETENTION_REASON_AWAITED
 )
 
 // decide says what goes: holds that guard nothing any more, and replication
@@ -123,6 +126,7 @@ func (in input) decide() (v verdict) {
 	for i, s := range snaps {
 		n := need{newest: i == len(snaps)-1, recent: recent[s.GUID], base: in.protected[s.GUID] && !marked[s.GUID]}
 		n.rule, n.aged = aged[s.GUID]
+		n.awaitedBy = in.awaited[s.GUID]
 		in.judge(s, n, &v)
 	}
 	return v
@@ -145,6 +149,7 @@ func (in input) recents(snaps []zfs.Version) map[zfs.GUID]bool {
 type need struct {
 	newest, recent, base, aged bool
 	rule                       int // of the policy, that keeps it for its age
+	awaitedBy                  string
 }
 
 // judge decides about one snapshot.
@@ -162,9 +167,10 @@ func (in input) judge(s zfs.Version, n need, v *verdict) {
 	if why, ok := in.stuck[s.GUID]; ok && len(j.reasons) == 0 {
 		j.reasons = append(j.reasons, reason{whyStuck, why})
 	}
+	history := n.aged || n.awaitedBy != ""
 	pinned := len(held) > 0 || len(in.clones[s.Name]) > 0 || in.stuck[s.GUID] != ""
 	switch {
-	case theirs || pinned || len(away) > 0 && (n.recent || n.aged || in.fixed[s.GUID]):
+	case theirs || pinned || len(away) > 0 && (n.recent || history || in.fixed[s.GUID]):
 		// Late holds stay with what stays anyway.
 		for _, replica := range away {
 			j.reasons = append(j.reasons, reason{whyHeld, naming.HoldStep + replica})
@@ -177,7 +183,7 @@ func (in input) judge(s zfs.Version, n need, v *verdict) {
 		v.convert = append(v.convert, conversion{of: s, replicas: append(away, in.silent(s)...)})
 		v.destroy = append(v.destroy, s)
 		j.reasons = nil
-	case !needed && !n.aged:
+	case !needed && !history:
 		v.destroy = append(v.destroy, s)
 	}
 	v.judged = append(v.judged, j)
@@ -190,7 +196,7 @@ func (in input) belongs(s zfs.Version) []reason {
 		return []reason{{kind: whyUser}}
 	case strings.HasPrefix(s.Name, naming.DivergentPrefix):
 		return []reason{{kind: whyDivergent}}
-	case !in.policy.removable(s.Name):
+	case !in.policy.removable(s):
 		return []reason{{kind: whyForeign}}
 	}
 	return nil
@@ -207,6 +213,9 @@ func (in input) needs(s zfs.Version, n need) []reason {
 	}
 	if n.aged {
 		list = append(list, reason{whyPolicy, in.policy.ruleText(n.rule)})
+	}
+	if n.awaitedBy != "" && !n.aged {
+		list = append(list, reason{whyAwaited, n.awaitedBy})
 	}
 	if in.fixed[s.GUID] {
 		list = append(list, reason{kind: whyLineage})

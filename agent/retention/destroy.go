@@ -3,6 +3,7 @@ package retention
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"tarn/zfs"
@@ -11,6 +12,8 @@ import (
 // destroy removes a batch, whose GUIDs were read a moment ago, by exact names. If one of
 // it cannot go, the others go alone.
 func (p *Pruner) destroy(ctx context.Context, list []zfs.Version, o *Outcome) error {
+	spared := p.protect(map[zfs.GUID]bool{}) // perhaps since the decision
+	list = slices.DeleteFunc(slices.Clone(list), func(v zfs.Version) bool { return spared[v.GUID] })
 	if len(list) == 0 {
 		return nil
 	}
@@ -36,6 +39,10 @@ func (p *Pruner) destroy(ctx context.Context, list []zfs.Version, o *Outcome) er
 func (p *Pruner) destroyEach(ctx context.Context, list []zfs.Version, o *Outcome) error {
 	for _, v := range list {
 		err := p.cfg.Engine.DestroySnapshots(ctx, p.cfg.Dataset, v.Name)
+		if errors.Is(err, zfs.ErrBusy) && p.cfg.Evict != nil {
+			p.cfg.Evict(ctx, []string{v.Name})
+			err = p.cfg.Engine.DestroySnapshots(ctx, p.cfg.Dataset, v.Name)
+		}
 		if err == nil || errors.Is(err, zfs.ErrNotExist) {
 			continue
 		}
@@ -51,7 +58,11 @@ func (p *Pruner) destroyEach(ctx context.Context, list []zfs.Version, o *Outcome
 
 // leaveAlone keeps retention from a snapshot for a while.
 func (p *Pruner) leaveAlone(v zfs.Version, why error) {
-	p.refused[v.GUID] = refusal{until: time.Now().Add(refusedFor), why: why.Error()}
+	pause := refusedFor
+	if errors.Is(why, zfs.ErrBusy) {
+		pause = busyFor
+	}
+	p.refused[v.GUID] = refusal{until: time.Now().Add(pause), why: why.Error()}
 	p.cfg.Logger.Warn("a snapshot that retention would remove stays", "snapshot", v.Name, "err", why)
 }
 

@@ -16,9 +16,12 @@ type policy struct {
 	rules []keepRule
 	// claims are prefixes of foreign names that the policy is responsible for.
 	claims []string
+	// received says which snapshots tarn brought from another replica. The policy is responsible for
+	// those, too.
+	received Periods
 }
 
-// keepRule keeps the first snapshot of every stretch of time.
+// keepRule keeps the state at every boundary between two stretches of time.
 type keepRule struct {
 	upTo  time.Duration
 	every time.Duration // 0: all
@@ -40,22 +43,20 @@ func (p policy) horizon() time.Duration {
 	return p.rules[len(p.rules)-1].upTo
 }
 
-// removable tells what retention may remove at all: replication snapshots, and
-// foreign ones that the policy claims. Never what a user of the share asked for.
-func (p policy) removable(name string) bool {
-	if naming.IsReplication(name) {
-		return true
+// removable tells which snapshots retention may remove at all: replication snapshots, and foreign
+// ones that the policy claims or that tarn brought. Never those that a user of the share asked for.
+func (p policy) removable(s zfs.Version) bool {
+	if !naming.IsForeign(s.Name) {
+		return naming.IsReplication(s.Name)
 	}
-	if strings.HasPrefix(name, "tarn") {
-		return false
-	}
-	return slices.ContainsFunc(p.claims, func(c string) bool { return c != "" && strings.HasPrefix(name, c) })
+	claimed := slices.ContainsFunc(p.claims, func(c string) bool { return c != "" && strings.HasPrefix(s.Name, c) })
+	return claimed && !strings.HasPrefix(s.Name, "tarn") || p.received.Has(s.CreateTXG)
 }
 
-// ages tells what may stay for its age: everything removable but what a user has
-// removed, and which is still here as a base only.
-func (p policy) ages(name string) bool {
-	return p.removable(name) && !strings.HasPrefix(name, naming.RetiredPrefix)
+// ages tells which snapshots may stay for their age: all removable ones but those that a user has
+// deleted, and which are still here as a base only.
+func (p policy) ages(s zfs.Version) bool {
+	return s.Kind == zfs.KindSnapshot && p.removable(s) && !strings.HasPrefix(s.Name, naming.RetiredPrefix)
 }
 
 // ruleText is a rule as people write it.
@@ -95,65 +96,4 @@ func spanText(d time.Duration) string {
 		s = strings.TrimSuffix(s, "0m")
 	}
 	return s
-}
-
-// unknownAge is the place of a rule for snapshots that do not say when they were taken.
-const unknownAge = -1
-
-// grid says which rule keeps which snapshot, by GUID. Snapshots are in the order of
-// createtxg, of which the first of each stretch stays. A stretch is a piece of the
-// calendar, not of the past as seen from now, and a later rule's distance is a
-// multiple of an earlier one's: so what is kept does not depend on how often or
-// when this ran before.
-func (p policy) grid(snaps []zfs.Version, now time.Time) map[zfs.GUID]int {
-	kept := map[zfs.GUID]int{}
-	if len(p.rules) == 0 {
-		return kept
-	}
-	type stretch struct {
-		rule int
-		at   int64
-	}
-	taken := map[stretch]bool{}
-	for _, s := range snaps {
-		if !p.ages(s.Name) {
-			continue
-		}
-		if s.Creation.IsZero() {
-			kept[s.GUID] = unknownAge
-			continue
-		}
-		mine := p.ruleFor(now.Sub(s.Creation))
-		for i, r := range p.rules {
-			key := stretch{rule: i}
-			if r.every > 0 {
-				key.at = floor(s.Creation.UnixNano(), int64(r.every))
-			}
-			first := r.every <= 0 || !taken[key]
-			taken[key] = true
-			if i == mine && first {
-				kept[s.GUID] = i
-			}
-		}
-	}
-	return kept
-}
-
-// ruleFor is the first rule whose ages hold age; -1 beyond all.
-func (p policy) ruleFor(age time.Duration) int {
-	for i, r := range p.rules {
-		if age <= r.upTo {
-			return i
-		}
-	}
-	return -1
-}
-
-// floor divides towards the past, on both sides of 1970.
-func floor(a, b int64) int64 {
-	q := a / b
-	if a%b < 0 {
-		q--
-	}
-	return q
 }

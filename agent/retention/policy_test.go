@@ -1,15 +1,19 @@
 package retention
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 	"pgregory.net/rapid"
 
 	"tarn/agent/naming"
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
 
@@ -19,7 +23,7 @@ var day = time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
 func taken(times ...time.Time) []zfs.Version {
 	var list []zfs.Version
 	for i, at := range times {
-		v := version(i+1, fmt.Sprintf("tarn.s.1.%d", i+1), 0)
+		v := version(i+1, naming.Replication("s", 1, uint64(i+1), at), 0)
 		v.Creation = at
 		list = append(list, v)
 	}
@@ -35,19 +39,19 @@ func TestGridOfTheManual(t *testing.T) {
 	}
 	p := policy{rules: []keepRule{{upTo: time.Hour}, {upTo: 24 * time.Hour, every: time.Hour}, {upTo: 30 * 24 * time.Hour, every: 24 * time.Hour}}}
 	snaps := taken(
-		at("2026-01-29 00:10"), // 1: 31 days old: goes
-		at("2026-02-20 09:30"), // 2: first of its day: 30d:1d
-		at("2026-02-20 17:00"), // 3: second of its day: goes
-		at("2026-02-28 00:05"), // 4: first of its day: 30d:1d
-		at("2026-02-28 11:30"), // 5: more than 24 h old, not the first of its day: goes
-		at("2026-02-28 13:10"), // 6: first of its hour: 24h:1h
-		at("2026-02-28 13:40"), // 7: goes
-		at("2026-03-01 10:59"), // 8: first of its hour: 24h:1h
+		at("2026-01-20 08:00"), // 1: no midnight of the last 30 days had this state: goes
+		at("2026-01-29 00:10"), // 2: the state at every midnight until February 20: 30d:1d
+		at("2026-02-20 09:30"), // 3: replaced on the same day: goes
+		at("2026-02-20 17:00"), // 4: last of its day: 30d:1d
+		at("2026-02-28 11:30"), // 5: the state at 12:00 and 13:00: 24h:1h
+		at("2026-02-28 13:10"), // 6: replaced within its hour: goes
+		at("2026-02-28 13:40"), // 7: last of its hour: 24h:1h
+		at("2026-03-01 10:59"), // 8: the state an hour ago: 1h:all
 		at("2026-03-01 11:20"), // 9: younger than an hour: 1h:all
 		at("2026-03-01 11:21"), // 10: the same
 	)
 	got := p.grid(snaps, at("2026-03-01 12:00"))
-	want := map[zfs.GUID]int{2: 2, 4: 2, 6: 1, 8: 1, 9: 0, 10: 0}
+	want := map[zfs.GUID]int{2: 2, 4: 2, 5: 1, 7: 1, 8: 0, 9: 0, 10: 0}
 	if !maps.Equal(got, want) {
 		t.Errorf("keeps %v, want %v", got, want)
 	}
@@ -86,29 +90,129 @@ func anySnapshots(t *rapid.T) []zfs.Version {
 	return taken(times...)
 }
 
-// TestGridKeepsOnePerStretch: of every stretch that lies within a rule's ages the
-// first snapshot stays and no other; nothing stays beyond the last rule.
-func TestGridKeepsOnePerStretch(t *testing.T) {
+// TestGridKeepsTheStateAtEachBoundary walks the boundaries of each rule: the last snapshot at or before
+// one stays, as does the newest, and no other.
+func TestGridKeepsTheStateAtEachBoundary(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		p, snaps := anyPolicy(t), anySnapshots(t)
+		slices.SortFunc(snaps, func(a, b zfs.Version) int { return a.Creation.Compare(b.Creation) })
+		if len(p.rules) == 0 || len(snaps) == 0 {
+			return
+		}
+		now := snaps[len(snaps)-1].Creation.Add(time.Duration(rapid.IntRange(0, 9000).Draw(t, "later")) * time.Minute)
+		want := map[zfs.GUID]bool{snaps[len(snaps)-1].GUID: true}
+		for _, r := range p.rules {
+			step := cmp.Or(r.every, time.Minute)
+			for at := now.Add(-time.Duration(now.UnixNano()) % step); now.Sub(at) <= r.upTo; at = at.Add(-step) {
+				last := -1
+				for i, s := range snaps {
+					if r.every == 0 && s.Creation.Equal(at) { // all states of that moment, and the one that they replace
+						want[s.GUID], want[snaps[max(0, i-1)].GUID] = true, true
+					}
+					if !s.Creation.After(at) {
+						last = i
+					}
+				}
+				if last >= 0 {
+					want[snaps[last].GUID] = true
+				}
+			}
+		}
+		kept := p.grid(snaps, now)
+		for _, s := range snaps {
+			if _, stays := kept[s.GUID]; stays != want[s.GUID] {
+				t.Fatalf("%s at %s under %s: kept %v", s.Name, now, p.text(), stays)
+			}
+		}
+	})
+}
+
+// TestReleasedSnapshotsStayByBothRules: a snapshot with a name of released builds stays if it is the
+// first of its stretch, until its age ends, or if it would stay with a new name.
+func TestReleasedSnapshotsStayByBothRules(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p, snaps := anyPolicy(t), anySnapshots(t)
 		now := day.Add(time.Duration(rapid.IntRange(0, 200).Draw(t, "now")) * time.Hour)
+		anyway := p.grid(snaps, now)
+		for i := range snaps {
+			snaps[i].Name = fmt.Sprintf("tarn.s.1.%d", i+1)
+		}
 		kept := p.grid(snaps, now)
 		for i, s := range snaps {
-			rule, stays := kept[s.GUID]
-			age := now.Sub(s.Creation)
-			want := slices.IndexFunc(p.rules, func(r keepRule) bool { return age <= r.upTo })
-			if want < 0 {
-				if stays {
-					t.Fatalf("%v of age %v is kept beyond all rules", s, age)
-				}
-				continue
+			_, want := anyway[s.GUID]
+			if rule := slices.IndexFunc(p.rules, func(r keepRule) bool { return now.Sub(s.Creation) <= r.upTo }); rule >= 0 {
+				every := int64(p.rules[rule].every / time.Second)
+				want = want || every == 0 || !slices.ContainsFunc(snaps[:i], func(o zfs.Version) bool { return o.Creation.Unix()/every == s.Creation.Unix()/every })
 			}
-			every := p.rules[want].every
-			first := every == 0 || !slices.ContainsFunc(snaps[:i], func(o zfs.Version) bool {
-				return o.Creation.Unix()/int64(every/time.Second) == s.Creation.Unix()/int64(every/time.Second)
-			})
-			if stays != first || stays && rule != want {
-				t.Fatalf("%v of age %v: kept %v by rule %d, want %v by %d", s, age, stays, rule, first, want)
+			if _, stays := kept[s.GUID]; stays != want {
+				t.Fatalf("%v at %s under %s: kept %v", s, now, p.text(), stays)
+			}
+		}
+	})
+}
+
+// TestAbsentCopyIsAwaited: the source keeps the states that a copy's longer policy wants, until the copy has them.
+func TestAbsentCopyIsAwaited(t *testing.T) {
+	snaps := taken(day.Add(time.Hour), day.Add(2*time.Hour), day.Add(26*time.Hour), day.Add(50*time.Hour), day.Add(51*time.Hour))
+	daily := &tarnv1.KeepPolicy{Rules: []*tarnv1.KeepRule{{UpTo: durationpb.New(90 * 24 * time.Hour), Every: durationpb.New(24 * time.Hour)}}}
+	for name, c := range map[string]struct {
+		peer *tarnv1.Peer
+		want []zfs.GUID
+	}{
+		"new":        {&tarnv1.Peer{Keep: daily}, []zfs.GUID{2, 3, 5}},
+		"behind":     {&tarnv1.Peer{Keep: daily, HeadGuid: 2}, []zfs.GUID{3, 5}},
+		"in sync":    {&tarnv1.Peer{Keep: daily, HeadGuid: 5}, nil},
+		"no history": {&tarnv1.Peer{Keep: daily, HistorySince: timestamppb.New(day.Add(40 * time.Hour))}, []zfs.GUID{5}},
+		"no policy":  {&tarnv1.Peer{}, nil},
+	} {
+		if got := slices.Sorted(maps.Keys(awaited([]*tarnv1.Peer{c.peer}, snaps, day.Add(60*time.Hour)))); !slices.Equal(got, c.want) {
+			t.Errorf("%s: awaits %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+// TestShortageSparesTheOnlyCopyOfAState, and whatever a user or a peer stands on.
+func TestShortageSparesTheOnlyCopyOfAState(t *testing.T) {
+	var judged []judgement
+	for i, kinds := range [][]tarnv1.RetentionReason{
+		{whyPolicy}, {whyPolicy}, {whyPolicy, whyBase}, {whyUser}, {whyAwaited}, {whyPolicy, whyRecent}, {whyRecent}, {whyRecent}, {whyNewest},
+	} {
+		j := judgement{of: version(i+1, fmt.Sprint(i+1), 0)}
+		for _, kind := range kinds {
+			j.reasons = append(j.reasons, reason{kind: kind})
+		}
+		judged = append(judged, j)
+	}
+	copied := map[zfs.GUID]bool{2: true, 3: true, 4: true, 6: true, 9: true}
+	var order []string
+	for _, rank := range []Rank{RankRecent, RankCopied, RankAwaited} {
+		for gone := []zfs.Version{{}}; len(gone) > 0; order = append(order, names(gone)...) {
+			gone = Shortage{rank, copied}.shed(judged)
+			judged = slices.DeleteFunc(judged, func(j judgement) bool { return slices.Contains(gone, j.of) })
+		}
+	}
+	if want := []string{"7", "8", "2", "6", "5"}; !slices.Equal(order, want) {
+		t.Errorf("went in the order %v, want %v", order, want)
+	}
+}
+
+func TestPeriodsSurviveTheirText(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		var p Periods
+		following, at := map[uint64]bool{}, uint64(0)
+		for range rapid.IntRange(0, 2*maxPeriods).Draw(t, "steps") {
+			follows := rapid.Bool().Draw(t, "follows")
+			if p = ParsePeriods(p.String()); follows {
+				p = p.Begin(at)
+			} else {
+				p = p.End(at)
+			}
+			at++
+			following[at] = follows
+		}
+		for txg, want := range following {
+			if p.Has(txg) != want {
+				t.Fatalf("%s has %d: %v", p, txg, !want)
 			}
 		}
 	})
@@ -224,7 +328,7 @@ func (k input) after(v verdict) input {
 
 func TestPolicyClaims(t *testing.T) {
 	k := input{self: "me", recent: 1, policy: policy{claims: []string{"autosnap_"}, rules: []keepRule{{upTo: time.Hour}}}, now: day.Add(24 * time.Hour)}
-	for i, name := range []string{"autosnap_1", "zrepl_1", "tarn-user-x", "tarn.s.1.1", "adopted", "autosnap_2", "tarn.x.a", "autosnap_3"} {
+	for i, name := range []string{"autosnap_1", "zrepl_1", "tarn-user-x", "tarn.s.1.1", "adopted", "autosnap_2", "tarn.s.1.2", "tarn.x.a", "autosnap_3"} {
 		v := version(i+1, name, 0)
 		v.Creation = day.Add(time.Duration(i) * time.Minute)
 		k.versions = append(k.versions, v)
@@ -233,7 +337,7 @@ func TestPolicyClaims(t *testing.T) {
 	if got := names(k.decide().destroy); !slices.Equal(got, []string{"autosnap_1", "tarn.s.1.1", "tarn.x.a"}) {
 		t.Errorf("destroys %v", got)
 	}
-	if p := k.preview(); p.GetKeep() != "1h:all,claim:autosnap_" || p.GetTotal() != 8 || p.GetGoing() != 3 {
+	if p := k.preview(); p.GetKeep() != "1h:all,claim:autosnap_" || p.GetTotal() != 9 || p.GetGoing() != 3 {
 		t.Errorf("preview %v", p)
 	}
 }

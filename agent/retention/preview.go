@@ -114,7 +114,8 @@ type Retained struct {
 	// Keep is the age beyond which the policy keeps nothing; 0 without one.
 	Keep time.Duration
 	// Oldest is when the oldest snapshot was taken that is here for the policy's sake or
-	// should not be here any more; zero if there is none.
+	// should not be here any more; zero if there is none. The state at the policy's horizon
+	// counts as taken then, however long before that the share was last written.
 	Oldest time.Time
 	// Overdue counts the latter: held or cloned by others, or refused by the storage.
 	Overdue int
@@ -131,8 +132,12 @@ func retained(in input, v verdict, at time.Time) Retained {
 		if j.overdue {
 			r.Overdue++
 		}
-		if (j.overdue || aged) && (r.Oldest.IsZero() || j.of.Creation.Before(r.Oldest)) {
-			r.Oldest = j.of.Creation
+		taken := j.of.Creation
+		if horizon := in.now.Add(-r.Keep); aged && taken.Before(horizon) {
+			taken = horizon
+		}
+		if (j.overdue || aged) && (r.Oldest.IsZero() || taken.Before(r.Oldest)) {
+			r.Oldest = taken
 		}
 	}
 	return r

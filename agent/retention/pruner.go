@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"sync"
 	"time"
 
@@ -26,6 +27,10 @@ const (
 	defaultAway = 24 * time.Hour
 	// refusedFor is how long a snapshot that the storage would not destroy is left alone.
 	refusedFor = 10 * time.Minute
+	// busyFor is refusedFor for a snapshot that is only in use.
+	busyFor = 30 * time.Second
+	// spareFor is how long a state stays that a user is about to go back to.
+	spareFor = 5 * time.Minute
 	// surveyAge is how old a look at the pool may be from which clones are read.
 	surveyAge = 30 * time.Second
 )
@@ -57,6 +62,11 @@ type Config struct {
 	// Survey of the pool, shared by its replicas. Without one the storage itself has to
 	// refuse to destroy what clones stand on.
 	Survey *Survey
+	// Received returns the periods in which the dataset followed another replica. It is called from
+	// any goroutine. Nil: none.
+	Received func() Periods
+	// Evict takes snapshots that are in use away from clients; optional.
+	Evict func(ctx context.Context, names []string)
 	// Recent replication snapshots stay whatever else holds; 0: 16.
 	Recent int
 	// Away is how long a peer that does not ask keeps its base from being removed; then a
@@ -66,8 +76,8 @@ type Config struct {
 }
 
 // Pruner decides which snapshots of one replica stay, and removes the others. Its methods
-// are for one goroutine, but for Preview, which is safe beside them. Nothing that it
-// remembers changes a decision: after a restart it only lists more, once.
+// are for one goroutine, but for Preview and Spare, which are safe beside them. Only Spare
+// changes a decision: after a restart it lists more, once.
 type Pruner struct {
 	cfg  Config
 	born time.Time // for the monotonic clock
@@ -84,6 +94,7 @@ type Pruner struct {
 	mu       sync.Mutex
 	calendar calendar
 	last     lastRun
+	spared   map[zfs.GUID]time.Time // until when
 }
 
 type refusal struct {
@@ -123,7 +134,7 @@ func New(cfg Config) *Pruner {
 	if cfg.Away <= 0 {
 		cfg.Away = defaultAway
 	}
-	return &Pruner{cfg: cfg, born: time.Now(), refused: map[zfs.GUID]refusal{}}
+	return &Pruner{cfg: cfg, born: time.Now(), refused: map[zfs.GUID]refusal{}, spared: map[zfs.GUID]time.Time{}}
 }
 
 // Idle reports whether a run would have nothing to do, by the catalog and the clones in a listing
@@ -145,6 +156,24 @@ func (p *Pruner) Idle(ctx context.Context, a *tarnv1.Assignment, seen Listing) (
 	}
 	p.conclude(in, v, &o)
 	return o, true, nil
+}
+
+// Spare keeps a snapshot for some minutes, in which an assignment that needs it may arrive.
+func (p *Pruner) Spare(guid zfs.GUID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.spared[guid] = time.Now().Add(spareFor)
+}
+
+// protect adds the spared snapshots to a set.
+func (p *Pruner) protect(set map[zfs.GUID]bool) map[zfs.GUID]bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	maps.DeleteFunc(p.spared, func(_ zfs.GUID, until time.Time) bool { return time.Now().After(until) })
+	for guid := range p.spared {
+		set[guid] = true
+	}
+	return set
 }
 
 // HoldsChanged tells the pruner that somebody else has set or released holds.
@@ -204,11 +233,15 @@ func (p *Pruner) clones(ctx context.Context, now time.Time) (map[string][]string
 
 // assigned is what the assignment says about retention here.
 func (p *Pruner) assigned(a *tarnv1.Assignment, versions zfs.History, clones map[string][]string, rules policy) input {
+	if p.cfg.Received != nil {
+		rules.received = p.cfg.Received()
+	}
 	in := input{
-		versions: versions, self: p.cfg.Replica, protected: Protected(a), fixed: fixed(a), users: users(a),
+		versions: versions, self: p.cfg.Replica, protected: p.protect(Protected(a)), fixed: fixed(a), users: users(a),
 		following: a.GetRole() == tarnv1.Role_ROLE_SECONDARY, recent: p.cfg.Recent,
 		policy: rules, now: p.now(versions.Newest().Creation), clones: clones,
 	}
+	in.awaited = awaited(a.GetPeers(), versions, in.now)
 	for _, peer := range a.GetPeers() {
 		in.peers = append(in.peers, peer.GetReplicaId())
 	}

@@ -32,6 +32,8 @@ type Head struct {
 	// Resynced has, by replica id, the latest resync generation that this snapshot satisfies: it has
 	// everything that was written before this host saw the request. Do not modify the map.
 	Resynced map[string]uint64
+
+	properties uint64 // the serial, which the board sets
 }
 
 // Board is what the receivers' long polls wait on: the heads of all replicas of
@@ -45,6 +47,7 @@ type Board struct {
 	dropped    map[string]uint64    // by peer: generation of the last loss
 	told       map[string]time.Time // by peer: when it last heard of all its heads
 	changed    chan struct{}
+	properties map[string]Properties // by replica
 }
 
 type posted struct {
@@ -56,7 +59,7 @@ type posted struct {
 func NewBoard() *Board {
 	return &Board{
 		boot: rand.Uint64() | 1, entries: map[string]*posted{}, dropped: map[string]uint64{},
-		told: map[string]time.Time{}, changed: make(chan struct{}),
+		told: map[string]time.Time{}, changed: make(chan struct{}), properties: map[string]Properties{},
 	}
 }
 
@@ -67,7 +70,7 @@ func (b *Board) Publish(heads ...Head) {
 	defer b.mu.Unlock()
 	wake := false
 	for _, h := range heads {
-		h.Peers = slices.Clone(h.Peers)
+		h.Peers, h.properties = slices.Clone(h.Peers), b.properties[h.Replica].Serial
 		old, ok := b.entries[h.Replica]
 		if ok && sameHead(old.head, h) {
 			old.head = h
@@ -89,6 +92,7 @@ func (b *Board) Publish(heads ...Head) {
 func (b *Board) Withdraw(replicaID string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	delete(b.properties, replicaID)
 	old, ok := b.entries[replicaID]
 	if !ok {
 		return
@@ -206,6 +210,7 @@ func (b *Board) froze(replica string, base, to zfs.GUID) int64 {
 func (h Head) wire(now time.Time) wireHead {
 	w := wireHead{
 		Share: h.Share, Replica: h.Replica, Epoch: h.Epoch, GUID: h.GUID, Created: h.Created, Age: -1, Dirty: h.Dirty, Resynced: h.Resynced,
+		Properties: h.properties,
 	}
 	switch {
 	case h.Frozen:

@@ -20,9 +20,9 @@ type plan struct {
 // choose picks the next step for a receiver that has the GUIDs in have, newest
 // first. It is pure: versions are the source's, in any order.
 //
-// Users' snapshots travel one by one in the order of their creation; replication
-// snapshots between them are skipped, so that a backlog costs one step.
-func choose(versions []zfs.Version, have []zfs.GUID) (plan, error) {
+// Users' snapshots and those in past travel one by one in the order of their creation. Others
+// between them are skipped, so that a backlog of those costs one step.
+func choose(versions []zfs.Version, have []zfs.GUID, past map[zfs.GUID]bool) (plan, error) {
 	base, relation := zfs.IncrementalBase(versions, asVersions(have))
 	switch relation {
 	case zfs.RelationDiverged:
@@ -31,7 +31,7 @@ func choose(versions []zfs.Version, have []zfs.GUID) (plan, error) {
 		return plan{}, ErrNoCommon
 	case zfs.RelationEmpty, zfs.RelationIncremental, zfs.RelationUpToDate:
 	}
-	ahead := steps(versions, base)
+	ahead := steps(versions, base, past)
 	if relation == zfs.RelationEmpty && len(ahead) == 0 {
 		return plan{}, ErrNothing
 	}
@@ -56,22 +56,26 @@ func newPlan(base zfs.Version, ahead []zfs.Version) plan {
 	}}
 }
 
-// steps are the snapshots after base that have to travel: users' and the newest.
-func steps(versions []zfs.Version, base zfs.Version) []zfs.Version {
-	var after []zfs.Version
-	for _, v := range versions {
-		if v.Kind == zfs.KindSnapshot && (base.GUID == 0 || v.CreateTXG > base.CreateTXG) {
-			after = append(after, v)
+// steps are the snapshots after base that have to travel: users', those in past, and the newest.
+// Foreign snapshots after an owner's final one are left out: a promotion waits for exactly that one.
+func steps(versions []zfs.Version, base zfs.Version, past map[zfs.GUID]bool) []zfs.Version {
+	snaps := zfs.History(versions).Snapshots()
+	slices.SortFunc(snaps, func(a, b zfs.Version) int { return cmp.Compare(a.CreateTXG, b.CreateTXG) })
+	end := len(snaps)
+	for end > 0 && naming.IsForeign(snaps[end-1].Name) {
+		end--
+	}
+	if end == 0 || !strings.HasPrefix(snaps[end-1].Name, naming.FinalPrefix) {
+		end = len(snaps)
+	}
+	var ahead []zfs.Version
+	for i, v := range snaps[:end] {
+		wanted := i == end-1 || past[v.GUID] || strings.HasPrefix(v.Name, naming.UserPrefix)
+		if wanted && (base.GUID == 0 || v.CreateTXG > base.CreateTXG) {
+			ahead = append(ahead, v)
 		}
 	}
-	slices.SortFunc(after, func(a, b zfs.Version) int { return cmp.Compare(a.CreateTXG, b.CreateTXG) })
-	if len(after) == 0 {
-		return nil
-	}
-	last := after[len(after)-1].GUID
-	return slices.DeleteFunc(after, func(v zfs.Version) bool {
-		return v.GUID != last && !strings.HasPrefix(v.Name, naming.UserPrefix)
-	})
+	return ahead
 }
 
 // asVersions gives the receiver's list the shape that IncrementalBase compares.
@@ -97,7 +101,7 @@ func chooseExact(versions []zfs.Version, want zfs.GUID) (plan, error) {
 // the other host: everything that it names must exist here under its GUID. One that
 // another host gave, which was the source before, names a dataset of that host's: this
 // one cannot go on with it, whatever snapshots the two have in common.
-func chooseResume(dataset string, versions []zfs.Version, info zfs.TokenInfo) (plan, error) {
+func chooseResume(dataset string, versions []zfs.Version, info zfs.TokenInfo, past map[zfs.GUID]bool) (plan, error) {
 	if of, _, whole := strings.Cut(info.ToName, "@"); whole && of != dataset {
 		return plan{}, fmt.Errorf("token is of dataset %s, not of %s: %w", of, dataset, zfs.ErrTokenInvalid)
 	}
@@ -113,8 +117,8 @@ func chooseResume(dataset string, versions []zfs.Version, info zfs.TokenInfo) (p
 	}
 	p := newPlan(base, []zfs.Version{to})
 	p.step.Kind = KindResume
-	if ahead := steps(versions, base); len(ahead) > 0 {
-		p.step.Head, p.step.Behind = ahead[len(ahead)-1].GUID, len(ahead)
+	if after := steps(versions, to, past); len(after) > 0 {
+		p.step.Head, p.step.Behind = after[len(after)-1].GUID, 1+len(after)
 	}
 	return p, nil
 }

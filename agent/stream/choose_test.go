@@ -3,6 +3,7 @@ package stream
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -39,7 +40,7 @@ func TestChoose(t *testing.T) {
 		{"source lost everything", nil, []zfs.GUID{1}, "", 0, 0, 0, ErrNoCommon},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			p, err := choose(c.versions, c.have)
+			p, err := choose(c.versions, c.have, nil)
 			if !errors.Is(err, c.err) {
 				t.Fatalf("error %v, want %v", err, c.err)
 			}
@@ -49,19 +50,21 @@ func TestChoose(t *testing.T) {
 		})
 	}
 	var d *DivergedError
-	if _, err := choose(source, []zfs.GUID{80, 4, 3}); !errors.As(err, &d) || d.Common != 4 {
+	if _, err := choose(source, []zfs.GUID{80, 4, 3}, nil); !errors.As(err, &d) || d.Common != 4 {
 		t.Errorf("divergence: %v", err)
 	}
 }
 
 // TestChooseReachesTheHead: whatever the source has, a receiver that follows the
-// steps gets every user snapshot in order and ends at the newest.
+// steps gets every user snapshot and every state of its past in order and ends at the newest.
 func TestChooseReachesTheHead(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var source []zfs.Version
+		past := map[zfs.GUID]bool{}
 		for i := range rapid.IntRange(1, 20).Draw(t, "snapshots") {
 			prefix := rapid.SampledFrom([]string{"tarn.", naming.UserPrefix, "foreign-"}).Draw(t, "prefix")
 			source = append(source, snap(i+1, fmt.Sprintf("%s%d", prefix, i)))
+			past[zfs.GUID(i+1)] = rapid.Bool().Draw(t, "kept")
 		}
 		var have []zfs.GUID
 		if n := rapid.IntRange(0, len(source)).Draw(t, "has"); n > 0 {
@@ -73,7 +76,7 @@ func TestChooseReachesTheHead(t *testing.T) {
 		}
 		got := map[zfs.GUID]bool{}
 		for range len(source) + 1 {
-			p, err := choose(source, have)
+			p, err := choose(source, have, past)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -90,8 +93,9 @@ func TestChooseReachesTheHead(t *testing.T) {
 			t.Fatalf("ends at %d of %d", have[0], len(source))
 		}
 		for _, v := range source {
-			if user := len(v.Name) > len(naming.UserPrefix) && v.Name[:len(naming.UserPrefix)] == naming.UserPrefix; user && v.GUID > start && !got[v.GUID] {
-				t.Fatalf("user snapshot %s did not travel", v.Name)
+			wanted := strings.HasPrefix(v.Name, naming.UserPrefix) || past[v.GUID] || v.GUID == have[0]
+			if v.GUID > start && got[v.GUID] != wanted {
+				t.Fatalf("snapshot %s: wanted %v, sent %v", v.Name, wanted, got[v.GUID])
 			}
 		}
 	})
@@ -112,7 +116,7 @@ func TestChooseResumeDistrustsTokens(t *testing.T) {
 		{"base is gone", zfs.TokenInfo{FromGUID: 9, ToGUID: 2, ToName: "b"}, false},
 		{"empty", zfs.TokenInfo{}, false},
 	} {
-		p, err := chooseResume("p/d", source, c.info)
+		p, err := chooseResume("p/d", source, c.info, nil)
 		if c.ok != (err == nil) || !c.ok && !errors.Is(err, zfs.ErrTokenInvalid) {
 			t.Errorf("%s: %+v, %v", c.name, p.step, err)
 		}

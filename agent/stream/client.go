@@ -209,6 +209,7 @@ func (c *Client) post(ctx context.Context, via *http.Client, src *tarnv1.Source,
 	}
 	r.Header.Set("Content-Type", "application/json")
 	r.Header.Set(headerResync, "1")
+	r.Header.Set(headerProperties, "1")
 	if err := c.refuse(src.GetHostId()); err != nil {
 		return nil, err
 	}
@@ -231,7 +232,7 @@ func stepOf(resp *http.Response) (Step, error) {
 	if err != nil {
 		return Step{}, fmt.Errorf("read error of source: %v: %w", err, ErrUnreachable)
 	}
-	return Step{}, decodeError(data)
+	return Step{}, withLastWrite(decodeError(data), resp.Header.Get(headerLastWrite))
 }
 
 // drop empties a short body, so that its connection can be used again.

@@ -28,6 +28,8 @@ type Seen struct {
 	Dirty int64 // bytes written since; -1 unknown
 	// Resynced as in Head. Sources of older builds tell none.
 	Resynced map[string]uint64
+	// Properties is the serial of the share's properties; 0 unknown.
+	Properties uint64
 }
 
 // FeedConfig of a Feed; both are required.
@@ -221,7 +223,7 @@ func (f *Feed) tell(host string, a headsAnswer, begun, now time.Time) {
 }
 
 // take notes an answer whose ages count from at. It returns the replicas that have a new
-// snapshot to pull, or have served a resync.
+// snapshot to pull, other properties, or have served a resync.
 func (h *hostFeed) take(a headsAnswer, at time.Time) (news []string) {
 	listed := make(map[string]bool, len(a.Heads))
 	for _, w := range a.Heads {
@@ -250,7 +252,7 @@ func (h *hostFeed) take(a headsAnswer, at time.Time) (news []string) {
 
 // update notes one head, and reports whether that is news.
 func (h *hostFeed) update(w wireHead, at time.Time) bool {
-	s, old := &Seen{Epoch: w.Epoch, GUID: w.GUID, Created: w.Created, Dirty: w.Dirty, Resynced: w.Resynced}, h.heads[w.Replica]
+	s, old := &Seen{Epoch: w.Epoch, GUID: w.GUID, Created: w.Created, Dirty: w.Dirty, Resynced: w.Resynced, Properties: w.Properties}, h.heads[w.Replica]
 	if w.Age >= 0 {
 		s.AsOf = at.Add(-time.Duration(w.Age))
 	}
@@ -261,5 +263,5 @@ func (h *hostFeed) update(w wireHead, at time.Time) bool {
 	if s.AsOf.Before(old.AsOf) {
 		s.AsOf = old.AsOf // what was known once stays known
 	}
-	return !maps.Equal(old.Resynced, s.Resynced)
+	return !maps.Equal(old.Resynced, s.Resynced) || old.Properties != s.Properties
 }

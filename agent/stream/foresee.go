@@ -23,7 +23,7 @@ func Foresee(ctx context.Context, e Engine, dataset string, have []zfs.GUID) (*t
 		return out, nil
 	}
 	out.Base, out.BaseCreatedAt = base.FullName(), timestamppb.New(base.Creation)
-	ahead := steps(versions, base)
+	ahead := steps(versions, base, nil)
 	if out.Steps = int32(len(ahead)); len(ahead) == 0 {
 		return out, nil
 	}

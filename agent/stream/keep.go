@@ -24,6 +24,19 @@ func (s *Server) note(req pullBody, p plan) {
 	s.steps[req.Source][req.Replica] = stood{base: p.base.GUID, to: p.to.GUID}
 }
 
+// pin keeps another tool's snapshot as a base before it is sent, since the tool may destroy it at any
+// time. A bookmark does not get in the tool's way. If pin fails, the receiver may have to put that
+// snapshot aside.
+func (s *Server) pin(ctx context.Context, receiver string, v zfs.Version) {
+	err := s.cfg.Engine.Bookmark(ctx, v.FullName(), v.Dataset+"#"+naming.Cursor(v.GUID, receiver))
+	if errors.Is(err, zfs.ErrUnsupported) {
+		err = s.cfg.Engine.Hold(ctx, naming.HoldStep+receiver, v.FullName())
+	}
+	if err != nil && !errors.Is(err, zfs.ErrExists) {
+		s.cfg.Logger.Warn("another tool's snapshot is sent without a bookmark or a hold", "snapshot", v.FullName(), "err", err)
+	}
+}
+
 // Settle holds the base and the target of each receiver's latest step, and releases its older holds
 // and bookmarks. Call it before retention runs, with a fresh listing of the source replica. changed
 // reports that holds or bookmarks may differ now. A step that begins meanwhile is safe: retention

@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"time"
 
+	"tarn/agent/naming"
 	"tarn/zfs"
 )
 
@@ -33,6 +35,9 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	p, src, err := s.prepare(r.Context(), g, req)
+	if errors.Is(err, zfs.ErrDiverged) || errors.Is(err, ErrNoCommon) {
+		err = s.tellLastWrite(r.Context(), w.Header(), g, err)
+	}
 	if err != nil {
 		s.fail(w, err)
 		return
@@ -49,10 +54,11 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 
 // prepare plans a step and starts its stream, which is nil when there is nothing
 // to send. It plans from what its host listed last, which costs nothing, and from
-// a new list where that has nothing new or something is not there any more.
+// a new list where that has nothing new, something is not there any more, or another tool takes
+// snapshots, of which the last list may lack one.
 func (s *Server) prepare(ctx context.Context, g Grant, req pullBody) (plan, zfs.Stream, error) {
 	if s.cfg.Listed != nil && req.Token == "" && req.Want == 0 {
-		if versions := s.cfg.Listed(req.Source); len(versions) > 0 {
+		if versions := s.cfg.Listed(req.Source); len(versions) > 0 && !slices.ContainsFunc(versions, lately) {
 			p, src, err := s.begin(ctx, g, versions, req)
 			if err == nil && src != nil {
 				return p, src, nil
@@ -72,6 +78,11 @@ func (s *Server) prepare(ctx context.Context, g Grant, req pullBody) (plan, zfs.
 	}
 }
 
+// lately reports a snapshot that another tool took in the last two days.
+func lately(v zfs.Version) bool {
+	return v.Kind == zfs.KindSnapshot && naming.IsForeign(v.Name) && time.Since(v.Creation) < 48*time.Hour
+}
+
 // begin chooses the step and starts the sender. From then on the storage itself
 // keeps the snapshots that are being sent.
 func (s *Server) begin(ctx context.Context, g Grant, versions []zfs.Version, req pullBody) (plan, zfs.Stream, error) {
@@ -86,6 +97,9 @@ func (s *Server) begin(ctx context.Context, g Grant, versions []zfs.Version, req
 	flags, err := s.flags(ctx, g, req)
 	if err != nil {
 		return p, nil, err
+	}
+	if naming.IsForeign(p.to.Name) && req.Want == 0 {
+		s.pin(ctx, req.Replica, p.to)
 	}
 	p.step.Flags = flags.String()
 	sr := sendRequest(g, req.Token, p, flags)
@@ -121,6 +135,10 @@ func (s *Server) estimate(ctx context.Context, req pullBody, p plan, sr zfs.Send
 }
 
 func (s *Server) choose(ctx context.Context, versions []zfs.Version, g Grant, req pullBody) (plan, error) {
+	var past map[zfs.GUID]bool
+	if g.Past != nil && req.Want == 0 {
+		past = g.Past(req.Replica, req.Have, versions)
+	}
 	switch {
 	case req.Token != "":
 		info, err := s.cfg.Engine.DecodeToken(ctx, req.Token)
@@ -130,11 +148,11 @@ func (s *Server) choose(ctx context.Context, versions []zfs.Version, g Grant, re
 		if info.Flags.Raw != g.Raw {
 			return plan{}, fmt.Errorf("token is of a stream whose rawness is %v, the share's is %v: %w", info.Flags.Raw, g.Raw, zfs.ErrTokenInvalid)
 		}
-		return chooseResume(g.Dataset, versions, info)
+		return chooseResume(g.Dataset, versions, info, past)
 	case req.Want != 0:
 		return chooseExact(versions, req.Want)
 	}
-	return choose(versions, req.Have)
+	return choose(versions, req.Have, past)
 }
 
 func (s *Server) send(w http.ResponseWriter, r *http.Request, req pullBody, p plan, src zfs.Stream) {

@@ -18,12 +18,14 @@ type Planner interface {
 	Versions(ctx context.Context, dataset string) ([]zfs.Version, error)
 	DecodeToken(ctx context.Context, token string) (zfs.TokenInfo, error)
 	Estimate(ctx context.Context, req zfs.SendRequest) (int64, error)
+	Compare(ctx context.Context, previous, next zfs.Version) (zfs.Change, error)
 }
 
 // Holder keeps bases of increments, and lets them go.
 type Holder interface {
 	Hold(ctx context.Context, tag string, snapshots ...string) error
 	Release(ctx context.Context, tag string, snapshots ...string) error
+	Bookmark(ctx context.Context, snapshot, bookmark string) error
 	DestroyBookmark(ctx context.Context, bookmark string) error
 }
 
@@ -52,6 +54,11 @@ type Grant struct {
 	Flags string
 	// Replicas of the peer that may receive; nil: any.
 	Replicas []string
+	// Past returns the snapshots that a receiver is sent beside users' and the newest. have is
+	// newest first. Optional.
+	Past func(receiver string, have []zfs.GUID, versions zfs.History) map[zfs.GUID]bool
+	// Properties reads the share's ZFS properties. Optional.
+	Properties func(ctx context.Context) (Properties, error)
 }
 
 // Config of a Server. Engine, Board, Authorize and PeerID are required.
@@ -87,16 +94,17 @@ const DefaultStall = 10 * time.Minute
 
 const defaultStreams = 64
 
-// Server answers other agents. It is an http.Handler for /v1/heads and /v1/pull,
-// safe for concurrent use.
+// Server answers other agents. It is an http.Handler for /v1/heads, /v1/pull and
+// /v1/properties, safe for concurrent use.
 type Server struct {
 	cfg     Config
 	mux     *http.ServeMux
 	slots   chan struct{}
 	buffers *sync.Pool
 
-	mu    sync.Mutex
-	steps map[string]map[string]stood // by source and receiving replica: not settled yet
+	mu     sync.Mutex
+	steps  map[string]map[string]stood // by source and receiving replica: not settled yet
+	writes map[string]searched         // by dataset
 }
 
 // NewServer checks cfg and returns a handler; it starts nothing.
@@ -115,10 +123,11 @@ func NewServer(cfg Config) (*Server, error) {
 	}
 	s := &Server{
 		cfg: cfg, mux: http.NewServeMux(), slots: make(chan struct{}, cfg.MaxStreams),
-		buffers: newBuffers(), steps: map[string]map[string]stood{},
+		buffers: newBuffers(), steps: map[string]map[string]stood{}, writes: map[string]searched{},
 	}
 	s.mux.HandleFunc("POST "+pathHeads, s.heads)
 	s.mux.HandleFunc("POST "+pathPull, s.pull)
+	s.mux.HandleFunc("POST "+pathProperties, s.properties)
 	return s, nil
 }
 
@@ -146,9 +155,13 @@ func (s *Server) heads(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	if r.Header.Get(headerResync) == "" {
-		for i := range a.Heads {
+	knowsResync, knowsProperties := r.Header.Get(headerResync) != "", r.Header.Get(headerProperties) != ""
+	for i := range a.Heads {
+		if !knowsResync {
 			a.Heads[i].Resynced = nil
+		}
+		if !knowsProperties {
+			a.Heads[i].Properties = 0
 		}
 	}
 	a.Held = int64(time.Since(begun))

@@ -23,13 +23,18 @@ const (
 )
 
 const (
-	pathHeads    = "/v1/heads"
-	pathPull     = "/v1/pull"
-	headerStep   = "Tarn-Step"
-	headerResult = "Tarn-Result"
-	headerPlain  = "Tarn-Plain"
+	pathHeads      = "/v1/heads"
+	pathPull       = "/v1/pull"
+	pathProperties = "/v1/properties"
+	headerStep     = "Tarn-Step"
+	headerResult   = "Tarn-Result"
+	headerPlain    = "Tarn-Plain"
 	// headerResync on a poll: the asker knows wireHead.Resynced, which older ones refuse.
 	headerResync = "Tarn-Resync"
+	// headerProperties says the same of wireHead.Properties.
+	headerProperties = "Tarn-Properties"
+	// headerLastWrite comes with the answer that histories have forked.
+	headerLastWrite = "Tarn-Last-Write"
 )
 
 // Kinds of a Step.
@@ -153,6 +158,8 @@ type wireHead struct {
 	Dirty int64 `json:"dirty"`
 	// Resynced as in Head; only for those who say that they know it.
 	Resynced map[string]uint64 `json:"resynced,omitempty"`
+	// Properties is Properties.Serial, likewise.
+	Properties uint64 `json:"properties,omitempty"`
 }
 
 func decodeHeadsAnswer(r io.Reader) (headsAnswer, error) {

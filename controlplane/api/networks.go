@@ -132,8 +132,7 @@ func checkZone(v *raftfsm.View, zone string) error {
 }
 
 // joinNetwork puts a new share into the network that the request names, or that of its snapshot.
-func joinNetwork(v *raftfsm.View, who gate.Caller, share *tarnv1.Share, req *tarnv1.CreateShareRequest, origin *tarnv1.Snapshot) error {
-	parent, _ := v.Share(origin.GetShareId())
+func joinNetwork(v *raftfsm.View, who gate.Caller, share *tarnv1.Share, req *tarnv1.CreateShareRequest, parent *tarnv1.Share) error {
 	ref, needed := cmp.Or(req.GetShareNetwork(), parent.GetShareNetworkId()), schedule.Truth(share.GetExtraSpecs()[schedule.ServersKey])
 	switch {
 	case !needed && req.GetShareNetwork() != "":

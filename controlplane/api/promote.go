@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/controlplane/gate"
+	"tarn/controlplane/reconcile"
 	"tarn/controlplane/schedule"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -32,11 +33,11 @@ func (s *replicas) PromoteReplica(ctx context.Context, req *tarnv1.PromoteReplic
 		if target.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE {
 			return nil, &standing{target}
 		}
-		if err := errors.Join(s.ownerHeard(v, who, share, target, req), s.keyed(who, share, target), s.whole(target, req.GetForce()), s.agreed(v, share, target, req)); err != nil {
+		if err := errors.Join(s.ownerHeard(v, who, share, target, req), s.keyed(who, share, target), s.fit(target, req.GetForce()), s.agreed(v, share, target, req)); err != nil {
 			return nil, err
 		}
 		cmd := promotion(who, share, req)
-		cmd.GetPromoteReplica().CatchUp = prepares(v, share, req)
+		cmd.GetPromoteReplica().CatchUp = prepares(v, share, req) && !s.rolledBack(target)
 		if wait := s.quiesce(req); wait > 0 && v.CommandVersion() >= raftfsm.Version6 {
 			cmd.GetPromoteReplica().Wait = durationpb.New(wait)
 		}
@@ -81,20 +82,31 @@ func (s *replicas) keyed(who gate.Caller, share *tarnv1.Share, target *tarnv1.Re
 	case seen.GetKeyState() == tarnv1.KeyState_KEY_STATE_UNSPECIFIED:
 		return gate.Refused("id", "the share is encrypted and the replica's host has not said yet whether it has the key; nothing was stopped: try again in a few seconds")
 	case !who.IsOperator():
-		return gate.Refused("id", "the share is encrypted and its key is not on the replica's host; nothing was stopped: ask the operator to copy it there")
+		return gate.Refused("id", "the share is encrypted and its key is not on the replica's host, or does not fit; nothing was stopped: ask the operator to copy it there")
 	}
-	return gate.Refused("id", "the share is encrypted and its key is not on host %s; nothing was stopped: copy the key file from the active replica's host to %s, "+
+	return gate.Refused("id", "the share is encrypted and its key is not on host %s, or does not fit; nothing was stopped: copy the key file from the active replica's host to %s, "+
 		"the agent loads it by itself, then promote again", hostPart(target.GetHost()), seen.GetKeyFile())
 }
 
-// whole refuses a planned promotion of a replica that its pool cannot read. A forced
+// fit refuses a planned promotion of a replica that would not be the whole share. A forced
 // one may be the best that is left.
-func (s *replicas) whole(target *tarnv1.Replica, force bool) error {
-	seen := s.Soft.Observation(target.GetId(), time.Now())
-	if force || seen.GetError().GetCode() != tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED {
-		return nil
+func (s *replicas) fit(target *tarnv1.Replica, force bool) error {
+	switch seen := s.Soft.Observation(target.GetId(), time.Now()); {
+	case force:
+	case seen.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED:
+		return gate.Refused("id", "the replica's pool has found data of it that it cannot read; nothing was stopped: promote another replica, or this one by force")
+	case len(seen.GetDifferingProperties()) > 0:
+		return gate.Refused("id", "the replica does not have the share's %s, so that the wrong people could use its files; nothing was stopped: `tarn replica show %s` says why",
+			strings.Join(seen.GetDifferingProperties(), ", "), target.GetId())
+	case s.rolledBack(target):
+		return gate.Refused("id", "nothing was stopped: %s", reconcile.RollbackAdvice(target.GetId()))
 	}
-	return gate.Refused("id", "the replica's pool has found data of it that it cannot read; nothing was stopped: promote another replica, or this one by force")
+	return nil
+}
+
+// rolledBack reports that a copy has newer data than the active replica. It must not catch up.
+func (s *replicas) rolledBack(target *tarnv1.Replica) bool {
+	return s.Soft.Observation(target.GetId(), time.Now()).GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK
 }
 
 func promotion(who gate.Caller, share *tarnv1.Share, req *tarnv1.PromoteReplicaRequest) *raftv1.Command {

@@ -32,7 +32,7 @@ func (s *replicas) CreateReplica(ctx context.Context, req *tarnv1.CreateReplicaR
 func askedReplica(req *tarnv1.CreateReplicaRequest) *tarnv1.Replica {
 	return &tarnv1.Replica{
 		Id: req.GetId(), ShareId: req.GetShareId(), AvailabilityZone: req.GetAvailabilityZone(),
-		Metadata: req.GetMetadata(), ManagedFrom: req.GetFromDataset(),
+		Metadata: req.GetMetadata(), ManagedFrom: req.GetFromDataset(), Keep: req.GetKeep(), NoHistory: req.GetNoHistory(),
 	}
 }
 
@@ -235,6 +235,13 @@ func (s *replicas) SetReplicaMetadata(ctx context.Context, req *tarnv1.SetMetada
 func (s *replicas) UnsetReplicaMetadata(ctx context.Context, req *tarnv1.UnsetMetadataRequest) (*tarnv1.Replica, error) {
 	return s.verb(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_UpdateReplicaMetadata{
 		UpdateReplicaMetadata: &raftv1.UpdateReplicaMetadata{Id: req.GetId(), UnsetMetadata: req.GetKeys()},
+	}})
+}
+
+// SetReplicaKeep implements tarnv1connect.ReplicaServiceHandler.
+func (s *replicas) SetReplicaKeep(ctx context.Context, req *tarnv1.SetReplicaKeepRequest) (*tarnv1.Replica, error) {
+	return s.verb(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_SetReplicaKeep{
+		SetReplicaKeep: &raftv1.SetReplicaKeep{Id: req.GetId(), Keep: req.GetKeep()},
 	}})
 }
 

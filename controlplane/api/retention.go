@@ -60,19 +60,21 @@ func (s *shares) GetShareRetention(ctx context.Context, req *tarnv1.GetShareRete
 	if err != nil {
 		return nil, err
 	}
-	keep := schedule.Keep(share.GetExtraSpecs())
-	if req.Keep != nil {
-		if keep, err = gate.KeepOf(req.GetKeep()); err != nil {
-			return nil, err
-		}
+	tried, err := gate.KeepOf(req.GetKeep())
+	if err != nil {
+		return nil, err
 	}
 	replicas := v.ReplicasOfShare(share.GetId())
 	out := &tarnv1.ShareRetention{
-		ShareId: share.GetId(), Keep: schedule.KeepText(share.GetExtraSpecs()), Replicas: make([]*tarnv1.ReplicaRetention, len(replicas)),
+		ShareId: share.GetId(), Keep: schedule.KeepText(share, nil), Replicas: make([]*tarnv1.ReplicaRetention, len(replicas)),
 	}
 	var group errgroup.Group
 	for i, r := range replicas {
 		group.Go(func() error {
+			keep := tried
+			if req.Keep == nil {
+				keep = schedule.Keep(share, r)
+			}
 			out.Replicas[i] = s.retention(ctx, v, r, keep, req.GetMaxWait())
 			if !who.IsOperator() {
 				hideRetention(out.Replicas[i])
@@ -86,7 +88,7 @@ func (s *shares) GetShareRetention(ctx context.Context, req *tarnv1.GetShareRete
 // retention asks the host of one replica.
 func (s *shares) retention(ctx context.Context, v *raftfsm.View, r *tarnv1.Replica, keep *tarnv1.KeepPolicy, wait *durationpb.Duration) *tarnv1.ReplicaRetention {
 	out := &tarnv1.ReplicaRetention{
-		ReplicaId: r.GetId(), Host: r.GetHost(), AvailabilityZone: r.GetAvailabilityZone(), ReplicaState: r.GetReplicaState(),
+		ReplicaId: r.GetId(), Host: r.GetHost(), AvailabilityZone: r.GetAvailabilityZone(), ReplicaState: r.GetReplicaState(), Keep: r.GetKeep(),
 	}
 	answer, err := s.inquire(ctx, v, r.GetHostId(), &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Retention{
 		Retention: &tarnv1.RetentionQuestion{ReplicaId: r.GetId(), Keep: keep},
@@ -107,7 +109,7 @@ func (s *shares) retention(ctx context.Context, v *raftfsm.View, r *tarnv1.Repli
 func hideRetention(r *tarnv1.ReplicaRetention) {
 	r.Host = ""
 	if r.GetError() != "" && r.GetPreview() == nil {
-		r.Error = "the replica's host gave no answer; ask the operator"
+		r.Error = noAnswer
 	}
 	for _, s := range r.GetPreview().GetSnapshots() {
 		for _, c := range s.GetCauses() {

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -24,11 +25,15 @@ type shares struct{ *core }
 func (s *shares) CreateShare(ctx context.Context, req *tarnv1.CreateShareRequest) (*tarnv1.Share, error) {
 	req.Id = idOr(req.GetId())
 	who := gate.From(ctx)
+	past := s.finder(ctx, req.GetFromShareId(), req.GetAt())
 	made, err := record[*tarnv1.Share](s.placed(ctx, func(v *raftfsm.View) (*raftv1.Command, *schedule.Request, error) {
 		if old, ok := v.Share(req.GetId()); ok && who.MayWrite(old.GetProjectId()) {
 			asked := askedShare(who, req)
 			asked.ShareNetworkId = req.GetShareNetwork()
 			return nil, nil, again("share", old, v.SameShare(old, asked, ""))
+		}
+		if req.GetFromShareId() != "" {
+			return planClone(v, who, req, past)
 		}
 		return planShare(v, who, req)
 	}))
@@ -41,7 +46,8 @@ func planShare(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest)
 	if err != nil {
 		return nil, nil, err
 	}
-	kind, err := typeOfShare(v, who, req, origin)
+	parent, _ := v.Share(cmp.Or(req.GetFromShareId(), origin.GetShareId()))
+	kind, err := typeOfShare(v, who, req, parent)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -52,7 +58,7 @@ func planShare(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest)
 	if err := fitsSpecs(specs, req, origin); err != nil {
 		return nil, nil, err
 	}
-	if err := joinNetwork(v, who, share, req, origin); err != nil {
+	if err := joinNetwork(v, who, share, req, parent); err != nil {
 		return nil, nil, err
 	}
 	cmd := &raftv1.Command{Verb: &raftv1.Command_CreateShare{CreateShare: &raftv1.CreateShare{
@@ -84,15 +90,13 @@ func shareOrigin(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareReques
 	return snap, nil
 }
 
-// typeOfShare finds the named type, that of the snapshot's share, or the default.
-func typeOfShare(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest, origin *tarnv1.Snapshot) (*tarnv1.ShareType, error) {
+// typeOfShare finds the named type, that of the share that the new one is cloned from, or the default.
+func typeOfShare(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest, parent *tarnv1.Share) (*tarnv1.ShareType, error) {
 	if req.GetShareType() != "" {
 		return who.ShareType(v, req.GetShareType())
 	}
-	if origin != nil {
-		if parent, ok := v.Share(origin.GetShareId()); ok {
-			return who.ShareType(v, parent.GetShareTypeId())
-		}
+	if parent != nil {
+		return who.ShareType(v, parent.GetShareTypeId())
 	}
 	for t := range v.ShareTypes() {
 		if t.GetIsDefault() {
@@ -120,8 +124,13 @@ func fitsSpecs(specs schedule.Specs, req *tarnv1.CreateShareRequest, origin *tar
 
 // askedShare is a new share as the request has it.
 func askedShare(who gate.Caller, req *tarnv1.CreateShareRequest) *tarnv1.Share {
+	var origin *tarnv1.ShareOrigin
+	if id := req.GetFromShareId(); id != "" {
+		origin = &tarnv1.ShareOrigin{ShareId: id}
+	}
 	return &tarnv1.Share{
 		Id:          req.GetId(),
+		Origin:      origin,
 		ProjectId:   who.Project,
 		UserId:      who.Identity.ID,
 		Name:        req.GetName(),
@@ -259,14 +268,14 @@ func (s *shares) RestoreShare(ctx context.Context, req *tarnv1.GetRequest) (*tar
 
 // RevertShare implements tarnv1connect.ShareServiceHandler.
 func (s *shares) RevertShare(ctx context.Context, req *tarnv1.RevertShareRequest) (*tarnv1.Share, error) {
-	who := gate.From(ctx)
+	who, past := gate.From(ctx), s.finder(ctx, req.GetId(), req.GetAt())
 	share, err := record[*tarnv1.Share](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
-		if _, err := who.Share(v, req.GetId()); err != nil {
-			return nil, err
+		verb := &raftv1.RevertShare{Id: req.GetId(), SnapshotId: req.GetSnapshotId()}
+		_, err := who.Share(v, req.GetId())
+		if err == nil && req.GetAt() != nil {
+			verb, err = planRevert(req, past)
 		}
-		return &raftv1.Command{Verb: &raftv1.Command_RevertShare{RevertShare: &raftv1.RevertShare{
-			Id: req.GetId(), SnapshotId: req.GetSnapshotId(),
-		}}}, nil
+		return &raftv1.Command{Verb: &raftv1.Command_RevertShare{RevertShare: verb}}, err
 	}))
 	return s.answer(who, share, err)
 }

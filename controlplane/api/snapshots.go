@@ -25,7 +25,9 @@ func (s *snapshots) create(ctx context.Context, req *tarnv1.CreateSnapshotReques
 	asked := &tarnv1.Snapshot{
 		Id: req.GetId(), ShareId: req.GetShareId(), UserId: who.Identity.ID,
 		Name: req.GetName(), Description: req.GetDescription(), Metadata: req.GetMetadata(), ManagedFrom: from,
+		FromHistory: req.GetAt() != nil,
 	}
+	past := s.finder(ctx, req.GetShareId(), req.GetAt())
 	return s.answer(record[*tarnv1.Snapshot](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		if old, ok := v.Snapshot(req.GetId()); ok && who.MayWrite(old.GetProjectId()) {
 			return nil, again("snapshot", old, raftfsm.SameSnapshot(old, asked))
@@ -36,6 +38,11 @@ func (s *snapshots) create(ctx context.Context, req *tarnv1.CreateSnapshotReques
 		}
 		if !share.GetSnapshotSupport() {
 			return nil, gate.Refused("share_id", "the share has no snapshot_support; an operator can give it that: tarn share set %s --spec snapshot_support=true", share.GetId())
+		}
+		if asked.GetFromHistory() {
+			if err := planKeeping(asked, past); err != nil {
+				return nil, err
+			}
 		}
 		ids := map[string]string{}
 		for _, r := range v.ReplicasOfShare(share.GetId()) {

@@ -20,6 +20,7 @@ func (c *core) printServed(v *raftfsm.View, who gate.Caller, stored *tarnv1.Shar
 // printShareAlone is for answers about one share: it also says who may write it.
 func (c *core) printShareAlone(v *raftfsm.View, who gate.Caller, stored *tarnv1.Share) *tarnv1.Share {
 	out := c.printServed(v, who, stored)
+	out.Histories = c.histories(v, who, stored)
 	if stored.GetFencing() == nil {
 		return out
 	}

@@ -92,7 +92,7 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		ReplicationType:  f.share.GetReplicationType(),
 		Established:      r.GetLaunchedAt() != nil,
 		Encrypted:        schedule.Encrypted(f.share.GetExtraSpecs()),
-		Keep:             schedule.Keep(f.share.GetExtraSpecs()),
+		Keep:             schedule.Keep(f.share, r),
 		ManagedFrom:      r.GetManagedFrom(),
 		NoQuota:          schedule.NoQuota(f.share.GetExtraSpecs()),
 	}
@@ -159,7 +159,10 @@ func (f *facts) wanted(r *tarnv1.Replica) (keep, remove []*tarnv1.WantedSnapshot
 		if !f.holds(r.GetId(), s.GetId()) {
 			continue
 		}
-		w := &tarnv1.WantedSnapshot{SnapshotId: s.GetId(), Guid: s.GetGuid(), ManagedFrom: s.GetManagedFrom(), Release: s.GetUnmanaging()}
+		w := &tarnv1.WantedSnapshot{
+			SnapshotId: s.GetId(), Guid: s.GetGuid(), ManagedFrom: s.GetManagedFrom(),
+			Release: s.GetUnmanaging() || s.GetDeleting() && s.GetFromHistory(),
+		}
 		if s.GetDeleting() {
 			remove = append(remove, w)
 		} else {
@@ -232,7 +235,10 @@ func (f *facts) peers(r *tarnv1.Replica) []*tarnv1.Peer {
 		if p.GetId() != r.GetId() && p.GetStatus() != tarnv1.Status_STATUS_DELETING && !raftfsm.Unmanaging(p.GetStatus()) {
 			peer := &tarnv1.Peer{ReplicaId: p.GetId(), HostId: p.GetHostId()}
 			if owner && p.GetShareId() == r.GetShareId() {
-				peer.ResyncGeneration = p.GetResyncGeneration()
+				peer.ResyncGeneration, peer.Keep, peer.HeadGuid = p.GetResyncGeneration(), schedule.Keep(f.share, p), p.GetHeadGuid()
+				if p.GetNoHistory() {
+					peer.HistorySince = p.GetCreatedAt()
+				}
 			}
 			peers = append(peers, peer)
 		}

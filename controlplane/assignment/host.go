@@ -116,7 +116,7 @@ func ruleOrder(a, b *tarnv1.AccessRule) int { return cmp.Compare(a.GetId(), b.Ge
 // it has served. Its status is no guide: what failed, or was reset by hand, still has to
 // start from the snapshot, and must not become an empty share.
 func isBeingCloned(share *tarnv1.Share, r *tarnv1.Replica) bool {
-	return share.GetSnapshotId() != "" && share.GetFencing().GetOwnerReplicaId() == r.GetId() && r.GetLaunchedAt() == nil &&
+	return raftfsm.Cloned(share) && share.GetFencing().GetOwnerReplicaId() == r.GetId() && r.GetLaunchedAt() == nil &&
 		r.GetStatus() != tarnv1.Status_STATUS_DELETING && r.GetStatus() != tarnv1.Status_STATUS_ERROR_DELETING && !raftfsm.Unmanaging(r.GetStatus())
 }
 
@@ -137,6 +137,9 @@ func cloneSource(view *raftfsm.View, share *tarnv1.Share) *tarnv1.CloneSource {
 	if len(first) == 0 {
 		return nil
 	}
+	if origin := share.GetOrigin(); origin != nil {
+		return originSource(view, origin, first[0])
+	}
 	snap, ok := view.Snapshot(share.GetSnapshotId())
 	if !ok || snap.GetGuid() == 0 {
 		return &tarnv1.CloneSource{}
@@ -156,6 +159,16 @@ func cloneSource(view *raftfsm.View, share *tarnv1.Share) *tarnv1.CloneSource {
 		}
 	}
 	return newCloneSource(view, snap, chosen, false)
+}
+
+// originSource finds the replica beside clone that has a state of another share's history.
+func originSource(view *raftfsm.View, origin *tarnv1.ShareOrigin, clone *tarnv1.Replica) *tarnv1.CloneSource {
+	for _, r := range view.ReplicasOfShare(origin.GetShareId()) {
+		if samePool(r, clone) {
+			return &tarnv1.CloneSource{ShareId: origin.GetShareId(), Source: sourceOf(r, view.Host), Guid: origin.GetGuid(), SamePool: true}
+		}
+	}
+	return &tarnv1.CloneSource{ShareId: origin.GetShareId()}
 }
 
 func newCloneSource(view *raftfsm.View, snap *tarnv1.Snapshot, r *tarnv1.Replica, same bool) *tarnv1.CloneSource {

@@ -49,6 +49,7 @@ const (
 	ActForcePromote  = "share_replica:promote_forced"
 	actAttest        = "share_replica:attest_host_is_down"
 	actCostlySpecs   = "share:set_costly_specs"
+	actSetKeep       = "share_replica:set_keep"
 	actApplyType     = "share_type:apply"
 	actLock          = "resource_lock:create"
 )
@@ -160,6 +161,7 @@ func shareRows() []row {
 		{act("share:list", byAll), tarnv1connect.ShareServiceListSharesProcedure, 0},
 		{act("share:list_export_locations", byAll), tarnv1connect.ShareServiceListShareExportLocationsProcedure, 0},
 		{act("share:show_retention", byAll), tarnv1connect.ShareServiceGetShareRetentionProcedure, 0},
+		{act("share:show_history", byAll), tarnv1connect.ShareServiceGetShareHistoryProcedure, 0},
 		{act("share:create", byMembers), tarnv1connect.ShareServiceCreateShareProcedure, 0},
 		{act("share:update", byMembers), tarnv1connect.ShareServiceUpdateShareProcedure, 0},
 		{act("share:set_extra_specs", byMembers), tarnv1connect.ShareServiceSetShareSpecsProcedure, 0},
@@ -182,6 +184,7 @@ func shareRows() []row {
 		{act("share_replica:cancel_promotion", byMembers), tarnv1connect.ReplicaServiceCancelPromotionProcedure, 0},
 		{act("share_replica:set_metadata", byMembers), tarnv1connect.ReplicaServiceSetReplicaMetadataProcedure, 0},
 		{act("share_replica:unset_metadata", byMembers), tarnv1connect.ReplicaServiceUnsetReplicaMetadataProcedure, 0},
+		{act(actSetKeep, byOperator), tarnv1connect.ReplicaServiceSetReplicaKeepProcedure, 0},
 		{act("share_replica:resync", byOperator), tarnv1connect.ReplicaServiceResyncReplicaProcedure, 0},
 		{act("share_replica:reset_status", byOperator), tarnv1connect.ReplicaServiceResetReplicaStatusProcedure, 0},
 		{act("share_replica:reset_replica_state", byOperator), tarnv1connect.ReplicaServiceResetReplicaStateProcedure, 0},
@@ -262,6 +265,7 @@ func ways(msg any) []use {
 	add(used(msg, func(m interface{ GetAttestHostIsDown() bool }) bool { return m.GetAttestHostIsDown() }), "attest_host_is_down", actAttest)
 	add(used(msg, func(m interface{ GetForce() bool }) bool { return m.GetForce() }), "force", forceAction(msg))
 	add(used(msg, func(m *tarnv1.AllowAccessRequest) bool { return len(m.GetLocks()) > 0 }), "locks", actLock)
+	add(used(msg, func(m *tarnv1.CreateReplicaRequest) bool { return m.GetKeep() != "" }), "keep", actSetKeep)
 	add(publishes(msg), "is_public", actPublish)
 	add(used(msg, func(m interface{ GetFollowType() bool }) bool { return m.GetFollowType() }), "follow_type", actApplyType)
 	// A soft deletion ends in all three, and a policy.yaml may be older than its own action.

@@ -2,11 +2,13 @@ package gate
 
 import (
 	"errors"
-	"tarn/controlplane/schedule"
-	tarnv1 "tarn/proto/tarn/v1"
 	"time"
 
+	"tarn/controlplane/schedule"
+	tarnv1 "tarn/proto/tarn/v1"
+
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
 // How long a caller may want to wait for a host's answer.
@@ -32,10 +34,17 @@ func KeepOf(text string) (*tarnv1.KeepPolicy, error) {
 func addInquiryRules(r rules) {
 	on(r, func(c *checker, m *tarnv1.GetShareRetentionRequest) {
 		c.id("id", m.GetId())
-		if _, err := KeepOf(m.GetKeep()); err != nil {
-			c.fail("keep", "%s", ruleOf(err))
-		}
+		c.keep(m.GetKeep())
 		c.patience(m.GetMaxWait())
+	})
+	on(r, func(c *checker, m *tarnv1.GetShareHistoryRequest) {
+		c.id("id", m.GetId())
+		c.moment(m.GetAt())
+		c.patience(m.GetMaxWait())
+	})
+	on(r, func(c *checker, m *tarnv1.SetReplicaKeepRequest) {
+		c.id("id", m.GetId())
+		c.keep(m.GetKeep())
 	})
 	on(r, func(c *checker, m *tarnv1.ListDivergentCopiesRequest) {
 		c.optionalID("share_id", m.GetShareId())
@@ -55,6 +64,46 @@ func addInquiryRules(r rules) {
 		c.copy(m.GetGuid(), m.GetHostId())
 		c.required("reason", m.GetReason())
 	})
+}
+
+// maxKeep bounds the text of a retention policy, as that of an extra spec is bounded.
+const maxKeep = 255
+
+func (c *checker) keep(text string) {
+	if len(text) > maxKeep {
+		c.fail("keep", "has %d bytes, at most %d are allowed", len(text), maxKeep)
+	} else if _, err := KeepOf(text); err != nil {
+		c.fail("keep", "%s", ruleOf(err))
+	}
+}
+
+// moment checks the optional field at.
+func (c *checker) moment(at *timestamppb.Timestamp) {
+	if at != nil && !at.IsValid() {
+		c.fail("at", "is not a time between the years 1 and 9999")
+	}
+}
+
+// origin checks the fields that make a share a clone of a state.
+func (c *checker) origin(m *tarnv1.CreateShareRequest) {
+	c.optionalID("from_share_id", m.GetFromShareId())
+	c.moment(m.GetAt())
+	switch from := m.GetFromShareId() != ""; {
+	case from != (m.GetAt() != nil):
+		c.fail("at", "goes together with from_share_id: give both or neither")
+	case from && m.GetSnapshotId() != "":
+		c.fail("snapshot_id", "cannot be given with from_share_id")
+	}
+}
+
+func (c *checker) revertTarget(m *tarnv1.RevertShareRequest) {
+	c.moment(m.GetAt())
+	switch {
+	case m.GetAt() == nil:
+		c.id("snapshot_id", m.GetSnapshotId())
+	case m.GetSnapshotId() != "":
+		c.fail("snapshot_id", "cannot be given with at")
+	}
 }
 
 // copy checks what names a divergent copy.

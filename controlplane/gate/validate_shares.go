@@ -20,7 +20,10 @@ func addShareRules(r rules) {
 	on(r, func(c *checker, m *tarnv1.CreateShareRequest) {
 		c.optionalID("id", m.GetId())
 		c.optionalName("name", m.GetName())
-		c.sizeGiB("size_gib", m.GetSizeGib())
+		if m.GetSizeGib() != 0 || m.GetFromShareId() == "" {
+			c.sizeGiB("size_gib", m.GetSizeGib())
+		}
+		c.origin(m)
 		c.shareProto("share_proto", m.GetShareProto())
 		c.optionalID("snapshot_id", m.GetSnapshotId())
 		c.metadata(m.GetMetadata())
@@ -47,7 +50,7 @@ func addShareRules(r rules) {
 	on(r, func(c *checker, m *tarnv1.SoftDeleteShareRequest) { c.id("id", m.GetId()) })
 	on(r, func(c *checker, m *tarnv1.RevertShareRequest) {
 		c.id("id", m.GetId())
-		c.id("snapshot_id", m.GetSnapshotId())
+		c.revertTarget(m)
 	})
 	on(r, func(c *checker, m *tarnv1.ResizeShareRequest) {
 		c.id("id", m.GetId())
@@ -141,6 +144,7 @@ func addReplicaRules(r rules) {
 		c.id("share_id", m.GetShareId())
 		c.metadata(m.GetMetadata())
 		c.optionalName("only_host", m.GetOnlyHost())
+		c.keep(m.GetKeep())
 		if m.GetFromDataset() != "" {
 			c.dataset("from_dataset", m.GetFromDataset())
 			if m.GetOnlyHost() == "" {

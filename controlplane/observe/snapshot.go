@@ -169,6 +169,9 @@ func (r *ReplicaSeen) Observation(now time.Time) *tarnv1.ReplicaObservation {
 		Mountpoint:    r.Report.GetMountpoint(),
 		KeyState:      r.Report.GetKeyState(),
 		KeyFile:       r.Report.GetKeyFile(),
+		History:       r.Report.GetHistory(),
+
+		DifferingProperties: r.Report.GetDifferingProperties(),
 	}
 	if r.current() && r.Report.GetObservedRole() != tarnv1.Role_ROLE_ACTIVE {
 		o.Lag = durationpb.New(r.lag + max(0, now.Sub(r.lagAt)))

@@ -109,6 +109,14 @@ func (r *round) drainPlan(shareID string) []schedule.DrainStep {
 	}
 	steps := schedule.PlanDrain(plan)
 	for i := range steps {
+		if steps[i].Action == schedule.DrainDelete {
+			rep, _ := r.view.Replica(steps[i].ReplicaID)
+			if since, sole := r.soleHistory(rep); sole {
+				steps[i] = schedule.DrainStep{Leaving: steps[i].Leaving, Reason: fmt.Sprintf(
+					"share %s (%s) waits: only replica %s has its history back to %s; `tarn replica delete %[3]s` gives that up, `tarn replica unmanage %[3]s` keeps it as a dataset",
+					share.GetName(), shareID, rep.GetId(), stamp(since))}
+			}
+		}
 		if steps[i].Action == schedule.DrainPromote && share.GetResizeStatus() == tarnv1.Status_STATUS_REVERTING {
 			steps[i] = schedule.DrainStep{Leaving: steps[i].Leaving, Reason: fmt.Sprintf("share %s (%s) waits for the end of its revert", share.GetName(), shareID)}
 		}
@@ -162,10 +170,11 @@ func (r *round) replace(shareID, leaving string) {
 		return
 	}
 	share, _ := r.view.Share(shareID)
+	old, _ := r.view.Replica(leaving)
 	rep := &tarnv1.Replica{
 		Id: r.ids(), ShareId: shareID, ProjectId: share.GetProjectId(), Status: tarnv1.Status_STATUS_CREATING,
 		ReplicaState: tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC, AvailabilityZone: place.Zone,
-		Host: place.FullName, HostId: place.HostID, Pool: place.Pool, CreatedAt: timestamppb.New(r.now),
+		Host: place.FullName, HostId: place.HostID, Pool: place.Pool, CreatedAt: timestamppb.New(r.now), Keep: old.GetKeep(),
 		Metadata:            map[string]string{schedule.ReplacesKey: leaving},
 		CastRulesToReadonly: share.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_READABLE,
 	}

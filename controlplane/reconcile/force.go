@@ -40,7 +40,7 @@ func (r *round) prepareForced(s *shareFacts, target *tarnv1.Replica) (due bool) 
 	case r.ownerSilent(s):
 		r.takeOver(s, target)
 		return true
-	case expired, r.stuck(target, p):
+	case expired, r.stuck(target, p), s.rolledBack(target):
 		// The owner is heard of: it stops and sends the rest, however much that is.
 		r.begin(s)
 		return true
@@ -153,7 +153,7 @@ func (r *round) hopeless(s *shareFacts, target *tarnv1.Replica) bool {
 	}
 	host, late := owner.GetHostId(), r.timeUp(s)
 	if f.GetProof() != unproved {
-		return r.silent(host) || late && r.receivesNothing(target)
+		return r.silent(host) || late && r.receivesNothing(target) || s.rolledBack(target)
 	}
 	if !late && r.obs.Heard(host) {
 		return false

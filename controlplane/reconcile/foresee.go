@@ -127,7 +127,7 @@ func (r *round) obstacle(s *shareFacts, target *tarnv1.Replica) string {
 	case report.GetHeadGuid() == 0:
 		return "it has no data yet"
 	case schedule.Encrypted(s.GetExtraSpecs()) && !r.keyed(target):
-		return "the share is encrypted, and its key is not on the replica's host"
+		return "the share is encrypted, and its key is not on the replica's host, or does not fit"
 	}
 	return ""
 }

@@ -86,6 +86,8 @@ func Sentence(e *tarnv1.ReplicaError) string {
 		return "The storage pool has found data of the share that it cannot read. Ask the operator; other replicas may be whole."
 	case tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK:
 		return "The active replica was taken back to an earlier state. This replica still has the later one; ask the operator before the share is written again."
+	case tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PROPERTIES_DIFFER:
+		return "The replica's host cannot give it the ZFS properties of the active replica, such as those for ACLs. Ask the operator."
 	case tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_NOT_MANAGEABLE:
 		return "The dataset cannot be taken over or given back as it is. The replica's error says what to change."
 	}
@@ -115,6 +117,7 @@ func storageFault(e *tarnv1.ReplicaError) bool {
 		tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STREAM_REFUSED,
 		tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STORAGE_UNRESPONSIVE,
 		tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_KEY_UNAVAILABLE,
+		tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PROPERTIES_DIFFER,
 		tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED:
 		return true
 	}

@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -38,6 +39,8 @@ func (r *round) prepare(s *shareFacts) {
 	case r.obs.Missed(target.GetHostId()):
 		r.cancel(s, p.GetOpId(), target.GetId(), "its target's host is silent", "")
 	case r.prepareForced(s, target):
+	case s.rolledBack(target):
+		r.cancel(s, p.GetOpId(), target.GetId(), RollbackAdvice(target.GetId()), "")
 	case r.ready(s, target):
 		if r.mayStop(s) {
 			r.begin(s)
@@ -92,6 +95,8 @@ func (r *round) caughtUp(s *shareFacts, target *tarnv1.Replica) bool {
 	switch {
 	case !known || r.obs.Now.Sub(seen.At) > r.obs.ReportInterval+overdue:
 		return false // Its word was good, but it has not said it again.
+	case len(report.GetDifferingProperties()) > 0:
+		return false
 	case !report.GetReady() || host.GetState() != tarnv1.HostState_HOST_STATE_UP:
 		return false
 	case report.GetObservedEpoch() != s.fencing.GetEpoch() || report.GetObservedRole() != tarnv1.Role_ROLE_SECONDARY:
@@ -133,7 +138,9 @@ func (r *round) lacks(s *shareFacts, target *tarnv1.Replica, detail bool) string
 	seen := s.heard(target.GetId())
 	lag, known := r.obs.Lag(seen)
 	by, looked := r.openBy(s)
-	switch {
+	switch differing := s.report(target.GetId()).GetDifferingProperties(); {
+	case len(differing) > 0:
+		return "the target to get the share's " + strings.Join(differing, ", ")
 	case by != "" && r.caughtUp(s, target):
 		closed := "files of the share to be closed on the host of the active replica"
 		if detail {

@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -41,7 +42,9 @@ func (r *round) planned(s *shareFacts) {
 		r.giveBack(s, "the active replica could not stop, as files of the share are open on its host"+opened+r.heldOpen(s), adviceOnOpen)
 	case !r.arrived(s) && r.forceInstead(s):
 	case stopped:
-		switch {
+		switch differing := s.report(f.GetTargetReplicaId()).GetDifferingProperties(); {
+		case r.arrived(s) && f.GetConsent() == nil && r.revocable(s) && len(differing) > 0:
+			r.giveBack(s, "its target cannot be given the share's "+strings.Join(differing, ", "), adviceOnStill)
 		case r.arrived(s):
 			r.activate(s, f.GetFinalGuid())
 		case r.ownerGone(s):

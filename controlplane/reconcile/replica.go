@@ -76,6 +76,7 @@ func (r *round) living(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.Replic
 	r.errors(s, rep, report, status, t)
 	r.replicaState(s, rep, report, status, t)
 	r.exports(s, rep, report, t)
+	r.tellPruning(s, rep, report.GetEarlyPruning())
 	if report.GetAppliedAccessRevision() > rep.GetAppliedAccessRevision() {
 		t.AppliedAccessRevision = proto.Uint64(report.GetAppliedAccessRevision())
 	}
@@ -185,6 +186,8 @@ func (r *round) measured(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.Repl
 	switch {
 	case fatal(report):
 		return tarnv1.ReplicaState_REPLICA_STATE_ERROR
+	case len(report.GetDifferingProperties()) > 0:
+		return outOfSync
 	case rep.GetReplicaState() == inSync && r.staysInSync(s, rep, report):
 		return inSync
 	case rep.GetReplicaState() != inSync && status == tarnv1.Status_STATUS_AVAILABLE && r.entersInSync(s, rep, report):

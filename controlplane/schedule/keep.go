@@ -1,6 +1,7 @@
 package schedule
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strconv"
@@ -14,6 +15,9 @@ import (
 
 // claimWord begins the parts of tarn:keep that name prefixes of foreign snapshots.
 const claimWord = "claim"
+
+// KeepNone is the policy that keeps the newest snapshots only.
+const KeepNone = "none"
 
 // maxKeepParts bounds the rules and claims of a policy.
 const maxKeepParts = 32
@@ -30,7 +34,7 @@ type KeepPolicy struct {
 	Claims []string
 }
 
-// KeepRule keeps the first snapshot of each interval.
+// KeepRule keeps the state at each boundary between two intervals.
 type KeepRule struct {
 	// For is the age up to which the rule applies.
 	For time.Duration
@@ -50,11 +54,11 @@ func (p KeepPolicy) Message() *tarnv1.KeepPolicy {
 	return m
 }
 
-// Keep returns the retention policy of extra specs. They were checked when they were written. If
-// they cannot be read all the same, every snapshot is kept.
-func Keep(specs map[string]string) *tarnv1.KeepPolicy {
-	text, ok := specs[specKeep]
-	if !ok {
+// Keep returns the retention policy of a replica. It was checked when it was written. If it cannot
+// be read all the same, every snapshot is kept.
+func Keep(share *tarnv1.Share, r *tarnv1.Replica) *tarnv1.KeepPolicy {
+	text := KeepText(share, r)
+	if text == "" {
 		return nil
 	}
 	p, err := ParseKeep(text)
@@ -64,8 +68,11 @@ func Keep(specs map[string]string) *tarnv1.KeepPolicy {
 	return p.Message()
 }
 
-// KeepText returns the retention policy of extra specs as it was written; "" for none.
-func KeepText(specs map[string]string) string { return specs[specKeep] }
+// KeepText returns the retention policy of a replica as it was written: its own, or else its share's.
+// With a nil replica it returns the share's.
+func KeepText(share *tarnv1.Share, r *tarnv1.Replica) string {
+	return cmp.Or(r.GetKeep(), share.GetExtraSpecs()[specKeep])
+}
 
 // ParseKeep reads a policy such as "1h:all,24h:1h,30d:1d". This one keeps all snapshots up to the
 // age of an hour, then one an hour up to a day, then one a day up to thirty days. Each interval
@@ -73,6 +80,9 @@ func KeepText(specs map[string]string) string { return specs[specKeep] }
 // applies the rules also to snapshots with such names that tarn did not make.
 func ParseKeep(s string) (KeepPolicy, error) {
 	var p KeepPolicy
+	if strings.EqualFold(strings.TrimSpace(s), KeepNone) {
+		return p, nil
+	}
 	for part := range strings.SplitSeq(s, ",") {
 		part = strings.TrimSpace(part)
 		if len(p.Rules)+len(p.Claims) == maxKeepParts {
@@ -100,21 +110,16 @@ func ParseKeep(s string) (KeepPolicy, error) {
 	return p, nil
 }
 
-func parseRule(part string) (KeepRule, error) {
-	bad := fmt.Errorf("must be a list of AGE:DISTANCE such as 1h:all,24h:1h,30d:1d; %q is not", part)
-	span, every, ok := strings.Cut(part, ":")
-	if !ok {
-		return KeepRule{}, bad
+func parseRule(part string) (rule KeepRule, err error) {
+	if strings.Contains(part, "M") {
+		return rule, fmt.Errorf("has M in %q, which may mean minutes or months; write m for minutes, and 30d for a month", part)
 	}
-	var rule KeepRule
-	var err error
-	if rule.For, err = parseAge(span); err != nil {
-		return KeepRule{}, bad
+	span, every, ok := strings.Cut(strings.ToLower(strings.ReplaceAll(part, " ", "")), ":")
+	if rule.For, err = parseAge(span); err == nil && every != "all" {
+		rule.Every, err = parseAge(every)
 	}
-	if every != "all" {
-		if rule.Every, err = parseAge(every); err != nil {
-			return KeepRule{}, bad
-		}
+	if !ok || err != nil {
+		return KeepRule{}, fmt.Errorf("must be a list of AGE:DISTANCE such as 1h:all,24h:1h,30d:1d, in the units s, m, h and d; %q is not", part)
 	}
 	return rule, nil
 }

@@ -4,19 +4,40 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	tarnv1 "tarn/proto/tarn/v1"
 )
 
+func keepOf(specs map[string]string) *tarnv1.KeepPolicy {
+	return Keep(&tarnv1.Share{ExtraSpecs: specs}, nil)
+}
+
+func TestReplicaHasItsOwnPolicy(t *testing.T) {
+	share := &tarnv1.Share{ExtraSpecs: map[string]string{specKeep: "1h:all"}}
+	for own, rules := range map[string]int{"": 1, "none": 0, "None": 0, "48h:1h,90d:1d,1825d:30d": 3} {
+		if got := Keep(share, &tarnv1.Replica{Keep: own}); len(got.GetRules()) != rules {
+			t.Errorf("%q gives %v", own, got)
+		}
+	}
+	if p, err := ParseKeep(" 1H : All, 2D:1h"); err != nil || len(p.Rules) != 2 {
+		t.Errorf("letter case and spaces: %v, %v", p, err)
+	}
+	if _, err := ParseKeep("12M:1d"); err == nil || !strings.Contains(err.Error(), "minutes or months") {
+		t.Errorf("12M: %v", err)
+	}
+}
+
 func TestKeepReachesAgents(t *testing.T) {
-	if Keep(map[string]string{"tarn:rpo": "1s"}) != nil {
+	if keepOf(map[string]string{"tarn:rpo": "1s"}) != nil {
 		t.Error("a type without tarn:keep has a policy")
 	}
-	got := Keep(map[string]string{specKeep: "1h:all, 24h:1h,claim:autosnap_"})
+	got := keepOf(map[string]string{specKeep: "1h:all, 24h:1h,claim:autosnap_"})
 	if len(got.GetRules()) != 2 || got.GetRules()[0].GetUpTo().AsDuration() != time.Hour || got.GetRules()[0].GetEvery().AsDuration() != 0 ||
 		got.GetRules()[1].GetEvery().AsDuration() != time.Hour || len(got.GetClaims()) != 1 {
 		t.Errorf("policy %v", got)
 	}
 	// A share may carry what an older version took: nothing goes then.
-	if got := Keep(map[string]string{specKeep: "24h:1h,30d:90m"}); got.GetRules()[0].GetEvery().AsDuration() != 0 || got.GetRules()[0].GetUpTo().AsDuration() != longestAge {
+	if got := keepOf(map[string]string{specKeep: "24h:1h,30d:90m"}); got.GetRules()[0].GetEvery().AsDuration() != 0 || got.GetRules()[0].GetUpTo().AsDuration() != longestAge {
 		t.Errorf("unreadable policy became %v", got)
 	}
 }

@@ -304,6 +304,9 @@ type nobody struct{}
 func (nobody) Pull(context.Context, stream.Request) (*stream.Pull, error) {
 	return nil, stream.ErrNothing
 }
+func (nobody) Properties(context.Context, stream.Request) (stream.Properties, error) {
+	return stream.Properties{}, errors.New("there is no source")
+}
 func (nobody) Follow(*tarnv1.Source, func()) *stream.Following { return nil }
 func (nobody) Held(string, string, uint64) bool                { return false }
 func (nobody) Changed() <-chan struct{}                        { return nil }

@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
 
 	"tarn/controlplane/client"
+	"tarn/controlplane/schedule"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -72,7 +74,7 @@ func (c *hostReplace) moveAll(ctx context.Context, a *app, old, by *tarnv1.Host,
 	}
 	next := make([]*tarnv1.Replica, len(leaving))
 	for i, r := range leaving {
-		if next[i], err = a.replicaOn(ctx, &tarnv1.CreateReplicaRequest{ShareId: r.GetShareId()}, by); err != nil {
+		if next[i], err = a.replicaOn(ctx, &tarnv1.CreateReplicaRequest{ShareId: r.GetShareId(), Keep: r.GetKeep()}, by); err != nil {
 			return fmt.Errorf("share %s: %w", r.GetShareId(), err)
 		}
 	}
@@ -99,12 +101,23 @@ func (c *hostReplace) move(ctx context.Context, a *app, old, next *tarnv1.Replic
 			return err
 		}
 	}
-	if old.GetManagedFrom() != "" && !lost {
-		return fail(exitRefused, "replica %s was the dataset %s, and may have older snapshots that no other replica has", old.GetId(), old.GetManagedFrom()).
+	if why := olderSnapshots(old); why != "" && !lost {
+		return fail(exitRefused, "replica %s %s, and may have older snapshots that no other replica has", old.GetId(), why).
 			next("`tarn replica unmanage %s --wait` keeps them, `tarn replica delete %[1]s --wait` destroys them; then repeat the command", old.GetId())
 	}
 	_, err := a.api.Replicas.DeleteReplica(ctx, &tarnv1.DeleteReplicaRequest{Id: old.GetId(), Force: lost})
 	return err
+}
+
+// olderSnapshots says why a replica may have snapshots that its successor was not sent; "" if it has none.
+func olderSnapshots(r *tarnv1.Replica) string {
+	switch {
+	case r.GetManagedFrom() != "":
+		return "was the dataset " + r.GetManagedFrom()
+	case r.GetKeep() != "" && !strings.EqualFold(r.GetKeep(), schedule.KeepNone) && r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_ACTIVE:
+		return "keeps " + r.GetKeep()
+	}
+	return ""
 }
 
 func (a *app) awaitEmpty(ctx context.Context, h *tarnv1.Host, timeout time.Duration) error {

@@ -16,7 +16,7 @@ type replicaCmd struct {
 	Promote           replicaPromote        `cmd:"" help:"Make a replica the active one."`
 	CancelPromotion   replicaCancel         `cmd:"" help:"Give writes back to the old active replica of a share."`
 	Resync            replicaResync         `cmd:"" help:"Bring everything that is written now, and compare all; operators only."`
-	Set               replicaSet            `cmd:"" help:"Set metadata."`
+	Set               replicaSet            `cmd:"" help:"Set metadata, or a retention policy of its own."`
 	Unset             replicaUnset          `cmd:"" help:"Remove metadata."`
 	ResetState        replicaResetState     `cmd:"" help:"Set the status by hand; operators only."`
 	ResetReplicaState replicaResetReplState `cmd:"" help:"Set the replica state by hand; operators only."`
@@ -52,6 +52,8 @@ var replicaView = view[*tarnv1.Replica]{
 		{"Transfer", func(r *tarnv1.Replica) string { return transferText(r.GetObserved().GetTransfer()) }},
 		{"Used", func(r *tarnv1.Replica) string { return bytesText(r.GetObserved().GetUsedBytes()) }},
 		{"Head", headText},
+		{"Own policy", (*tarnv1.Replica).GetKeep},
+		{"History", func(r *tarnv1.Replica) string { return extentText(r.GetObserved().GetHistory()) }},
 		{"Key", func(r *tarnv1.Replica) string { return keyText(r.GetObserved()) }},
 		{"Mountpoint", func(r *tarnv1.Replica) string { return r.GetObserved().GetMountpoint() }},
 		{"Export locations", func(r *tarnv1.Replica) string { return locationsText(r.GetExportLocations()) }},
@@ -71,7 +73,7 @@ func keyText(o *tarnv1.ReplicaObservation) string {
 	case tarnv1.KeyState_KEY_STATE_AVAILABLE:
 		return "on the host"
 	case tarnv1.KeyState_KEY_STATE_MISSING:
-		return strings.TrimSpace("not on the host: copy it there to promote " + o.GetKeyFile())
+		return strings.TrimSpace("not on the host, or it does not fit: copy it there to promote " + o.GetKeyFile())
 	}
 	return ""
 }
@@ -150,6 +152,8 @@ type replicaCreate struct {
 	Property         []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata; repeatable."`
 	OnlyHost         string   `help:"Exactly this host@backend#pool; operators only."`
 	FromDataset      string   `help:"Go on with this dataset there, replicated before tarn; operators only." placeholder:"DATASET"`
+	Keep             string   `help:"Retention policy of this replica, in place of the share's; operators only." placeholder:"POLICY"`
+	NoHistory        bool     `help:"Send the present files and users' snapshots only, without the share's history."`
 	DryRun           bool     `help:"With --from-dataset: ask both hosts what would happen; nothing is changed."`
 	maxWaitFlags
 	ID string `name:"id" key:"" help:"Idempotency key, a UUID; minted if left out."`
@@ -169,7 +173,7 @@ func (c *replicaCreate) Run(ctx context.Context, a *app, api *client.Client) err
 	}
 	r, err := api.Replicas.CreateReplica(ctx, &tarnv1.CreateReplicaRequest{
 		Id: c.ID, ShareId: shareID, AvailabilityZone: c.AvailabilityZone, OnlyHost: c.OnlyHost, Metadata: metadata,
-		FromDataset: c.FromDataset,
+		FromDataset: c.FromDataset, Keep: c.Keep, NoHistory: c.NoHistory,
 	})
 	if err != nil {
 		return err

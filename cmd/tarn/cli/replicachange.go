@@ -254,9 +254,19 @@ func (c *replicaResync) Run(ctx context.Context, a *app, api *client.Client) err
 }
 
 type replicaSet struct {
+	yesFlag
 	Replica  string   `arg:"" help:"Id, SHARE/ZONE or SHARE/HOST."`
-	Property []string `aliases:"metadata" sep:"none" required:"" placeholder:"KEY=VALUE" help:"Metadata; repeatable."`
+	Property []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata; repeatable."`
 	Replace  bool     `help:"Replace all metadata instead of adding."`
+	Keep     string   `help:"Retention policy such as 48h:1h,90d:1d; none for no history; share for the share's policy. Operators only." placeholder:"POLICY"`
+}
+
+// Validate is called by the parser.
+func (c *replicaSet) Validate() error {
+	if len(c.Property) == 0 && c.Keep == "" {
+		return errors.New("missing flags: --property=KEY=VALUE or --keep=POLICY")
+	}
+	return nil
 }
 
 func (c *replicaSet) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -264,11 +274,13 @@ func (c *replicaSet) Run(ctx context.Context, a *app, api *client.Client) error 
 	if err != nil {
 		return err
 	}
-	id, err := a.replicaID(ctx, c.Replica)
-	if err != nil {
-		return err
+	r, err := a.replica(ctx, c.Replica)
+	if err == nil && c.Keep != "" {
+		r, err = a.setKeep(ctx, r, c.Keep, c.Yes)
 	}
-	r, err := api.Replicas.SetReplicaMetadata(ctx, &tarnv1.SetMetadataRequest{Id: id, Metadata: metadata, Replace: c.Replace})
+	if err == nil && len(metadata) > 0 {
+		r, err = api.Replicas.SetReplicaMetadata(ctx, &tarnv1.SetMetadataRequest{Id: r.GetId(), Metadata: metadata, Replace: c.Replace})
+	}
 	return replicaView.answer(a, r, err)
 }
 

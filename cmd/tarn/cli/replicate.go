@@ -18,20 +18,24 @@ import (
 	"tarn/agent"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane/client"
+	"tarn/controlplane/schedule"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 type replicateCmd struct {
 	yesFlag
-	Dataset string        `arg:"" help:"Full name, as pool/dataset."`
-	To      string        `required:"" help:"Host that keeps the copy." placeholder:"HOST"`
-	From    string        `help:"Host that has the dataset; this machine, or the only other host, if left out." placeholder:"HOST"`
-	Allow   []string      `help:"Address or prefix of NFS clients that may write; repeatable." placeholder:"PREFIX"`
-	Copy    string        `help:"The copy that is there already, or none; found by its snapshots if left out." placeholder:"DATASET"`
-	Name    string        `help:"Name of the share; the dataset's last part if left out."`
-	Type    string        `help:"Share type; one with a readable copy at most a minute behind if left out."`
-	DryRun  bool          `help:"Only print what would be done."`
-	Timeout time.Duration `help:"How long to wait for the copy." default:"24h"`
+	Dataset   string        `arg:"" help:"Full name, as pool/dataset."`
+	To        string        `required:"" help:"Host that keeps the copy." placeholder:"HOST"`
+	From      string        `help:"Host that has the dataset; this machine, or the only other host, if left out." placeholder:"HOST"`
+	Allow     []string      `help:"Address or prefix of NFS clients that may write; repeatable." placeholder:"PREFIX"`
+	Copy      string        `help:"The copy that is there already, or none; found by its snapshots if left out." placeholder:"DATASET"`
+	Name      string        `help:"Name of the share; the dataset's last part if left out."`
+	Type      string        `help:"Share type; one with a readable copy at most a minute behind if left out."`
+	Keep      string        `help:"Retention policy, or none; if left out, the type's, or else 15m:all,2h:5m,48h:1h,30d:1d." placeholder:"POLICY"`
+	KeepCopy  string        `help:"Retention policy of the copy, if it differs." placeholder:"POLICY"`
+	NoHistory bool          `help:"Send the present files only, without the snapshots that the dataset has."`
+	DryRun    bool          `help:"Only print what would be done."`
+	Timeout   time.Duration `help:"How long to wait for the copy." default:"24h"`
 }
 
 // The share types that setup and replicate make.
@@ -39,6 +43,9 @@ const (
 	replicatedType = "replicated"
 	unlimitedType  = "replicated-no-quota"
 )
+
+// defaultKeep is the retention policy of a share that replicate makes.
+const defaultKeep = "15m:all,2h:5m,48h:1h,30d:1d"
 
 // ensureType makes one of those types unless it exists.
 func (a *app) ensureType(ctx context.Context, name string) (*tarnv1.ShareType, error) {
@@ -93,7 +100,7 @@ func (c *replicateCmd) check() error {
 			return usage("--allow %s is neither an address nor a prefix such as 192.0.2.0/24", to)
 		}
 	}
-	return nil
+	return cmp.Or(checkKeep("--keep", c.Keep), checkKeep("--keep-copy", c.KeepCopy))
 }
 
 func (c *replicateCmd) hosts(ctx context.Context, api *client.Client) (from, to *tarnv1.Host, err error) {
@@ -143,7 +150,12 @@ func (c *replicateCmd) manage(ctx context.Context, a *app, from, to *tarnv1.Host
 		req.ShareType = unlimitedType
 	}
 	c.Copy = cmp.Or(c.Copy, p.GetCopy().GetDataset())
-	if c.tell(a.stderr, req, p); c.DryRun {
+	var specs map[string]string
+	if t, err := a.shareType(ctx, req.GetShareType()); err == nil { // replicate makes its own types later
+		specs = t.GetExtraSpecs()
+	}
+	c.tell(a.stderr, req, p)
+	if c.tellHistory(a.stderr, c.policy(specs), int(p.GetFinding().GetSnapshots())); c.DryRun {
 		return "", nil
 	}
 	err = a.confirm(ctx, c.Yes, "Stop what replicates it now, such as the cron job of syncoid.")
@@ -216,14 +228,66 @@ func (c *replicateCmd) tell(w io.Writer, req *tarnv1.ManageShareRequest, p *tarn
 	if c.Type == "" {
 		fmt.Fprintf(w, "  their root becomes nobody; `tarn share set %s --squash none` changes that\n", req.GetName())
 	}
-	if acl := found.GetAclType(); acl != "" && p.GetCopy().GetAclType() == "" {
-		fmt.Fprintf(w, "  its ACLs hold on the copy only after `zfs set acltype=%s POOL/tarn` on %s\n", acl, c.To)
+	if names := found.GetSuspendedProperties(); len(names) > 0 {
+		fmt.Fprintf(w, "  it loses %s until `tarn share unmanage` gives it back\n", strings.Join(names, " and "))
 	}
-	if c.copyDataset() == "" {
-		fmt.Fprintf(w, "  all its files are sent to %s, without the snapshots that it has now\n", c.To)
-	} else {
+}
+
+// policy is the retention policy of a new share whose type has these extra specs.
+func (c *replicateCmd) policy(specs map[string]string) string {
+	return cmp.Or(c.Keep, specs["tarn:keep"], defaultKeep)
+}
+
+func (c *replicateCmd) tellHistory(w io.Writer, policy string, snapshots int) {
+	copied := cmp.Or(c.KeepCopy, policy)
+	fmt.Fprintf(w, "  it keeps %s\n", policyText(policy))
+	if c.KeepCopy != "" {
+		fmt.Fprintf(w, "  its copy keeps %s\n", policyText(copied))
+	}
+	switch {
+	case c.copyDataset() != "":
 		fmt.Fprintf(w, "  %s on %s becomes its copy, and is sent only what it lacks\n", c.Copy, c.To)
+	case snapshots == 0:
+		fmt.Fprintf(w, "  all its files are sent to %s\n", c.To)
+	case c.NoHistory || strings.EqualFold(copied, schedule.KeepNone):
+		fmt.Fprintf(w, "  all its files are sent to %s, without the snapshots that it has now\n", c.To)
+	default:
+		fmt.Fprintf(w, "  all its files are sent to %s, with those of its snapshots that the policy keeps\n", c.To)
 	}
+}
+
+// policyText puts a retention policy into words.
+func policyText(policy string) string {
+	var rules []string
+	for rule := range strings.SplitSeq(strings.ReplaceAll(policy, " ", ""), ",") {
+		switch age, every, ok := strings.Cut(strings.ToLower(rule), ":"); {
+		case !ok:
+			return "no history"
+		case every == "all":
+			rules = append(rules, "every state for "+age)
+		case age != "claim":
+			rules = append(rules, "one per "+every+" for "+age)
+		}
+	}
+	return "the history " + policy + " (" + strings.Join(rules, ", ") + ")"
+}
+
+// keepHistory gives the share its retention policy, and allows reverts. A share that has its copy
+// already changes only as --keep says.
+func (c *replicateCmd) keepHistory(ctx context.Context, a *app, s *tarnv1.Share) error {
+	req := &tarnv1.SetShareSpecsRequest{Id: s.GetId(), ExtraSpecs: map[string]string{}}
+	fresh := !s.GetHasReplicas() && !slices.Contains(s.GetOwnSpecKeys(), "revert_to_snapshot_support")
+	switch policy := c.policy(s.GetExtraSpecs()); {
+	case c.Keep == "" && !fresh:
+		return nil
+	case strings.EqualFold(policy, schedule.KeepNone):
+		req.UnsetKeys = []string{"tarn:keep"}
+	case policy != s.GetExtraSpecs()["tarn:keep"]:
+		req.ExtraSpecs["tarn:keep"] = policy
+	}
+	req.ExtraSpecs["revert_to_snapshot_support"] = "true"
+	_, err := a.api.Shares.SetShareSpecs(ctx, req)
+	return err
 }
 
 func (c *replicateCmd) copyDataset() string {
@@ -236,10 +300,14 @@ func (c *replicateCmd) copyDataset() string {
 // serve waits until the dataset is a share, and lets its clients in.
 func (c *replicateCmd) serve(ctx context.Context, a *app, id string) error {
 	flags := waitFlags{Timeout: c.Timeout}
-	if _, err := a.awaitManaged(ctx, flags, &tarnv1.Share{Id: id, Name: cmp.Or(c.Name, path.Base(c.Dataset))}); err != nil {
+	s, err := a.awaitManaged(ctx, flags, &tarnv1.Share{Id: id, Name: cmp.Or(c.Name, path.Base(c.Dataset))})
+	if err != nil {
 		again := "the same command with --copy " + cmp.Or(c.Copy, "none") + " lets clients in and makes the copy; `tarn share unmanage " + id + "` gives up"
 		a.goesOn("the host takes the dataset over all the same", again)
 		return fail(exitCode(err), "%w", err).next("when the cause is gone, %s", again)
+	}
+	if err := c.keepHistory(ctx, a, s); err != nil {
+		return fmt.Errorf("the dataset is a share, and keeps no history yet: %w", err)
 	}
 	for _, to := range c.Allow {
 		rule, err := a.api.AccessRules.AllowAccess(ctx, &tarnv1.AllowAccessRequest{ShareId: id, AccessType: "ip", AccessTo: to, AccessLevel: tarnv1.AccessLevel_ACCESS_LEVEL_RW})
@@ -254,9 +322,14 @@ func (c *replicateCmd) serve(ctx context.Context, a *app, id string) error {
 }
 
 func (c *replicateCmd) copy(ctx context.Context, a *app, id string, to *tarnv1.Host) error {
-	r, err := a.replicaOn(ctx, &tarnv1.CreateReplicaRequest{ShareId: id, FromDataset: c.copyDataset()}, to)
+	r, err := a.replicaOn(ctx, &tarnv1.CreateReplicaRequest{ShareId: id, FromDataset: c.copyDataset(), Keep: c.KeepCopy, NoHistory: c.NoHistory}, to)
 	if err != nil {
 		return fmt.Errorf("the share is served, and has no copy yet: %w", err)
+	}
+	if c.KeepCopy != "" && r.GetKeep() != c.KeepCopy {
+		if _, err := a.setKeep(ctx, r, c.KeepCopy, c.Yes); err != nil {
+			return err
+		}
 	}
 	a.goesOn("the copy is made all the same", "the same command goes on waiting")
 	_, err = a.awaitInSync(ctx, waitFlags{Timeout: c.Timeout}, r.GetId())

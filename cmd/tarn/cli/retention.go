@@ -14,13 +14,13 @@ import (
 type shareRetention struct {
 	Share  string  `arg:"" help:"Name or id."`
 	DryRun bool    `help:"List every snapshot: what retention would remove now, and why the others stay."`
-	Keep   *string `help:"With --dry-run: try this policy, as in tarn:keep, instead of the share's; '' keeps the newest only." placeholder:"POLICY"`
+	Keep   *string `help:"With --dry-run: try this policy, as in tarn:keep, instead of each replica's; none keeps the newest only." placeholder:"POLICY"`
 	maxWaitFlags
 }
 
 func (c *shareRetention) Run(ctx context.Context, a *app, api *client.Client) error {
 	if c.Keep != nil && !c.DryRun {
-		return usage("--keep needs --dry-run: a share's policy is the extra spec tarn:keep of its type")
+		return usage("--keep needs --dry-run").next("`tarn share set %s --keep POLICY` changes the policy", c.Share)
 	}
 	id, err := a.shareID(ctx, c.Share)
 	if err != nil {
@@ -45,6 +45,11 @@ func (c *shareRetention) print(a *app, found *tarnv1.ShareRetention) error {
 	}
 	policy := cmp.Or(found.GetKeep(), "none: only the newest replication snapshots stay")
 	fmt.Fprintf(a.stdout, "policy: %s\n", policy)
+	for _, r := range found.GetReplicas() {
+		if r.GetKeep() != "" {
+			fmt.Fprintf(a.stdout, "policy on %s: %s\n", placeText(r), r.GetKeep())
+		}
+	}
 	return retentionView.printList(a, a.stdout, found.GetReplicas())
 }
 

@@ -12,25 +12,32 @@ type shareRevert struct {
 	waitFlags
 	yesFlag
 	Share    string `arg:"" help:"Name or id."`
-	Snapshot string `arg:"" help:"Name or id of its latest snapshot."`
+	Snapshot string `arg:"" optional:"" help:"Name or id of its latest snapshot."`
+	To       moment `help:"Go back to the state of this time instead: RFC 3339, '2026-12-26 14:00' in local time, or '3h ago'." placeholder:"TIME"`
 }
 
 func (c *shareRevert) Run(ctx context.Context, a *app, api *client.Client) error {
+	if (c.Snapshot == "") == (c.To.Timestamp == nil) {
+		return usage("name either a snapshot or --to TIME").next("`tarn share history %s` lists both", c.Share)
+	}
 	s, err := a.share(ctx, c.Share)
 	if err != nil {
 		return err
 	}
-	snap, err := a.snapshotOf(ctx, s.GetId(), c.Snapshot)
+	req, target, err := c.request(ctx, a, s.GetId())
 	if err != nil {
 		return err
 	}
-	err = a.confirm(ctx, c.Yes, "Share %s goes back to snapshot %s, taken %s.\nWhat was written since leaves the share, and clients have to mount it again.",
-		printable(cmp.Or(s.GetName(), s.GetId())), printable(cmp.Or(snap.GetName(), snap.GetId())), stampText(snap.GetTakenAt()))
+	err = a.confirm(ctx, c.Yes, "Share %s goes back to %s.\nWhat was written since leaves the share, and clients have to mount it again.",
+		printable(cmp.Or(s.GetName(), s.GetId())), target)
 	if err != nil {
 		return err
 	}
-	if s, err = api.Shares.RevertShare(ctx, &tarnv1.RevertShareRequest{Id: s.GetId(), SnapshotId: snap.GetId()}); err != nil {
+	if s, err = api.Shares.RevertShare(ctx, req); err != nil {
 		return err
+	}
+	if lineage := s.GetFencing().GetLineage(); len(lineage) > 0 {
+		a.tellState(c.To, lineage[len(lineage)-1].GetBaseTakenAt())
 	}
 	if c.Wait {
 		if s, err = c.await(ctx, a, s); err != nil {
@@ -38,6 +45,24 @@ func (c *shareRevert) Run(ctx context.Context, a *app, api *client.Client) error
 		}
 	}
 	return shareView.printOne(a, a.stdout, s)
+}
+
+// request also names the target, for a person who is asked.
+func (c *shareRevert) request(ctx context.Context, a *app, shareID string) (req *tarnv1.RevertShareRequest, target string, err error) {
+	req = &tarnv1.RevertShareRequest{Id: shareID, At: c.To.Timestamp}
+	if c.Snapshot != "" {
+		snap, err := a.snapshotOf(ctx, shareID, c.Snapshot)
+		req.SnapshotId = snap.GetId()
+		return req, "snapshot " + printable(cmp.Or(snap.GetName(), snap.GetId())) + ", taken " + stampText(snap.GetTakenAt()), err
+	}
+	if !a.asks(c.Yes) {
+		return req, "", nil
+	}
+	h, err := a.api.Shares.GetShareHistory(ctx, &tarnv1.GetShareHistoryRequest{Id: shareID, At: req.GetAt()})
+	for _, state := range h.GetStates() {
+		req.ExpectedGuid, target = state.GetGuid(), "its state of "+localText(state.GetTakenAt())
+	}
+	return req, target, err
 }
 
 // await waits for the end of a revert. A failover in between may have undone it.

@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 
 	"tarn/controlplane/client"
@@ -10,7 +11,7 @@ import (
 )
 
 type shareCmd struct {
-	Create          shareCreate          `cmd:"" help:"Create a share, from a snapshot too."`
+	Create          shareCreate          `cmd:"" help:"Create a share: empty, from a snapshot, or from the past of another share."`
 	List            shareList            `cmd:"" help:"List shares."`
 	Show            shareShow            `cmd:"" help:"Show one share."`
 	Extend          shareExtend          `cmd:"" help:"Make a share larger."`
@@ -19,7 +20,8 @@ type shareCmd struct {
 	Unset           shareUnset           `cmd:"" help:"Remove metadata."`
 	Delete          shareDelete          `cmd:"" help:"Delete shares, for good or softly."`
 	Restore         shareRestore         `cmd:"" help:"Bring softly deleted shares back."`
-	Revert          shareRevert          `cmd:"" help:"Take a share back to its latest snapshot."`
+	Revert          shareRevert          `cmd:"" help:"Take a share back to a time, or to its latest snapshot."`
+	History         shareHistory         `cmd:"" help:"List the past states of a share."`
 	Retention       shareRetention       `cmd:"" help:"Which replication snapshots stay on each replica, and why."`
 	Manage          shareManage          `cmd:"" help:"Take over a dataset that is there, with its snapshots; operators only."`
 	Unmanage        shareUnmanage        `cmd:"" help:"Give a share's dataset back; operators only."`
@@ -58,12 +60,14 @@ var shareView = view[*tarnv1.Share]{
 		{"Zone", (*tarnv1.Share).GetAvailabilityZone},
 		{"Host", (*tarnv1.Share).GetHost},
 		{"Has replicas", func(s *tarnv1.Share) string { return boolText(s.GetHasReplicas()) }},
+		{"History", historiesText},
 		{"Access rules", func(s *tarnv1.Share) string { return enumText(s.GetAccessRulesStatus()) }},
 		{"Share network", (*tarnv1.Share).GetShareNetworkId},
 		{"Service address", func(s *tarnv1.Share) string { return s.GetServiceAddress().GetAddress() }},
 		{"Export locations", func(s *tarnv1.Share) string { return locationsText(s.GetExportLocations()) }},
 		{"Mount with", func(s *tarnv1.Share) string { return mountsText(s.GetExportLocations()) }},
 		{"From snapshot", (*tarnv1.Share).GetSnapshotId},
+		{"From share", originText},
 		{"Metadata", func(s *tarnv1.Share) string { return mapText(s.GetMetadata()) }},
 		{"Public", func(s *tarnv1.Share) string { return boolText(s.GetIsPublic()) }},
 		{"May write", writerText},
@@ -87,18 +91,28 @@ type shareCreate struct {
 	clientSpecs
 	nameFlag
 	Name             string   `arg:"" optional:"" help:"Name; need not be unique."`
-	Size             gib      `help:"Size, as in 10 (GiB), 500G or 2T; with --snapshot at least the snapshot's." required:"" placeholder:"GIB"`
+	Size             gib      `help:"Size, as in 10 (GiB), 500G or 2T; with --snapshot at least the snapshot's. Required without --from." placeholder:"GIB"`
 	Type             string   `aliases:"share-type,share_type" help:"Share type; the default type if left out." placeholder:"TYPE"`
 	Protocol         string   `help:"Share protocol." default:"NFS"`
 	Description      string   `help:"Free text."`
 	AvailabilityZone string   `name:"availability-zone" aliases:"zone,az" help:"Where the first replica goes; --zone for short." placeholder:"ZONE"`
 	Snapshot         string   `aliases:"snapshot-id" help:"Start from this snapshot."`
+	From             string   `and:"past" help:"Start as a clone of this share's state at --at; type and size default to its own." placeholder:"SHARE"`
+	At               moment   `and:"past" help:"With --from: RFC 3339, '2026-12-26 14:00' in local time, or '3h ago'." placeholder:"TIME"`
 	Property         []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata; repeatable."`
 	Public           bool     `help:"Readable by every project."`
 	Spec             []string `short:"e" aliases:"extra-spec" sep:"none" placeholder:"KEY=VALUE" help:"Extra spec for this share alone, in place of its type's; repeatable."`
 	ShareNetwork     string   `help:"Name or id; for a type with driver_handles_share_servers=true." placeholder:"NETWORK"`
 	OnlyHost         string   `help:"Exactly this host@backend#pool; operators only."`
 	ID               string   `name:"id" key:"" help:"Idempotency key, a UUID; minted if left out."`
+}
+
+// Validate is called by the parser.
+func (c *shareCreate) Validate() error {
+	if c.Size == 0 && c.From == "" {
+		return errors.New("missing flags: --size=GIB")
+	}
+	return nil
 }
 
 func (c *shareCreate) request(ctx context.Context, a *app) (*tarnv1.CreateShareRequest, error) {
@@ -112,6 +126,10 @@ func (c *shareCreate) request(ctx context.Context, a *app) (*tarnv1.CreateShareR
 	req := &tarnv1.CreateShareRequest{
 		Id: c.ID, Name: c.Name, Description: c.Description, SizeGib: int64(c.Size), ShareProto: c.Protocol, ShareType: c.Type,
 		AvailabilityZone: c.AvailabilityZone, Metadata: metadata, IsPublic: c.Public, OnlyHost: c.OnlyHost, ShareNetwork: c.ShareNetwork,
+		At: c.At.Timestamp,
+	}
+	if req.FromShareId, err = optional(ctx, c.From, a.share); err != nil {
+		return nil, err
 	}
 	if req.ExtraSpecs, err = c.with(c.Spec); err != nil {
 		return nil, err
@@ -129,6 +147,7 @@ func (c *shareCreate) Run(ctx context.Context, a *app, api *client.Client) error
 	if err != nil {
 		return err
 	}
+	a.tellState(c.At, s.GetOrigin().GetTakenAt())
 	if c.Wait {
 		a.goesOn("the share is made all the same", "`tarn share delete "+s.GetId()+"` takes it back")
 		if s, err = awaitAvailable(ctx, a, c.waitFlags, "share "+cmp.Or(s.GetName(), s.GetId()), s.GetId(), api.Shares.GetShare); err != nil {

@@ -52,6 +52,7 @@ type snapshotCreate struct {
 	nameFlag
 	Share       string   `arg:"" help:"Name or id."`
 	Name        string   `arg:"" optional:"" help:"Name of the snapshot."`
+	At          moment   `help:"Keep the state of this time instead of the present one: RFC 3339, '2026-12-26 14:00' or '3h ago'." placeholder:"TIME"`
 	Description string   `help:"Free text."`
 	Property    []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata; repeatable."`
 	ID          string   `name:"id" key:"" help:"Idempotency key, a UUID; minted if left out."`
@@ -70,11 +71,12 @@ func (c *snapshotCreate) Run(ctx context.Context, a *app, api *client.Client) er
 		return err
 	}
 	s, err := api.Snapshots.CreateSnapshot(ctx, &tarnv1.CreateSnapshotRequest{
-		Id: c.ID, ShareId: shareID, Name: c.Name, Description: c.Description, Metadata: metadata,
+		Id: c.ID, ShareId: shareID, Name: c.Name, Description: c.Description, Metadata: metadata, At: c.At.Timestamp,
 	})
 	if err != nil {
 		return err
 	}
+	a.tellState(c.At, s.GetTakenAt())
 	if c.Wait {
 		a.goesOn("the snapshot is taken all the same", "`tarn snapshot delete "+s.GetId()+"` removes it")
 		a.held = heldUp{share: shareID, by: active}

@@ -447,7 +447,7 @@ type Assignment struct {
 	// The replica has been available before: its agent never puts an empty dataset
 	// in place of a missing one.
 	Established bool `protobuf:"varint,24,opt,name=established,proto3" json:"established,omitempty"`
-	// How long replication snapshots stay; unset: the newest only.
+	// How long replication snapshots stay on this replica; unset: the newest only.
 	Keep *KeepPolicy `protobuf:"bytes,40,opt,name=keep,proto3" json:"keep,omitempty"`
 	// The dataset is an encryption root of its own and its streams are raw; the key
 	// never leaves the hosts that have it.
@@ -864,8 +864,14 @@ type Peer struct {
 	// Of the owner's assignment: the peer's resync_generation. Once the owner has seen it,
 	// it tells the peer which snapshot has all that was written before.
 	ResyncGeneration uint64 `protobuf:"varint,140,opt,name=resync_generation,json=resyncGeneration,proto3" json:"resync_generation,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Of the owner's assignment: the peer's retention policy. It is sent the states that this keeps.
+	Keep *KeepPolicy `protobuf:"bytes,260,opt,name=keep,proto3" json:"keep,omitempty"`
+	// States from before this time are not sent as history.
+	HistorySince *timestamppb.Timestamp `protobuf:"bytes,261,opt,name=history_since,json=historySince,proto3" json:"history_since,omitempty"`
+	// The peer's newest snapshot, as the log has it; 0 for none.
+	HeadGuid      uint64 `protobuf:"fixed64,262,opt,name=head_guid,json=headGuid,proto3" json:"head_guid,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Peer) Reset() {
@@ -915,6 +921,27 @@ func (x *Peer) GetHostId() string {
 func (x *Peer) GetResyncGeneration() uint64 {
 	if x != nil {
 		return x.ResyncGeneration
+	}
+	return 0
+}
+
+func (x *Peer) GetKeep() *KeepPolicy {
+	if x != nil {
+		return x.Keep
+	}
+	return nil
+}
+
+func (x *Peer) GetHistorySince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.HistorySince
+	}
+	return nil
+}
+
+func (x *Peer) GetHeadGuid() uint64 {
+	if x != nil {
+		return x.HeadGuid
 	}
 	return 0
 }
@@ -1080,8 +1107,10 @@ type Exports struct {
 	Path string `protobuf:"bytes,8,opt,name=path,proto3" json:"path,omitempty"`
 	// Set by the agent: Connections.clients of the former owner.
 	FormerClients []string `protobuf:"bytes,9,rep,name=former_clients,json=formerClients,proto3" json:"former_clients,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// Set by the agent: snapshots that retention removes next. Clients lose their open files in them.
+	ExpiredSnapshots []string `protobuf:"bytes,260,rep,name=expired_snapshots,json=expiredSnapshots,proto3" json:"expired_snapshots,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Exports) Reset() {
@@ -1173,6 +1202,13 @@ func (x *Exports) GetPath() string {
 func (x *Exports) GetFormerClients() []string {
 	if x != nil {
 		return x.FormerClients
+	}
+	return nil
+}
+
+func (x *Exports) GetExpiredSnapshots() []string {
+	if x != nil {
+		return x.ExpiredSnapshots
 	}
 	return nil
 }
@@ -1598,6 +1634,7 @@ type Inquiry struct {
 	//	*Inquiry_Divergent
 	//	*Inquiry_Manage
 	//	*Inquiry_Base
+	//	*Inquiry_History
 	Question      isInquiry_Question `protobuf_oneof:"question"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1683,6 +1720,15 @@ func (x *Inquiry) GetBase() *BaseQuestion {
 	return nil
 }
 
+func (x *Inquiry) GetHistory() *HistoryQuestion {
+	if x != nil {
+		if x, ok := x.Question.(*Inquiry_History); ok {
+			return x.History
+		}
+	}
+	return nil
+}
+
 type isInquiry_Question interface {
 	isInquiry_Question()
 }
@@ -1703,6 +1749,10 @@ type Inquiry_Base struct {
 	Base *BaseQuestion `protobuf:"bytes,13,opt,name=base,proto3,oneof"`
 }
 
+type Inquiry_History struct {
+	History *HistoryQuestion `protobuf:"bytes,14,opt,name=history,proto3,oneof"`
+}
+
 func (*Inquiry_Retention) isInquiry_Question() {}
 
 func (*Inquiry_Divergent) isInquiry_Question() {}
@@ -1710,6 +1760,8 @@ func (*Inquiry_Divergent) isInquiry_Question() {}
 func (*Inquiry_Manage) isInquiry_Question() {}
 
 func (*Inquiry_Base) isInquiry_Question() {}
+
+func (*Inquiry_History) isInquiry_Question() {}
 
 // InquiryAnswer answers the inquiry of the same id.
 type InquiryAnswer struct {
@@ -1723,6 +1775,7 @@ type InquiryAnswer struct {
 	//	*InquiryAnswer_Divergent
 	//	*InquiryAnswer_Manage
 	//	*InquiryAnswer_Base
+	//	*InquiryAnswer_History
 	Answer        isInquiryAnswer_Answer `protobuf_oneof:"answer"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1815,6 +1868,15 @@ func (x *InquiryAnswer) GetBase() *BaseFinding {
 	return nil
 }
 
+func (x *InquiryAnswer) GetHistory() *HistoryAnswer {
+	if x != nil {
+		if x, ok := x.Answer.(*InquiryAnswer_History); ok {
+			return x.History
+		}
+	}
+	return nil
+}
+
 type isInquiryAnswer_Answer interface {
 	isInquiryAnswer_Answer()
 }
@@ -1835,6 +1897,10 @@ type InquiryAnswer_Base struct {
 	Base *BaseFinding `protobuf:"bytes,13,opt,name=base,proto3,oneof"`
 }
 
+type InquiryAnswer_History struct {
+	History *HistoryAnswer `protobuf:"bytes,14,opt,name=history,proto3,oneof"`
+}
+
 func (*InquiryAnswer_Retention) isInquiryAnswer_Answer() {}
 
 func (*InquiryAnswer_Divergent) isInquiryAnswer_Answer() {}
@@ -1842,6 +1908,8 @@ func (*InquiryAnswer_Divergent) isInquiryAnswer_Answer() {}
 func (*InquiryAnswer_Manage) isInquiryAnswer_Answer() {}
 
 func (*InquiryAnswer_Base) isInquiryAnswer_Answer() {}
+
+func (*InquiryAnswer_History) isInquiryAnswer_Answer() {}
 
 // RetentionQuestion: what would retention do under this policy?
 type RetentionQuestion struct {
@@ -1896,6 +1964,115 @@ func (x *RetentionQuestion) GetKeep() *KeepPolicy {
 	return nil
 }
 
+// HistoryQuestion: which states does this replica have?
+type HistoryQuestion struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	ReplicaId string                 `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
+	// Set: the answer has the newest state at or before this time, or else the oldest one. Retention
+	// spares that state for some minutes, since a command for it may follow.
+	At            *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryQuestion) Reset() {
+	*x = HistoryQuestion{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryQuestion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryQuestion) ProtoMessage() {}
+
+func (x *HistoryQuestion) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryQuestion.ProtoReflect.Descriptor instead.
+func (*HistoryQuestion) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *HistoryQuestion) GetReplicaId() string {
+	if x != nil {
+		return x.ReplicaId
+	}
+	return ""
+}
+
+func (x *HistoryQuestion) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+type HistoryAnswer struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Oldest first, with guid, name, taken_at, changed_bytes and maker. The oldest are left out when
+	// there are too many for one answer.
+	States        []*HistoryState `protobuf:"bytes,1,rep,name=states,proto3" json:"states,omitempty"`
+	Total         int32           `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryAnswer) Reset() {
+	*x = HistoryAnswer{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryAnswer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryAnswer) ProtoMessage() {}
+
+func (x *HistoryAnswer) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryAnswer.ProtoReflect.Descriptor instead.
+func (*HistoryAnswer) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *HistoryAnswer) GetStates() []*HistoryState {
+	if x != nil {
+		return x.States
+	}
+	return nil
+}
+
+func (x *HistoryAnswer) GetTotal() int32 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
 // DivergentQuestion: what is the divergent copy of this GUID?
 type DivergentQuestion struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1906,7 +2083,7 @@ type DivergentQuestion struct {
 
 func (x *DivergentQuestion) Reset() {
 	*x = DivergentQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[19]
+	mi := &file_tarn_v1_agent_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1918,7 +2095,7 @@ func (x *DivergentQuestion) String() string {
 func (*DivergentQuestion) ProtoMessage() {}
 
 func (x *DivergentQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[19]
+	mi := &file_tarn_v1_agent_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1931,7 +2108,7 @@ func (x *DivergentQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentQuestion.ProtoReflect.Descriptor instead.
 func (*DivergentQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{19}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DivergentQuestion) GetGuid() uint64 {
@@ -1961,7 +2138,7 @@ type ManageQuestion struct {
 
 func (x *ManageQuestion) Reset() {
 	*x = ManageQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[20]
+	mi := &file_tarn_v1_agent_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1973,7 +2150,7 @@ func (x *ManageQuestion) String() string {
 func (*ManageQuestion) ProtoMessage() {}
 
 func (x *ManageQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[20]
+	mi := &file_tarn_v1_agent_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1986,7 +2163,7 @@ func (x *ManageQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManageQuestion.ProtoReflect.Descriptor instead.
 func (*ManageQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{20}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ManageQuestion) GetDataset() string {
@@ -2043,7 +2220,7 @@ type BaseQuestion struct {
 
 func (x *BaseQuestion) Reset() {
 	*x = BaseQuestion{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[21]
+	mi := &file_tarn_v1_agent_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2055,7 +2232,7 @@ func (x *BaseQuestion) String() string {
 func (*BaseQuestion) ProtoMessage() {}
 
 func (x *BaseQuestion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[21]
+	mi := &file_tarn_v1_agent_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2068,7 +2245,7 @@ func (x *BaseQuestion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseQuestion.ProtoReflect.Descriptor instead.
 func (*BaseQuestion) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{21}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *BaseQuestion) GetReplicaId() string {
@@ -2097,7 +2274,7 @@ type PurgeReport struct {
 
 func (x *PurgeReport) Reset() {
 	*x = PurgeReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[22]
+	mi := &file_tarn_v1_agent_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2109,7 +2286,7 @@ func (x *PurgeReport) String() string {
 func (*PurgeReport) ProtoMessage() {}
 
 func (x *PurgeReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[22]
+	mi := &file_tarn_v1_agent_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2122,7 +2299,7 @@ func (x *PurgeReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeReport.ProtoReflect.Descriptor instead.
 func (*PurgeReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{22}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PurgeReport) GetGuid() uint64 {
@@ -2158,7 +2335,7 @@ type PoolReport struct {
 
 func (x *PoolReport) Reset() {
 	*x = PoolReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[23]
+	mi := &file_tarn_v1_agent_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2170,7 +2347,7 @@ func (x *PoolReport) String() string {
 func (*PoolReport) ProtoMessage() {}
 
 func (x *PoolReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[23]
+	mi := &file_tarn_v1_agent_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2183,7 +2360,7 @@ func (x *PoolReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolReport.ProtoReflect.Descriptor instead.
 func (*PoolReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{23}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PoolReport) GetName() string {
@@ -2264,14 +2441,19 @@ type ReplicaReport struct {
 	// Set while a planned promotion is prepared, and while the demotion cannot end.
 	InUse *InUse `protobuf:"bytes,220,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"`
 	// Active: the host has taken a grant with this LeaseShare.ends_standing, and has no standing right.
-	EndedStanding uint64 `protobuf:"varint,240,opt,name=ended_standing,json=endedStanding,proto3" json:"ended_standing,omitempty"`
+	EndedStanding uint64         `protobuf:"varint,240,opt,name=ended_standing,json=endedStanding,proto3" json:"ended_standing,omitempty"`
+	History       *HistoryExtent `protobuf:"bytes,260,opt,name=history,proto3" json:"history,omitempty"`
+	// As in ReplicaObservation.
+	DifferingProperties []string `protobuf:"bytes,261,rep,name=differing_properties,json=differingProperties,proto3" json:"differing_properties,omitempty"`
+	// Set for some minutes after snapshots were removed early because the pool ran short.
+	EarlyPruning  *EarlyPruning `protobuf:"bytes,262,opt,name=early_pruning,json=earlyPruning,proto3" json:"early_pruning,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReplicaReport) Reset() {
 	*x = ReplicaReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[24]
+	mi := &file_tarn_v1_agent_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2283,7 +2465,7 @@ func (x *ReplicaReport) String() string {
 func (*ReplicaReport) ProtoMessage() {}
 
 func (x *ReplicaReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[24]
+	mi := &file_tarn_v1_agent_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2296,7 +2478,7 @@ func (x *ReplicaReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaReport.ProtoReflect.Descriptor instead.
 func (*ReplicaReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{24}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ReplicaReport) GetReplicaId() string {
@@ -2530,6 +2712,117 @@ func (x *ReplicaReport) GetEndedStanding() uint64 {
 	return 0
 }
 
+func (x *ReplicaReport) GetHistory() *HistoryExtent {
+	if x != nil {
+		return x.History
+	}
+	return nil
+}
+
+func (x *ReplicaReport) GetDifferingProperties() []string {
+	if x != nil {
+		return x.DifferingProperties
+	}
+	return nil
+}
+
+func (x *ReplicaReport) GetEarlyPruning() *EarlyPruning {
+	if x != nil {
+		return x.EarlyPruning
+	}
+	return nil
+}
+
+// EarlyPruning counts the snapshots that a replica gave up to make room in its pool.
+type EarlyPruning struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When it was first reported; it tells one from the next.
+	At *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
+	// Snapshots that no policy kept.
+	Recent int32 `protobuf:"varint,2,opt,name=recent,proto3" json:"recent,omitempty"`
+	// States of the history that a copy still has.
+	Copied int32 `protobuf:"varint,3,opt,name=copied,proto3" json:"copied,omitempty"`
+	// States that were kept only for a copy, which will not get them.
+	Awaited int32 `protobuf:"varint,4,opt,name=awaited,proto3" json:"awaited,omitempty"`
+	// When the oldest and the newest of them were taken.
+	Oldest        *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=oldest,proto3" json:"oldest,omitempty"`
+	Newest        *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=newest,proto3" json:"newest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EarlyPruning) Reset() {
+	*x = EarlyPruning{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EarlyPruning) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EarlyPruning) ProtoMessage() {}
+
+func (x *EarlyPruning) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EarlyPruning.ProtoReflect.Descriptor instead.
+func (*EarlyPruning) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *EarlyPruning) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *EarlyPruning) GetRecent() int32 {
+	if x != nil {
+		return x.Recent
+	}
+	return 0
+}
+
+func (x *EarlyPruning) GetCopied() int32 {
+	if x != nil {
+		return x.Copied
+	}
+	return 0
+}
+
+func (x *EarlyPruning) GetAwaited() int32 {
+	if x != nil {
+		return x.Awaited
+	}
+	return 0
+}
+
+func (x *EarlyPruning) GetOldest() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Oldest
+	}
+	return nil
+}
+
+func (x *EarlyPruning) GetNewest() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Newest
+	}
+	return nil
+}
+
 // InUse says who keeps a replica from being unmounted.
 type InUse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2545,7 +2838,7 @@ type InUse struct {
 
 func (x *InUse) Reset() {
 	*x = InUse{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[25]
+	mi := &file_tarn_v1_agent_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2557,7 +2850,7 @@ func (x *InUse) String() string {
 func (*InUse) ProtoMessage() {}
 
 func (x *InUse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[25]
+	mi := &file_tarn_v1_agent_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2570,7 +2863,7 @@ func (x *InUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InUse.ProtoReflect.Descriptor instead.
 func (*InUse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{25}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *InUse) GetOpId() string {
@@ -2607,7 +2900,7 @@ type ReportedExport struct {
 
 func (x *ReportedExport) Reset() {
 	*x = ReportedExport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[26]
+	mi := &file_tarn_v1_agent_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2619,7 +2912,7 @@ func (x *ReportedExport) String() string {
 func (*ReportedExport) ProtoMessage() {}
 
 func (x *ReportedExport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[26]
+	mi := &file_tarn_v1_agent_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2632,7 +2925,7 @@ func (x *ReportedExport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportedExport.ProtoReflect.Descriptor instead.
 func (*ReportedExport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{26}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ReportedExport) GetPath() string {
@@ -2680,7 +2973,7 @@ type SnapshotReport struct {
 
 func (x *SnapshotReport) Reset() {
 	*x = SnapshotReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[27]
+	mi := &file_tarn_v1_agent_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2692,7 +2985,7 @@ func (x *SnapshotReport) String() string {
 func (*SnapshotReport) ProtoMessage() {}
 
 func (x *SnapshotReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[27]
+	mi := &file_tarn_v1_agent_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2705,7 +2998,7 @@ func (x *SnapshotReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReport.ProtoReflect.Descriptor instead.
 func (*SnapshotReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{27}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *SnapshotReport) GetSnapshotId() string {
@@ -2771,7 +3064,7 @@ type DemoteAck struct {
 
 func (x *DemoteAck) Reset() {
 	*x = DemoteAck{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[28]
+	mi := &file_tarn_v1_agent_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2783,7 +3076,7 @@ func (x *DemoteAck) String() string {
 func (*DemoteAck) ProtoMessage() {}
 
 func (x *DemoteAck) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[28]
+	mi := &file_tarn_v1_agent_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2796,7 +3089,7 @@ func (x *DemoteAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteAck.ProtoReflect.Descriptor instead.
 func (*DemoteAck) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{28}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DemoteAck) GetOpId() string {
@@ -2844,7 +3137,7 @@ type RenewLeaseRequest struct {
 
 func (x *RenewLeaseRequest) Reset() {
 	*x = RenewLeaseRequest{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[29]
+	mi := &file_tarn_v1_agent_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2856,7 +3149,7 @@ func (x *RenewLeaseRequest) String() string {
 func (*RenewLeaseRequest) ProtoMessage() {}
 
 func (x *RenewLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[29]
+	mi := &file_tarn_v1_agent_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2869,7 +3162,7 @@ func (x *RenewLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeaseRequest.ProtoReflect.Descriptor instead.
 func (*RenewLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{29}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RenewLeaseRequest) GetHostId() string {
@@ -2922,7 +3215,7 @@ type LeaseShare struct {
 
 func (x *LeaseShare) Reset() {
 	*x = LeaseShare{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[30]
+	mi := &file_tarn_v1_agent_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2934,7 +3227,7 @@ func (x *LeaseShare) String() string {
 func (*LeaseShare) ProtoMessage() {}
 
 func (x *LeaseShare) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[30]
+	mi := &file_tarn_v1_agent_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2947,7 +3240,7 @@ func (x *LeaseShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseShare.ProtoReflect.Descriptor instead.
 func (*LeaseShare) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{30}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *LeaseShare) GetShareId() string {
@@ -3005,7 +3298,7 @@ type RenewLeaseResponse struct {
 
 func (x *RenewLeaseResponse) Reset() {
 	*x = RenewLeaseResponse{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[31]
+	mi := &file_tarn_v1_agent_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3017,7 +3310,7 @@ func (x *RenewLeaseResponse) String() string {
 func (*RenewLeaseResponse) ProtoMessage() {}
 
 func (x *RenewLeaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[31]
+	mi := &file_tarn_v1_agent_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3030,7 +3323,7 @@ func (x *RenewLeaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeaseResponse.ProtoReflect.Descriptor instead.
 func (*RenewLeaseResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{31}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RenewLeaseResponse) GetNonce() uint64 {
@@ -3104,7 +3397,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[32]
+	mi := &file_tarn_v1_agent_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3116,7 +3409,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[32]
+	mi := &file_tarn_v1_agent_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3129,7 +3422,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{32}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Endpoint) GetId() string {
@@ -3208,7 +3501,7 @@ type Connections struct {
 
 func (x *Connections) Reset() {
 	*x = Connections{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[33]
+	mi := &file_tarn_v1_agent_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3220,7 +3513,7 @@ func (x *Connections) String() string {
 func (*Connections) ProtoMessage() {}
 
 func (x *Connections) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[33]
+	mi := &file_tarn_v1_agent_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3233,7 +3526,7 @@ func (x *Connections) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connections.ProtoReflect.Descriptor instead.
 func (*Connections) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{33}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Connections) GetShareId() string {
@@ -3326,12 +3619,15 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x17\n" +
 	"\ahost_id\x18\x02 \x01(\tR\x06hostId\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\"l\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xf6\x01\n" +
 	"\x04Peer\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x17\n" +
 	"\ahost_id\x18\x02 \x01(\tR\x06hostId\x12,\n" +
-	"\x11resync_generation\x18\x8c\x01 \x01(\x04R\x10resyncGeneration\"\x82\x01\n" +
+	"\x11resync_generation\x18\x8c\x01 \x01(\x04R\x10resyncGeneration\x12(\n" +
+	"\x04keep\x18\x84\x02 \x01(\v2\x13.tarn.v1.KeepPolicyR\x04keep\x12@\n" +
+	"\rhistory_since\x18\x85\x02 \x01(\v2\x1a.google.protobuf.TimestampR\fhistorySince\x12\x1c\n" +
+	"\thead_guid\x18\x86\x02 \x01(\x06R\bheadGuid\"\x82\x01\n" +
 	"\vCloneSource\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12'\n" +
 	"\x06source\x18\x02 \x01(\v2\x0f.tarn.v1.SourceR\x06source\x12\x12\n" +
@@ -3342,7 +3638,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"snapshotId\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\x06R\x04guid\x12!\n" +
 	"\fmanaged_from\x18\x03 \x01(\tR\vmanagedFrom\x12\x18\n" +
-	"\arelease\x18\x04 \x01(\bR\arelease\"\xc8\x02\n" +
+	"\arelease\x18\x04 \x01(\bR\arelease\"\xf6\x02\n" +
 	"\aExports\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12)\n" +
 	"\x05rules\x18\x02 \x03(\v2\x13.tarn.v1.ExportRuleR\x05rules\x12\x12\n" +
@@ -3352,7 +3648,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\fshare_server\x18\x06 \x01(\v2\x11.tarn.v1.EndpointR\vshareServer\x12\x1b\n" +
 	"\tlease_end\x18\a \x01(\x03R\bleaseEnd\x12\x12\n" +
 	"\x04path\x18\b \x01(\tR\x04path\x12%\n" +
-	"\x0eformer_clients\x18\t \x03(\tR\rformerClients\"\x88\x01\n" +
+	"\x0eformer_clients\x18\t \x03(\tR\rformerClients\x12,\n" +
+	"\x11expired_snapshots\x18\x84\x02 \x03(\tR\x10expiredSnapshots\"\x88\x01\n" +
 	"\n" +
 	"ExportRule\x12$\n" +
 	"\x0eaccess_rule_id\x18\x01 \x01(\tR\faccessRuleId\x12\x1b\n" +
@@ -3390,16 +3687,17 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\tinquiries\x18\x14 \x03(\v2\x10.tarn.v1.InquiryR\tinquiries\x12-\n" +
 	"\x06gossip\x18< \x01(\v2\x15.tarn.v1.GossipOrdersR\x06gossip\x126\n" +
 	"\vrevocations\x18= \x01(\v2\x14.tarn.v1.RevocationsR\vrevocations\x127\n" +
-	"\vconnections\x18\xfa\x01 \x03(\v2\x14.tarn.v1.ConnectionsR\vconnections\"\xfd\x01\n" +
+	"\vconnections\x18\xfa\x01 \x03(\v2\x14.tarn.v1.ConnectionsR\vconnections\"\xb3\x02\n" +
 	"\aInquiry\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
 	"\tretention\x18\n" +
 	" \x01(\v2\x1a.tarn.v1.RetentionQuestionH\x00R\tretention\x12:\n" +
 	"\tdivergent\x18\v \x01(\v2\x1a.tarn.v1.DivergentQuestionH\x00R\tdivergent\x121\n" +
 	"\x06manage\x18\f \x01(\v2\x17.tarn.v1.ManageQuestionH\x00R\x06manage\x12+\n" +
-	"\x04base\x18\r \x01(\v2\x15.tarn.v1.BaseQuestionH\x00R\x04baseB\n" +
+	"\x04base\x18\r \x01(\v2\x15.tarn.v1.BaseQuestionH\x00R\x04base\x124\n" +
+	"\ahistory\x18\x0e \x01(\v2\x18.tarn.v1.HistoryQuestionH\x00R\ahistoryB\n" +
 	"\n" +
-	"\bquestion\"\x92\x02\n" +
+	"\bquestion\"\xc6\x02\n" +
 	"\rInquiryAnswer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x129\n" +
@@ -3407,12 +3705,20 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	" \x01(\v2\x19.tarn.v1.RetentionPreviewH\x00R\tretention\x128\n" +
 	"\tdivergent\x18\v \x01(\v2\x18.tarn.v1.DivergentDetailH\x00R\tdivergent\x120\n" +
 	"\x06manage\x18\f \x01(\v2\x16.tarn.v1.ManageFindingH\x00R\x06manage\x12*\n" +
-	"\x04base\x18\r \x01(\v2\x14.tarn.v1.BaseFindingH\x00R\x04baseB\b\n" +
+	"\x04base\x18\r \x01(\v2\x14.tarn.v1.BaseFindingH\x00R\x04base\x122\n" +
+	"\ahistory\x18\x0e \x01(\v2\x16.tarn.v1.HistoryAnswerH\x00R\ahistoryB\b\n" +
 	"\x06answer\"[\n" +
 	"\x11RetentionQuestion\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12'\n" +
-	"\x04keep\x18\x02 \x01(\v2\x13.tarn.v1.KeepPolicyR\x04keep\"'\n" +
+	"\x04keep\x18\x02 \x01(\v2\x13.tarn.v1.KeepPolicyR\x04keep\"\\\n" +
+	"\x0fHistoryQuestion\x12\x1d\n" +
+	"\n" +
+	"replica_id\x18\x01 \x01(\tR\treplicaId\x12*\n" +
+	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\"T\n" +
+	"\rHistoryAnswer\x12-\n" +
+	"\x06states\x18\x01 \x03(\v2\x15.tarn.v1.HistoryStateR\x06states\x12\x14\n" +
+	"\x05total\x18\x02 \x01(\x05R\x05total\"'\n" +
 	"\x11DivergentQuestion\x12\x12\n" +
 	"\x04guid\x18\x01 \x01(\x06R\x04guid\"\xbf\x01\n" +
 	"\x0eManageQuestion\x12\x18\n" +
@@ -3435,8 +3741,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x12total_capacity_gib\x18\x02 \x01(\x01R\x10totalCapacityGib\x12*\n" +
 	"\x11free_capacity_gib\x18\x03 \x01(\x01R\x0ffreeCapacityGib\x12\x16\n" +
-	"\x06health\x18\x04 \x01(\tR\x06health\"\xde\n" +
-	"\n" +
+	"\x06health\x18\x04 \x01(\tR\x06health\"\x82\f\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -3478,7 +3783,17 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\bkey_file\x183 \x01(\tR\akeyFile\x123\n" +
 	"\x15applied_root_revision\x18\x82\x01 \x01(\x04R\x13appliedRootRevision\x12&\n" +
 	"\x06in_use\x18\xdc\x01 \x01(\v2\x0e.tarn.v1.InUseR\x05inUse\x12&\n" +
-	"\x0eended_standing\x18\xf0\x01 \x01(\x04R\rendedStanding\"H\n" +
+	"\x0eended_standing\x18\xf0\x01 \x01(\x04R\rendedStanding\x121\n" +
+	"\ahistory\x18\x84\x02 \x01(\v2\x16.tarn.v1.HistoryExtentR\ahistory\x122\n" +
+	"\x14differing_properties\x18\x85\x02 \x03(\tR\x13differingProperties\x12;\n" +
+	"\rearly_pruning\x18\x86\x02 \x01(\v2\x15.tarn.v1.EarlyPruningR\fearlyPruning\"\xec\x01\n" +
+	"\fEarlyPruning\x12*\n" +
+	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x16\n" +
+	"\x06recent\x18\x02 \x01(\x05R\x06recent\x12\x16\n" +
+	"\x06copied\x18\x03 \x01(\x05R\x06copied\x12\x18\n" +
+	"\aawaited\x18\x04 \x01(\x05R\aawaited\x122\n" +
+	"\x06oldest\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\x06oldest\x122\n" +
+	"\x06newest\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x06newest\"H\n" +
 	"\x05InUse\x12\x13\n" +
 	"\x05op_id\x18\x01 \x01(\tR\x04opId\x12\x1a\n" +
 	"\bstopping\x18\x02 \x01(\bR\bstopping\x12\x0e\n" +
@@ -3566,7 +3881,7 @@ func file_tarn_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
+var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_tarn_v1_agent_proto_goTypes = []any{
 	(Squash)(0),                   // 0: tarn.v1.Squash
 	(*RegisterRequest)(nil),       // 1: tarn.v1.RegisterRequest
@@ -3588,129 +3903,145 @@ var file_tarn_v1_agent_proto_goTypes = []any{
 	(*Inquiry)(nil),               // 17: tarn.v1.Inquiry
 	(*InquiryAnswer)(nil),         // 18: tarn.v1.InquiryAnswer
 	(*RetentionQuestion)(nil),     // 19: tarn.v1.RetentionQuestion
-	(*DivergentQuestion)(nil),     // 20: tarn.v1.DivergentQuestion
-	(*ManageQuestion)(nil),        // 21: tarn.v1.ManageQuestion
-	(*BaseQuestion)(nil),          // 22: tarn.v1.BaseQuestion
-	(*PurgeReport)(nil),           // 23: tarn.v1.PurgeReport
-	(*PoolReport)(nil),            // 24: tarn.v1.PoolReport
-	(*ReplicaReport)(nil),         // 25: tarn.v1.ReplicaReport
-	(*InUse)(nil),                 // 26: tarn.v1.InUse
-	(*ReportedExport)(nil),        // 27: tarn.v1.ReportedExport
-	(*SnapshotReport)(nil),        // 28: tarn.v1.SnapshotReport
-	(*DemoteAck)(nil),             // 29: tarn.v1.DemoteAck
-	(*RenewLeaseRequest)(nil),     // 30: tarn.v1.RenewLeaseRequest
-	(*LeaseShare)(nil),            // 31: tarn.v1.LeaseShare
-	(*RenewLeaseResponse)(nil),    // 32: tarn.v1.RenewLeaseResponse
-	(*Endpoint)(nil),              // 33: tarn.v1.Endpoint
-	(*Connections)(nil),           // 34: tarn.v1.Connections
-	(*Host)(nil),                  // 35: tarn.v1.Host
-	(*durationpb.Duration)(nil),   // 36: google.protobuf.Duration
-	(*PurgeOrder)(nil),            // 37: tarn.v1.PurgeOrder
-	(Role)(0),                     // 38: tarn.v1.Role
-	(*LineageEntry)(nil),          // 39: tarn.v1.LineageEntry
-	(ReplicationType)(0),          // 40: tarn.v1.ReplicationType
-	(*KeepPolicy)(nil),            // 41: tarn.v1.KeepPolicy
-	(AccessLevel)(0),              // 42: tarn.v1.AccessLevel
-	(FenceClass)(0),               // 43: tarn.v1.FenceClass
-	(*DivergentCopy)(nil),         // 44: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),        // 45: tarn.v1.UnknownReplica
-	(*GossipState)(nil),           // 46: tarn.v1.GossipState
-	(*timestamppb.Timestamp)(nil), // 47: google.protobuf.Timestamp
-	(*GossipOrders)(nil),          // 48: tarn.v1.GossipOrders
-	(*RetentionPreview)(nil),      // 49: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 50: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 51: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 52: tarn.v1.BaseFinding
-	(*TransferProgress)(nil),      // 53: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 54: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 55: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 56: tarn.v1.KeyState
+	(*HistoryQuestion)(nil),       // 20: tarn.v1.HistoryQuestion
+	(*HistoryAnswer)(nil),         // 21: tarn.v1.HistoryAnswer
+	(*DivergentQuestion)(nil),     // 22: tarn.v1.DivergentQuestion
+	(*ManageQuestion)(nil),        // 23: tarn.v1.ManageQuestion
+	(*BaseQuestion)(nil),          // 24: tarn.v1.BaseQuestion
+	(*PurgeReport)(nil),           // 25: tarn.v1.PurgeReport
+	(*PoolReport)(nil),            // 26: tarn.v1.PoolReport
+	(*ReplicaReport)(nil),         // 27: tarn.v1.ReplicaReport
+	(*EarlyPruning)(nil),          // 28: tarn.v1.EarlyPruning
+	(*InUse)(nil),                 // 29: tarn.v1.InUse
+	(*ReportedExport)(nil),        // 30: tarn.v1.ReportedExport
+	(*SnapshotReport)(nil),        // 31: tarn.v1.SnapshotReport
+	(*DemoteAck)(nil),             // 32: tarn.v1.DemoteAck
+	(*RenewLeaseRequest)(nil),     // 33: tarn.v1.RenewLeaseRequest
+	(*LeaseShare)(nil),            // 34: tarn.v1.LeaseShare
+	(*RenewLeaseResponse)(nil),    // 35: tarn.v1.RenewLeaseResponse
+	(*Endpoint)(nil),              // 36: tarn.v1.Endpoint
+	(*Connections)(nil),           // 37: tarn.v1.Connections
+	(*Host)(nil),                  // 38: tarn.v1.Host
+	(*durationpb.Duration)(nil),   // 39: google.protobuf.Duration
+	(*PurgeOrder)(nil),            // 40: tarn.v1.PurgeOrder
+	(Role)(0),                     // 41: tarn.v1.Role
+	(*LineageEntry)(nil),          // 42: tarn.v1.LineageEntry
+	(ReplicationType)(0),          // 43: tarn.v1.ReplicationType
+	(*KeepPolicy)(nil),            // 44: tarn.v1.KeepPolicy
+	(*timestamppb.Timestamp)(nil), // 45: google.protobuf.Timestamp
+	(AccessLevel)(0),              // 46: tarn.v1.AccessLevel
+	(FenceClass)(0),               // 47: tarn.v1.FenceClass
+	(*DivergentCopy)(nil),         // 48: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),        // 49: tarn.v1.UnknownReplica
+	(*GossipState)(nil),           // 50: tarn.v1.GossipState
+	(*GossipOrders)(nil),          // 51: tarn.v1.GossipOrders
+	(*RetentionPreview)(nil),      // 52: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 53: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 54: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 55: tarn.v1.BaseFinding
+	(*HistoryState)(nil),          // 56: tarn.v1.HistoryState
+	(*TransferProgress)(nil),      // 57: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 58: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 59: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 60: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 61: tarn.v1.HistoryExtent
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
-	35, // 0: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
-	35, // 1: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
+	38, // 0: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
+	38, // 1: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
 	3,  // 2: tarn.v1.RegisterResponse.revocations:type_name -> tarn.v1.Revocations
-	36, // 3: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
+	39, // 3: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
 	6,  // 4: tarn.v1.AssignmentsResponse.assignments:type_name -> tarn.v1.Assignment
-	37, // 5: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
-	38, // 6: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
+	40, // 5: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
+	41, // 6: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
 	8,  // 7: tarn.v1.Assignment.source:type_name -> tarn.v1.Source
 	9,  // 8: tarn.v1.Assignment.peers:type_name -> tarn.v1.Peer
 	11, // 9: tarn.v1.Assignment.snapshots:type_name -> tarn.v1.WantedSnapshot
 	11, // 10: tarn.v1.Assignment.removed_snapshots:type_name -> tarn.v1.WantedSnapshot
 	12, // 11: tarn.v1.Assignment.exports:type_name -> tarn.v1.Exports
-	36, // 12: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
-	36, // 13: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
+	39, // 12: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
+	39, // 13: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
 	14, // 14: tarn.v1.Assignment.options:type_name -> tarn.v1.ReplicationOptions
-	39, // 15: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
+	42, // 15: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
 	10, // 16: tarn.v1.Assignment.clone_source:type_name -> tarn.v1.CloneSource
-	40, // 17: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
-	41, // 18: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
+	43, // 17: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
+	44, // 18: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
 	7,  // 19: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
-	8,  // 20: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
-	13, // 21: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
-	0,  // 22: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
-	33, // 23: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
-	33, // 24: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
-	42, // 25: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
-	25, // 26: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
-	24, // 27: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
-	43, // 28: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
-	18, // 29: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
-	44, // 30: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
-	45, // 31: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	23, // 32: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
-	46, // 33: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
-	47, // 34: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
-	47, // 35: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	34, // 36: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
-	17, // 37: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	48, // 38: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
-	3,  // 39: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	34, // 40: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
-	19, // 41: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	20, // 42: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	21, // 43: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	22, // 44: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	49, // 45: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	50, // 46: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	51, // 47: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	52, // 48: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	41, // 49: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	38, // 50: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	47, // 51: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	36, // 52: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	53, // 53: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	27, // 54: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	54, // 55: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	28, // 56: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	55, // 57: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	29, // 58: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	29, // 59: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	44, // 60: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	56, // 61: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	26, // 62: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	47, // 63: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	47, // 64: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	31, // 65: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	31, // 66: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	31, // 67: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	36, // 68: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	36, // 69: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	36, // 70: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	1,  // 71: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	4,  // 72: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	15, // 73: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	30, // 74: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	2,  // 75: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	5,  // 76: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	16, // 77: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	32, // 78: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	75, // [75:79] is the sub-list for method output_type
-	71, // [71:75] is the sub-list for method input_type
-	71, // [71:71] is the sub-list for extension type_name
-	71, // [71:71] is the sub-list for extension extendee
-	0,  // [0:71] is the sub-list for field type_name
+	44, // 20: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
+	45, // 21: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
+	8,  // 22: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
+	13, // 23: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
+	0,  // 24: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
+	36, // 25: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
+	36, // 26: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
+	46, // 27: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
+	27, // 28: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
+	26, // 29: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
+	47, // 30: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
+	18, // 31: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
+	48, // 32: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
+	49, // 33: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	25, // 34: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
+	50, // 35: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
+	45, // 36: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
+	45, // 37: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	37, // 38: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
+	17, // 39: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
+	51, // 40: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	3,  // 41: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
+	37, // 42: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
+	19, // 43: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	22, // 44: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	23, // 45: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	24, // 46: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	20, // 47: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
+	52, // 48: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	53, // 49: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	54, // 50: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	55, // 51: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	21, // 52: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
+	44, // 53: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	45, // 54: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	56, // 55: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	41, // 56: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	45, // 57: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	39, // 58: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	57, // 59: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	30, // 60: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	58, // 61: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	31, // 62: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	59, // 63: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	32, // 64: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	32, // 65: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	48, // 66: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	60, // 67: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	29, // 68: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	61, // 69: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	28, // 70: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	45, // 71: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	45, // 72: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	45, // 73: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	45, // 74: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	45, // 75: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	34, // 76: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	34, // 77: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	34, // 78: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	39, // 79: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	39, // 80: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	39, // 81: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	1,  // 82: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	4,  // 83: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	15, // 84: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	33, // 85: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	2,  // 86: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	5,  // 87: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	16, // 88: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	35, // 89: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	86, // [86:90] is the sub-list for method output_type
+	82, // [82:86] is the sub-list for method input_type
+	82, // [82:82] is the sub-list for extension type_name
+	82, // [82:82] is the sub-list for extension extendee
+	0,  // [0:82] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }
@@ -3725,21 +4056,23 @@ func file_tarn_v1_agent_proto_init() {
 		(*Inquiry_Divergent)(nil),
 		(*Inquiry_Manage)(nil),
 		(*Inquiry_Base)(nil),
+		(*Inquiry_History)(nil),
 	}
 	file_tarn_v1_agent_proto_msgTypes[17].OneofWrappers = []any{
 		(*InquiryAnswer_Retention)(nil),
 		(*InquiryAnswer_Divergent)(nil),
 		(*InquiryAnswer_Manage)(nil),
 		(*InquiryAnswer_Base)(nil),
+		(*InquiryAnswer_History)(nil),
 	}
-	file_tarn_v1_agent_proto_msgTypes[26].OneofWrappers = []any{}
+	file_tarn_v1_agent_proto_msgTypes[29].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_agent_proto_rawDesc), len(file_tarn_v1_agent_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   34,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

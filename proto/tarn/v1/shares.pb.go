@@ -620,7 +620,12 @@ type CreateShareRequest struct {
 	// SetShareSpecs.
 	ExtraSpecs map[string]string `protobuf:"bytes,160,rep,name=extra_specs,json=extraSpecs,proto3" json:"extra_specs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Id or name. Required with driver_handles_share_servers=true, and refused without.
-	ShareNetwork  string `protobuf:"bytes,250,opt,name=share_network,json=shareNetwork,proto3" json:"share_network,omitempty"`
+	ShareNetwork string `protobuf:"bytes,250,opt,name=share_network,json=shareNetwork,proto3" json:"share_network,omitempty"`
+	// With at: clone the newest state of this share at or before that time, on a pool that has it.
+	// availability_zone and only_host choose among its replicas. Size and type default to its own.
+	// Share.origin names the state.
+	FromShareId   string                 `protobuf:"bytes,260,opt,name=from_share_id,json=fromShareId,proto3" json:"from_share_id,omitempty"`
+	At            *timestamppb.Timestamp `protobuf:"bytes,261,opt,name=at,proto3" json:"at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -744,6 +749,20 @@ func (x *CreateShareRequest) GetShareNetwork() string {
 		return x.ShareNetwork
 	}
 	return ""
+}
+
+func (x *CreateShareRequest) GetFromShareId() string {
+	if x != nil {
+		return x.FromShareId
+	}
+	return ""
+}
+
+func (x *CreateShareRequest) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
 }
 
 type ManageShareRequest struct {
@@ -2071,9 +2090,14 @@ func (x *SoftDeleteShareRequest) GetRevision() uint64 {
 }
 
 type RevertShareRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	SnapshotId    string                 `protobuf:"bytes,2,opt,name=snapshot_id,json=snapshotId,proto3" json:"snapshot_id,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Id         string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	SnapshotId string                 `protobuf:"bytes,2,opt,name=snapshot_id,json=snapshotId,proto3" json:"snapshot_id,omitempty"`
+	// In place of snapshot_id: the newest state at or before this time. The last entry of the
+	// answer's lineage names it.
+	At *timestamppb.Timestamp `protobuf:"bytes,260,opt,name=at,proto3" json:"at,omitempty"`
+	// With at, when not 0: ABORTED unless the state has this GUID.
+	ExpectedGuid  uint64 `protobuf:"fixed64,261,opt,name=expected_guid,json=expectedGuid,proto3" json:"expected_guid,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2120,6 +2144,20 @@ func (x *RevertShareRequest) GetSnapshotId() string {
 		return x.SnapshotId
 	}
 	return ""
+}
+
+func (x *RevertShareRequest) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *RevertShareRequest) GetExpectedGuid() uint64 {
+	if x != nil {
+		return x.ExpectedGuid
+	}
+	return 0
 }
 
 type ResizeShareRequest struct {
@@ -2499,7 +2537,10 @@ type CreateReplicaRequest struct {
 	Metadata         map[string]string `protobuf:"bytes,5,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Operators only, with only_host: dataset there that was replicated from the share's
 	// before tarn; the replica goes on from the newest snapshot that both have.
-	FromDataset   string `protobuf:"bytes,6,opt,name=from_dataset,json=fromDataset,proto3" json:"from_dataset,omitempty"`
+	FromDataset string `protobuf:"bytes,6,opt,name=from_dataset,json=fromDataset,proto3" json:"from_dataset,omitempty"`
+	// As in Replica.
+	Keep          string `protobuf:"bytes,260,opt,name=keep,proto3" json:"keep,omitempty"`
+	NoHistory     bool   `protobuf:"varint,261,opt,name=no_history,json=noHistory,proto3" json:"no_history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2576,6 +2617,73 @@ func (x *CreateReplicaRequest) GetFromDataset() string {
 	return ""
 }
 
+func (x *CreateReplicaRequest) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+func (x *CreateReplicaRequest) GetNoHistory() bool {
+	if x != nil {
+		return x.NoHistory
+	}
+	return false
+}
+
+type SetReplicaKeepRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// As in Replica.
+	Keep          string `protobuf:"bytes,2,opt,name=keep,proto3" json:"keep,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetReplicaKeepRequest) Reset() {
+	*x = SetReplicaKeepRequest{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetReplicaKeepRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetReplicaKeepRequest) ProtoMessage() {}
+
+func (x *SetReplicaKeepRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetReplicaKeepRequest.ProtoReflect.Descriptor instead.
+func (*SetReplicaKeepRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *SetReplicaKeepRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *SetReplicaKeepRequest) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
 type ListReplicasRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Limit       int32                  `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
@@ -2594,7 +2702,7 @@ type ListReplicasRequest struct {
 
 func (x *ListReplicasRequest) Reset() {
 	*x = ListReplicasRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[36]
+	mi := &file_tarn_v1_shares_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2606,7 +2714,7 @@ func (x *ListReplicasRequest) String() string {
 func (*ListReplicasRequest) ProtoMessage() {}
 
 func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[36]
+	mi := &file_tarn_v1_shares_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2619,7 +2727,7 @@ func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{36}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ListReplicasRequest) GetLimit() int32 {
@@ -2696,7 +2804,7 @@ type ListReplicasResponse struct {
 
 func (x *ListReplicasResponse) Reset() {
 	*x = ListReplicasResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[37]
+	mi := &file_tarn_v1_shares_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2708,7 +2816,7 @@ func (x *ListReplicasResponse) String() string {
 func (*ListReplicasResponse) ProtoMessage() {}
 
 func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[37]
+	mi := &file_tarn_v1_shares_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2721,7 +2829,7 @@ func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{37}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ListReplicasResponse) GetReplicas() []*Replica {
@@ -2769,7 +2877,7 @@ type PromoteReplicaRequest struct {
 
 func (x *PromoteReplicaRequest) Reset() {
 	*x = PromoteReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[38]
+	mi := &file_tarn_v1_shares_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2781,7 +2889,7 @@ func (x *PromoteReplicaRequest) String() string {
 func (*PromoteReplicaRequest) ProtoMessage() {}
 
 func (x *PromoteReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[38]
+	mi := &file_tarn_v1_shares_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2794,7 +2902,7 @@ func (x *PromoteReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteReplicaRequest.ProtoReflect.Descriptor instead.
 func (*PromoteReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{38}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *PromoteReplicaRequest) GetId() string {
@@ -2858,7 +2966,7 @@ type PromoteReplicaResponse struct {
 
 func (x *PromoteReplicaResponse) Reset() {
 	*x = PromoteReplicaResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[39]
+	mi := &file_tarn_v1_shares_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2870,7 +2978,7 @@ func (x *PromoteReplicaResponse) String() string {
 func (*PromoteReplicaResponse) ProtoMessage() {}
 
 func (x *PromoteReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[39]
+	mi := &file_tarn_v1_shares_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2883,7 +2991,7 @@ func (x *PromoteReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteReplicaResponse.ProtoReflect.Descriptor instead.
 func (*PromoteReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{39}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *PromoteReplicaResponse) GetReplica() *Replica {
@@ -2917,7 +3025,7 @@ type CancelPromotionRequest struct {
 
 func (x *CancelPromotionRequest) Reset() {
 	*x = CancelPromotionRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[40]
+	mi := &file_tarn_v1_shares_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2929,7 +3037,7 @@ func (x *CancelPromotionRequest) String() string {
 func (*CancelPromotionRequest) ProtoMessage() {}
 
 func (x *CancelPromotionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[40]
+	mi := &file_tarn_v1_shares_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2942,7 +3050,7 @@ func (x *CancelPromotionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelPromotionRequest.ProtoReflect.Descriptor instead.
 func (*CancelPromotionRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{40}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CancelPromotionRequest) GetShareId() string {
@@ -2970,7 +3078,7 @@ type DeleteReplicaRequest struct {
 
 func (x *DeleteReplicaRequest) Reset() {
 	*x = DeleteReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[41]
+	mi := &file_tarn_v1_shares_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2982,7 +3090,7 @@ func (x *DeleteReplicaRequest) String() string {
 func (*DeleteReplicaRequest) ProtoMessage() {}
 
 func (x *DeleteReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[41]
+	mi := &file_tarn_v1_shares_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2995,7 +3103,7 @@ func (x *DeleteReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReplicaRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{41}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DeleteReplicaRequest) GetId() string {
@@ -3029,7 +3137,7 @@ type UnmanageReplicaRequest struct {
 
 func (x *UnmanageReplicaRequest) Reset() {
 	*x = UnmanageReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[42]
+	mi := &file_tarn_v1_shares_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3041,7 +3149,7 @@ func (x *UnmanageReplicaRequest) String() string {
 func (*UnmanageReplicaRequest) ProtoMessage() {}
 
 func (x *UnmanageReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[42]
+	mi := &file_tarn_v1_shares_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3054,7 +3162,7 @@ func (x *UnmanageReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmanageReplicaRequest.ProtoReflect.Descriptor instead.
 func (*UnmanageReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{42}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *UnmanageReplicaRequest) GetId() string {
@@ -3072,19 +3180,22 @@ func (x *UnmanageReplicaRequest) GetRevision() uint64 {
 }
 
 type CreateSnapshotRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	ShareId       string                 `protobuf:"bytes,2,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
-	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
-	Description   string                 `protobuf:"bytes,4,opt,name=description,proto3" json:"description,omitempty"`
-	Metadata      map[string]string      `protobuf:"bytes,5,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	Id          string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	ShareId     string                 `protobuf:"bytes,2,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
+	Name        string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	Description string                 `protobuf:"bytes,4,opt,name=description,proto3" json:"description,omitempty"`
+	Metadata    map[string]string      `protobuf:"bytes,5,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Keep the newest state at or before this time instead of the present one. Every replica has
+	// to have it. Snapshot.taken_at names it.
+	At            *timestamppb.Timestamp `protobuf:"bytes,260,opt,name=at,proto3" json:"at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateSnapshotRequest) Reset() {
 	*x = CreateSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[43]
+	mi := &file_tarn_v1_shares_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3096,7 +3207,7 @@ func (x *CreateSnapshotRequest) String() string {
 func (*CreateSnapshotRequest) ProtoMessage() {}
 
 func (x *CreateSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[43]
+	mi := &file_tarn_v1_shares_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3109,7 +3220,7 @@ func (x *CreateSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*CreateSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *CreateSnapshotRequest) GetId() string {
@@ -3147,6 +3258,13 @@ func (x *CreateSnapshotRequest) GetMetadata() map[string]string {
 	return nil
 }
 
+func (x *CreateSnapshotRequest) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
 type ManageSnapshotRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Id      string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -3162,7 +3280,7 @@ type ManageSnapshotRequest struct {
 
 func (x *ManageSnapshotRequest) Reset() {
 	*x = ManageSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[44]
+	mi := &file_tarn_v1_shares_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3174,7 +3292,7 @@ func (x *ManageSnapshotRequest) String() string {
 func (*ManageSnapshotRequest) ProtoMessage() {}
 
 func (x *ManageSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[44]
+	mi := &file_tarn_v1_shares_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3187,7 +3305,7 @@ func (x *ManageSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManageSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*ManageSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ManageSnapshotRequest) GetId() string {
@@ -3242,7 +3360,7 @@ type UnmanageSnapshotRequest struct {
 
 func (x *UnmanageSnapshotRequest) Reset() {
 	*x = UnmanageSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[45]
+	mi := &file_tarn_v1_shares_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3254,7 +3372,7 @@ func (x *UnmanageSnapshotRequest) String() string {
 func (*UnmanageSnapshotRequest) ProtoMessage() {}
 
 func (x *UnmanageSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[45]
+	mi := &file_tarn_v1_shares_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3267,7 +3385,7 @@ func (x *UnmanageSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmanageSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*UnmanageSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *UnmanageSnapshotRequest) GetId() string {
@@ -3299,7 +3417,7 @@ type ListSnapshotsRequest struct {
 
 func (x *ListSnapshotsRequest) Reset() {
 	*x = ListSnapshotsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[46]
+	mi := &file_tarn_v1_shares_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3311,7 +3429,7 @@ func (x *ListSnapshotsRequest) String() string {
 func (*ListSnapshotsRequest) ProtoMessage() {}
 
 func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[46]
+	mi := &file_tarn_v1_shares_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3324,7 +3442,7 @@ func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ListSnapshotsRequest) GetLimit() int32 {
@@ -3387,7 +3505,7 @@ type ListSnapshotsResponse struct {
 
 func (x *ListSnapshotsResponse) Reset() {
 	*x = ListSnapshotsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[47]
+	mi := &file_tarn_v1_shares_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3399,7 +3517,7 @@ func (x *ListSnapshotsResponse) String() string {
 func (*ListSnapshotsResponse) ProtoMessage() {}
 
 func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[47]
+	mi := &file_tarn_v1_shares_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3412,7 +3530,7 @@ func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsResponse.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ListSnapshotsResponse) GetSnapshots() []*Snapshot {
@@ -3449,7 +3567,7 @@ type UpdateSnapshotRequest struct {
 
 func (x *UpdateSnapshotRequest) Reset() {
 	*x = UpdateSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[48]
+	mi := &file_tarn_v1_shares_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3461,7 +3579,7 @@ func (x *UpdateSnapshotRequest) String() string {
 func (*UpdateSnapshotRequest) ProtoMessage() {}
 
 func (x *UpdateSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[48]
+	mi := &file_tarn_v1_shares_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3474,7 +3592,7 @@ func (x *UpdateSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*UpdateSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *UpdateSnapshotRequest) GetId() string {
@@ -3523,7 +3641,7 @@ type DeleteSnapshotRequest struct {
 
 func (x *DeleteSnapshotRequest) Reset() {
 	*x = DeleteSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[49]
+	mi := &file_tarn_v1_shares_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3535,7 +3653,7 @@ func (x *DeleteSnapshotRequest) String() string {
 func (*DeleteSnapshotRequest) ProtoMessage() {}
 
 func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[49]
+	mi := &file_tarn_v1_shares_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3548,7 +3666,7 @@ func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *DeleteSnapshotRequest) GetId() string {
@@ -3578,7 +3696,7 @@ type ListSnapshotInstancesRequest struct {
 
 func (x *ListSnapshotInstancesRequest) Reset() {
 	*x = ListSnapshotInstancesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[50]
+	mi := &file_tarn_v1_shares_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3590,7 +3708,7 @@ func (x *ListSnapshotInstancesRequest) String() string {
 func (*ListSnapshotInstancesRequest) ProtoMessage() {}
 
 func (x *ListSnapshotInstancesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[50]
+	mi := &file_tarn_v1_shares_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3603,7 +3721,7 @@ func (x *ListSnapshotInstancesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotInstancesRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotInstancesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ListSnapshotInstancesRequest) GetLimit() int32 {
@@ -3651,7 +3769,7 @@ type ListSnapshotInstancesResponse struct {
 
 func (x *ListSnapshotInstancesResponse) Reset() {
 	*x = ListSnapshotInstancesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[51]
+	mi := &file_tarn_v1_shares_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3663,7 +3781,7 @@ func (x *ListSnapshotInstancesResponse) String() string {
 func (*ListSnapshotInstancesResponse) ProtoMessage() {}
 
 func (x *ListSnapshotInstancesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[51]
+	mi := &file_tarn_v1_shares_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3676,7 +3794,7 @@ func (x *ListSnapshotInstancesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotInstancesResponse.ProtoReflect.Descriptor instead.
 func (*ListSnapshotInstancesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ListSnapshotInstancesResponse) GetSnapshotInstances() []*SnapshotInstance {
@@ -3712,7 +3830,7 @@ type AllowAccessRequest struct {
 
 func (x *AllowAccessRequest) Reset() {
 	*x = AllowAccessRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[52]
+	mi := &file_tarn_v1_shares_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3724,7 +3842,7 @@ func (x *AllowAccessRequest) String() string {
 func (*AllowAccessRequest) ProtoMessage() {}
 
 func (x *AllowAccessRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[52]
+	mi := &file_tarn_v1_shares_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3737,7 +3855,7 @@ func (x *AllowAccessRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowAccessRequest.ProtoReflect.Descriptor instead.
 func (*AllowAccessRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *AllowAccessRequest) GetId() string {
@@ -3811,7 +3929,7 @@ type CreateLockRequest struct {
 
 func (x *CreateLockRequest) Reset() {
 	*x = CreateLockRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[53]
+	mi := &file_tarn_v1_shares_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3823,7 +3941,7 @@ func (x *CreateLockRequest) String() string {
 func (*CreateLockRequest) ProtoMessage() {}
 
 func (x *CreateLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[53]
+	mi := &file_tarn_v1_shares_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3836,7 +3954,7 @@ func (x *CreateLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLockRequest.ProtoReflect.Descriptor instead.
 func (*CreateLockRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *CreateLockRequest) GetId() string {
@@ -3888,7 +4006,7 @@ type ListLocksRequest struct {
 
 func (x *ListLocksRequest) Reset() {
 	*x = ListLocksRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[54]
+	mi := &file_tarn_v1_shares_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3900,7 +4018,7 @@ func (x *ListLocksRequest) String() string {
 func (*ListLocksRequest) ProtoMessage() {}
 
 func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[54]
+	mi := &file_tarn_v1_shares_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3913,7 +4031,7 @@ func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocksRequest.ProtoReflect.Descriptor instead.
 func (*ListLocksRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ListLocksRequest) GetLimit() int32 {
@@ -3961,7 +4079,7 @@ type ListLocksResponse struct {
 
 func (x *ListLocksResponse) Reset() {
 	*x = ListLocksResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[55]
+	mi := &file_tarn_v1_shares_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3973,7 +4091,7 @@ func (x *ListLocksResponse) String() string {
 func (*ListLocksResponse) ProtoMessage() {}
 
 func (x *ListLocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[55]
+	mi := &file_tarn_v1_shares_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3986,7 +4104,7 @@ func (x *ListLocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocksResponse.ProtoReflect.Descriptor instead.
 func (*ListLocksResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ListLocksResponse) GetLocks() []*Lock {
@@ -4015,7 +4133,7 @@ type UpdateLockRequest struct {
 
 func (x *UpdateLockRequest) Reset() {
 	*x = UpdateLockRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[56]
+	mi := &file_tarn_v1_shares_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4027,7 +4145,7 @@ func (x *UpdateLockRequest) String() string {
 func (*UpdateLockRequest) ProtoMessage() {}
 
 func (x *UpdateLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[56]
+	mi := &file_tarn_v1_shares_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4040,7 +4158,7 @@ func (x *UpdateLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateLockRequest.ProtoReflect.Descriptor instead.
 func (*UpdateLockRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *UpdateLockRequest) GetId() string {
@@ -4074,7 +4192,7 @@ type ListAccessRulesRequest struct {
 
 func (x *ListAccessRulesRequest) Reset() {
 	*x = ListAccessRulesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[57]
+	mi := &file_tarn_v1_shares_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4086,7 +4204,7 @@ func (x *ListAccessRulesRequest) String() string {
 func (*ListAccessRulesRequest) ProtoMessage() {}
 
 func (x *ListAccessRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[57]
+	mi := &file_tarn_v1_shares_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4099,7 +4217,7 @@ func (x *ListAccessRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessRulesRequest.ProtoReflect.Descriptor instead.
 func (*ListAccessRulesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ListAccessRulesRequest) GetShareId() string {
@@ -4125,7 +4243,7 @@ type ListAccessRulesResponse struct {
 
 func (x *ListAccessRulesResponse) Reset() {
 	*x = ListAccessRulesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[58]
+	mi := &file_tarn_v1_shares_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4137,7 +4255,7 @@ func (x *ListAccessRulesResponse) String() string {
 func (*ListAccessRulesResponse) ProtoMessage() {}
 
 func (x *ListAccessRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[58]
+	mi := &file_tarn_v1_shares_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4150,7 +4268,7 @@ func (x *ListAccessRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessRulesResponse.ProtoReflect.Descriptor instead.
 func (*ListAccessRulesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{58}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ListAccessRulesResponse) GetAccessRules() []*AccessRule {
@@ -4172,7 +4290,7 @@ type UpdateAccessRuleRequest struct {
 
 func (x *UpdateAccessRuleRequest) Reset() {
 	*x = UpdateAccessRuleRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[59]
+	mi := &file_tarn_v1_shares_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4184,7 +4302,7 @@ func (x *UpdateAccessRuleRequest) String() string {
 func (*UpdateAccessRuleRequest) ProtoMessage() {}
 
 func (x *UpdateAccessRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[59]
+	mi := &file_tarn_v1_shares_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4197,7 +4315,7 @@ func (x *UpdateAccessRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateAccessRuleRequest.ProtoReflect.Descriptor instead.
 func (*UpdateAccessRuleRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{59}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *UpdateAccessRuleRequest) GetId() string {
@@ -4233,7 +4351,7 @@ type GetQuotaRequest struct {
 
 func (x *GetQuotaRequest) Reset() {
 	*x = GetQuotaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[60]
+	mi := &file_tarn_v1_shares_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4245,7 +4363,7 @@ func (x *GetQuotaRequest) String() string {
 func (*GetQuotaRequest) ProtoMessage() {}
 
 func (x *GetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[60]
+	mi := &file_tarn_v1_shares_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4258,7 +4376,7 @@ func (x *GetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*GetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{60}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *GetQuotaRequest) GetProjectId() string {
@@ -4294,7 +4412,7 @@ type QuotaSet struct {
 
 func (x *QuotaSet) Reset() {
 	*x = QuotaSet{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[61]
+	mi := &file_tarn_v1_shares_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4306,7 +4424,7 @@ func (x *QuotaSet) String() string {
 func (*QuotaSet) ProtoMessage() {}
 
 func (x *QuotaSet) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[61]
+	mi := &file_tarn_v1_shares_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4319,7 +4437,7 @@ func (x *QuotaSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaSet.ProtoReflect.Descriptor instead.
 func (*QuotaSet) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{61}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *QuotaSet) GetProjectId() string {
@@ -4366,7 +4484,7 @@ type ListMessagesRequest struct {
 
 func (x *ListMessagesRequest) Reset() {
 	*x = ListMessagesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[62]
+	mi := &file_tarn_v1_shares_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4378,7 +4496,7 @@ func (x *ListMessagesRequest) String() string {
 func (*ListMessagesRequest) ProtoMessage() {}
 
 func (x *ListMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[62]
+	mi := &file_tarn_v1_shares_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4391,7 +4509,7 @@ func (x *ListMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMessagesRequest.ProtoReflect.Descriptor instead.
 func (*ListMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{62}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ListMessagesRequest) GetLimit() int32 {
@@ -4460,7 +4578,7 @@ type ListMessagesResponse struct {
 
 func (x *ListMessagesResponse) Reset() {
 	*x = ListMessagesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[63]
+	mi := &file_tarn_v1_shares_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4472,7 +4590,7 @@ func (x *ListMessagesResponse) String() string {
 func (*ListMessagesResponse) ProtoMessage() {}
 
 func (x *ListMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[63]
+	mi := &file_tarn_v1_shares_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4485,7 +4603,7 @@ func (x *ListMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMessagesResponse.ProtoReflect.Descriptor instead.
 func (*ListMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{63}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ListMessagesResponse) GetMessages() []*UserMessage {
@@ -4517,7 +4635,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[64]
+	mi := &file_tarn_v1_shares_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4529,7 +4647,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[64]
+	mi := &file_tarn_v1_shares_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4542,7 +4660,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{64}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListEventsRequest) GetAfterIndex() uint64 {
@@ -4587,7 +4705,7 @@ type ListEventsResponse struct {
 
 func (x *ListEventsResponse) Reset() {
 	*x = ListEventsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[65]
+	mi := &file_tarn_v1_shares_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4599,7 +4717,7 @@ func (x *ListEventsResponse) String() string {
 func (*ListEventsResponse) ProtoMessage() {}
 
 func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[65]
+	mi := &file_tarn_v1_shares_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4612,7 +4730,7 @@ func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsResponse.ProtoReflect.Descriptor instead.
 func (*ListEventsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{65}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListEventsResponse) GetEvents() []*Event {
@@ -4663,7 +4781,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[66]
+	mi := &file_tarn_v1_shares_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4675,7 +4793,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[66]
+	mi := &file_tarn_v1_shares_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4688,7 +4806,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{66}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Event) GetAt() *timestamppb.Timestamp {
@@ -4815,7 +4933,7 @@ func (*Event_Host) isEvent_Record() {}
 type GetShareRetentionRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Policy to try instead of the share's own, as in tarn:keep.
+	// Policy to try instead of each replica's own, as in tarn:keep.
 	Keep *string `protobuf:"bytes,2,opt,name=keep,proto3,oneof" json:"keep,omitempty"`
 	// How long to wait for the hosts: 1 to 20 s, 0 for 8 s.
 	MaxWait       *durationpb.Duration `protobuf:"bytes,3,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
@@ -4825,7 +4943,7 @@ type GetShareRetentionRequest struct {
 
 func (x *GetShareRetentionRequest) Reset() {
 	*x = GetShareRetentionRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[67]
+	mi := &file_tarn_v1_shares_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4837,7 +4955,7 @@ func (x *GetShareRetentionRequest) String() string {
 func (*GetShareRetentionRequest) ProtoMessage() {}
 
 func (x *GetShareRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[67]
+	mi := &file_tarn_v1_shares_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4850,7 +4968,7 @@ func (x *GetShareRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShareRetentionRequest.ProtoReflect.Descriptor instead.
 func (*GetShareRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{67}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *GetShareRetentionRequest) GetId() string {
@@ -4887,7 +5005,7 @@ type ShareRetention struct {
 
 func (x *ShareRetention) Reset() {
 	*x = ShareRetention{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[68]
+	mi := &file_tarn_v1_shares_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4899,7 +5017,7 @@ func (x *ShareRetention) String() string {
 func (*ShareRetention) ProtoMessage() {}
 
 func (x *ShareRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[68]
+	mi := &file_tarn_v1_shares_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4912,7 +5030,7 @@ func (x *ShareRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareRetention.ProtoReflect.Descriptor instead.
 func (*ShareRetention) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{68}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ShareRetention) GetShareId() string {
@@ -4944,15 +5062,17 @@ type ReplicaRetention struct {
 	AvailabilityZone string       `protobuf:"bytes,3,opt,name=availability_zone,json=availabilityZone,proto3" json:"availability_zone,omitempty"`
 	ReplicaState     ReplicaState `protobuf:"varint,4,opt,name=replica_state,json=replicaState,proto3,enum=tarn.v1.ReplicaState" json:"replica_state,omitempty"`
 	// Unset when the host gave no answer; then error says why.
-	Preview       *RetentionPreview `protobuf:"bytes,5,opt,name=preview,proto3" json:"preview,omitempty"`
-	Error         string            `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
+	Preview *RetentionPreview `protobuf:"bytes,5,opt,name=preview,proto3" json:"preview,omitempty"`
+	Error   string            `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
+	// The replica's own policy, if it has one.
+	Keep          string `protobuf:"bytes,260,opt,name=keep,proto3" json:"keep,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReplicaRetention) Reset() {
 	*x = ReplicaRetention{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[69]
+	mi := &file_tarn_v1_shares_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4964,7 +5084,7 @@ func (x *ReplicaRetention) String() string {
 func (*ReplicaRetention) ProtoMessage() {}
 
 func (x *ReplicaRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[69]
+	mi := &file_tarn_v1_shares_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4977,7 +5097,7 @@ func (x *ReplicaRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRetention.ProtoReflect.Descriptor instead.
 func (*ReplicaRetention) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{69}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ReplicaRetention) GetReplicaId() string {
@@ -5022,6 +5142,216 @@ func (x *ReplicaRetention) GetError() string {
 	return ""
 }
 
+func (x *ReplicaRetention) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+type GetShareHistoryRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Set: only the newest state at or before this time. FAILED_PRECONDITION if there is none.
+	At *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
+	// How long to wait for the hosts: 1 to 20 s, 0 for 8 s.
+	MaxWait       *durationpb.Duration `protobuf:"bytes,3,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetShareHistoryRequest) Reset() {
+	*x = GetShareHistoryRequest{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[71]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetShareHistoryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetShareHistoryRequest) ProtoMessage() {}
+
+func (x *GetShareHistoryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[71]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetShareHistoryRequest.ProtoReflect.Descriptor instead.
+func (*GetShareHistoryRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{71}
+}
+
+func (x *GetShareHistoryRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *GetShareHistoryRequest) GetAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.At
+	}
+	return nil
+}
+
+func (x *GetShareHistoryRequest) GetMaxWait() *durationpb.Duration {
+	if x != nil {
+		return x.MaxWait
+	}
+	return nil
+}
+
+type ShareHistory struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	ShareId string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
+	// Oldest first.
+	States []*HistoryState `protobuf:"bytes,2,rep,name=states,proto3" json:"states,omitempty"`
+	// The replicas that were asked, the active one first.
+	Replicas      []*HistorySource `protobuf:"bytes,3,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShareHistory) Reset() {
+	*x = ShareHistory{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[72]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShareHistory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShareHistory) ProtoMessage() {}
+
+func (x *ShareHistory) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[72]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShareHistory.ProtoReflect.Descriptor instead.
+func (*ShareHistory) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{72}
+}
+
+func (x *ShareHistory) GetShareId() string {
+	if x != nil {
+		return x.ShareId
+	}
+	return ""
+}
+
+func (x *ShareHistory) GetStates() []*HistoryState {
+	if x != nil {
+		return x.States
+	}
+	return nil
+}
+
+func (x *ShareHistory) GetReplicas() []*HistorySource {
+	if x != nil {
+		return x.Replicas
+	}
+	return nil
+}
+
+type HistorySource struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	ReplicaId string                 `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
+	// host@backend#pool; for operators.
+	Host             string `protobuf:"bytes,2,opt,name=host,proto3" json:"host,omitempty"`
+	AvailabilityZone string `protobuf:"bytes,3,opt,name=availability_zone,json=availabilityZone,proto3" json:"availability_zone,omitempty"`
+	// Why its host gave no answer; empty if it did.
+	Error string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
+	// How many of its oldest states are not listed: one answer has 4,096 at most.
+	Omitted       int32 `protobuf:"varint,5,opt,name=omitted,proto3" json:"omitted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistorySource) Reset() {
+	*x = HistorySource{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[73]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistorySource) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistorySource) ProtoMessage() {}
+
+func (x *HistorySource) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[73]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistorySource.ProtoReflect.Descriptor instead.
+func (*HistorySource) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{73}
+}
+
+func (x *HistorySource) GetReplicaId() string {
+	if x != nil {
+		return x.ReplicaId
+	}
+	return ""
+}
+
+func (x *HistorySource) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *HistorySource) GetAvailabilityZone() string {
+	if x != nil {
+		return x.AvailabilityZone
+	}
+	return ""
+}
+
+func (x *HistorySource) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *HistorySource) GetOmitted() int32 {
+	if x != nil {
+		return x.Omitted
+	}
+	return 0
+}
+
 type ListDivergentCopiesRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ShareId   string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
@@ -5035,7 +5365,7 @@ type ListDivergentCopiesRequest struct {
 
 func (x *ListDivergentCopiesRequest) Reset() {
 	*x = ListDivergentCopiesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[70]
+	mi := &file_tarn_v1_shares_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5047,7 +5377,7 @@ func (x *ListDivergentCopiesRequest) String() string {
 func (*ListDivergentCopiesRequest) ProtoMessage() {}
 
 func (x *ListDivergentCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[70]
+	mi := &file_tarn_v1_shares_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5060,7 +5390,7 @@ func (x *ListDivergentCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDivergentCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListDivergentCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{70}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ListDivergentCopiesRequest) GetShareId() string {
@@ -5102,7 +5432,7 @@ type ListDivergentCopiesResponse struct {
 
 func (x *ListDivergentCopiesResponse) Reset() {
 	*x = ListDivergentCopiesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[71]
+	mi := &file_tarn_v1_shares_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5114,7 +5444,7 @@ func (x *ListDivergentCopiesResponse) String() string {
 func (*ListDivergentCopiesResponse) ProtoMessage() {}
 
 func (x *ListDivergentCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[71]
+	mi := &file_tarn_v1_shares_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5127,7 +5457,7 @@ func (x *ListDivergentCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDivergentCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListDivergentCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{71}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ListDivergentCopiesResponse) GetDivergentCopies() []*DivergentCopy {
@@ -5155,7 +5485,7 @@ type ListUnknownReplicasRequest struct {
 
 func (x *ListUnknownReplicasRequest) Reset() {
 	*x = ListUnknownReplicasRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[72]
+	mi := &file_tarn_v1_shares_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5167,7 +5497,7 @@ func (x *ListUnknownReplicasRequest) String() string {
 func (*ListUnknownReplicasRequest) ProtoMessage() {}
 
 func (x *ListUnknownReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[72]
+	mi := &file_tarn_v1_shares_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5180,7 +5510,7 @@ func (x *ListUnknownReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnknownReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListUnknownReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{72}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ListUnknownReplicasRequest) GetShareId() string {
@@ -5208,7 +5538,7 @@ type ListUnknownReplicasResponse struct {
 
 func (x *ListUnknownReplicasResponse) Reset() {
 	*x = ListUnknownReplicasResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[73]
+	mi := &file_tarn_v1_shares_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5220,7 +5550,7 @@ func (x *ListUnknownReplicasResponse) String() string {
 func (*ListUnknownReplicasResponse) ProtoMessage() {}
 
 func (x *ListUnknownReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[73]
+	mi := &file_tarn_v1_shares_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5233,7 +5563,7 @@ func (x *ListUnknownReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnknownReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListUnknownReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{73}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ListUnknownReplicasResponse) GetUnknownReplicas() []*UnknownReplica {
@@ -5260,7 +5590,7 @@ type UnknownReplicaRequest struct {
 
 func (x *UnknownReplicaRequest) Reset() {
 	*x = UnknownReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[74]
+	mi := &file_tarn_v1_shares_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5272,7 +5602,7 @@ func (x *UnknownReplicaRequest) String() string {
 func (*UnknownReplicaRequest) ProtoMessage() {}
 
 func (x *UnknownReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[74]
+	mi := &file_tarn_v1_shares_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5285,7 +5615,7 @@ func (x *UnknownReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownReplicaRequest.ProtoReflect.Descriptor instead.
 func (*UnknownReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{74}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *UnknownReplicaRequest) GetReplicaId() string {
@@ -5307,7 +5637,7 @@ type PurgeUnknownReplicaRequest struct {
 
 func (x *PurgeUnknownReplicaRequest) Reset() {
 	*x = PurgeUnknownReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[75]
+	mi := &file_tarn_v1_shares_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5319,7 +5649,7 @@ func (x *PurgeUnknownReplicaRequest) String() string {
 func (*PurgeUnknownReplicaRequest) ProtoMessage() {}
 
 func (x *PurgeUnknownReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[75]
+	mi := &file_tarn_v1_shares_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5332,7 +5662,7 @@ func (x *PurgeUnknownReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeUnknownReplicaRequest.ProtoReflect.Descriptor instead.
 func (*PurgeUnknownReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{75}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *PurgeUnknownReplicaRequest) GetReplicaId() string {
@@ -5362,7 +5692,7 @@ type GetDivergentCopyRequest struct {
 
 func (x *GetDivergentCopyRequest) Reset() {
 	*x = GetDivergentCopyRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[76]
+	mi := &file_tarn_v1_shares_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5374,7 +5704,7 @@ func (x *GetDivergentCopyRequest) String() string {
 func (*GetDivergentCopyRequest) ProtoMessage() {}
 
 func (x *GetDivergentCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[76]
+	mi := &file_tarn_v1_shares_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5387,7 +5717,7 @@ func (x *GetDivergentCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDivergentCopyRequest.ProtoReflect.Descriptor instead.
 func (*GetDivergentCopyRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{76}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *GetDivergentCopyRequest) GetGuid() uint64 {
@@ -5423,7 +5753,7 @@ type PurgeDivergentCopyRequest struct {
 
 func (x *PurgeDivergentCopyRequest) Reset() {
 	*x = PurgeDivergentCopyRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[77]
+	mi := &file_tarn_v1_shares_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5435,7 +5765,7 @@ func (x *PurgeDivergentCopyRequest) String() string {
 func (*PurgeDivergentCopyRequest) ProtoMessage() {}
 
 func (x *PurgeDivergentCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[77]
+	mi := &file_tarn_v1_shares_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5448,7 +5778,7 @@ func (x *PurgeDivergentCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDivergentCopyRequest.ProtoReflect.Descriptor instead.
 func (*PurgeDivergentCopyRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{77}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *PurgeDivergentCopyRequest) GetGuid() uint64 {
@@ -5530,7 +5860,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x14ProjectAccessRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
-	"project_id\x18\x02 \x01(\tR\tprojectId\"\xf5\x04\n" +
+	"project_id\x18\x02 \x01(\tR\tprojectId\"\xc7\x05\n" +
 	"\x12CreateShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -5549,7 +5879,9 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\tonly_host\x18\v \x01(\tR\bonlyHost\x12M\n" +
 	"\vextra_specs\x18\xa0\x01 \x03(\v2+.tarn.v1.CreateShareRequest.ExtraSpecsEntryR\n" +
 	"extraSpecs\x12$\n" +
-	"\rshare_network\x18\xfa\x01 \x01(\tR\fshareNetwork\x1a;\n" +
+	"\rshare_network\x18\xfa\x01 \x01(\tR\fshareNetwork\x12#\n" +
+	"\rfrom_share_id\x18\x84\x02 \x01(\tR\vfromShareId\x12+\n" +
+	"\x02at\x18\x85\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
@@ -5685,11 +6017,13 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x05force\x18\x03 \x01(\bR\x05force\"D\n" +
 	"\x16SoftDeleteShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"E\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\x98\x01\n" +
 	"\x12RevertShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vsnapshot_id\x18\x02 \x01(\tR\n" +
-	"snapshotId\"F\n" +
+	"snapshotId\x12+\n" +
+	"\x02at\x18\x84\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12$\n" +
+	"\rexpected_guid\x18\x85\x02 \x01(\x06R\fexpectedGuid\"F\n" +
 	"\x12ResizeShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\fnew_size_gib\x18\x02 \x01(\x03R\n" +
@@ -5714,17 +6048,23 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
 	"\rreplica_state\x18\x02 \x01(\x0e2\x15.tarn.v1.ReplicaStateR\freplicaState\"a\n" +
 	"\x1bListExportLocationsResponse\x12B\n" +
-	"\x10export_locations\x18\x01 \x03(\v2\x17.tarn.v1.ExportLocationR\x0fexportLocations\"\xb4\x02\n" +
+	"\x10export_locations\x18\x01 \x03(\v2\x17.tarn.v1.ExportLocationR\x0fexportLocations\"\xe9\x02\n" +
 	"\x14CreateReplicaRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12+\n" +
 	"\x11availability_zone\x18\x03 \x01(\tR\x10availabilityZone\x12\x1b\n" +
 	"\tonly_host\x18\x04 \x01(\tR\bonlyHost\x12G\n" +
 	"\bmetadata\x18\x05 \x03(\v2+.tarn.v1.CreateReplicaRequest.MetadataEntryR\bmetadata\x12!\n" +
-	"\ffrom_dataset\x18\x06 \x01(\tR\vfromDataset\x1a;\n" +
+	"\ffrom_dataset\x18\x06 \x01(\tR\vfromDataset\x12\x13\n" +
+	"\x04keep\x18\x84\x02 \x01(\tR\x04keep\x12\x1e\n" +
+	"\n" +
+	"no_history\x18\x85\x02 \x01(\bR\tnoHistory\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe6\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\";\n" +
+	"\x15SetReplicaKeepRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04keep\x18\x02 \x01(\tR\x04keep\"\xe6\x02\n" +
 	"\x13ListReplicasRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\x05R\x05limit\x12\x1d\n" +
 	"\n" +
@@ -5761,13 +6101,14 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x05force\x18\x03 \x01(\bR\x05force\"D\n" +
 	"\x16UnmanageReplicaRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"\xff\x01\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\xac\x02\n" +
 	"\x15CreateSnapshotRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12 \n" +
 	"\vdescription\x18\x04 \x01(\tR\vdescription\x12H\n" +
-	"\bmetadata\x18\x05 \x03(\v2,.tarn.v1.CreateSnapshotRequest.MetadataEntryR\bmetadata\x1a;\n" +
+	"\bmetadata\x18\x05 \x03(\v2,.tarn.v1.CreateSnapshotRequest.MetadataEntryR\bmetadata\x12+\n" +
+	"\x02at\x18\x84\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xac\x02\n" +
@@ -5925,7 +6266,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x0eShareRetention\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x12\n" +
 	"\x04keep\x18\x02 \x01(\tR\x04keep\x125\n" +
-	"\breplicas\x18\x03 \x03(\v2\x19.tarn.v1.ReplicaRetentionR\breplicas\"\xf9\x01\n" +
+	"\breplicas\x18\x03 \x03(\v2\x19.tarn.v1.ReplicaRetentionR\breplicas\"\x8e\x02\n" +
 	"\x10ReplicaRetention\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x12\n" +
@@ -5933,7 +6274,23 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x11availability_zone\x18\x03 \x01(\tR\x10availabilityZone\x12:\n" +
 	"\rreplica_state\x18\x04 \x01(\x0e2\x15.tarn.v1.ReplicaStateR\freplicaState\x123\n" +
 	"\apreview\x18\x05 \x01(\v2\x19.tarn.v1.RetentionPreviewR\apreview\x12\x14\n" +
-	"\x05error\x18\x06 \x01(\tR\x05error\"\xb1\x01\n" +
+	"\x05error\x18\x06 \x01(\tR\x05error\x12\x13\n" +
+	"\x04keep\x18\x84\x02 \x01(\tR\x04keep\"\x8a\x01\n" +
+	"\x16GetShareHistoryRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12*\n" +
+	"\x02at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x124\n" +
+	"\bmax_wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\"\x8c\x01\n" +
+	"\fShareHistory\x12\x19\n" +
+	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12-\n" +
+	"\x06states\x18\x02 \x03(\v2\x15.tarn.v1.HistoryStateR\x06states\x122\n" +
+	"\breplicas\x18\x03 \x03(\v2\x16.tarn.v1.HistorySourceR\breplicas\"\x9f\x01\n" +
+	"\rHistorySource\x12\x1d\n" +
+	"\n" +
+	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x12\n" +
+	"\x04host\x18\x02 \x01(\tR\x04host\x12+\n" +
+	"\x11availability_zone\x18\x03 \x01(\tR\x10availabilityZone\x12\x14\n" +
+	"\x05error\x18\x04 \x01(\tR\x05error\x12\x18\n" +
+	"\aomitted\x18\x05 \x01(\x05R\aomitted\"\xb1\x01\n" +
 	"\x1aListDivergentCopiesRequest\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x1d\n" +
 	"\n" +
@@ -5978,8 +6335,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x0fUnsetExtraSpecs\x12\x1f.tarn.v1.UnsetExtraSpecsRequest\x1a\x12.tarn.v1.ShareType\x12E\n" +
 	"\x10AddProjectAccess\x12\x1d.tarn.v1.ProjectAccessRequest\x1a\x12.tarn.v1.ShareType\x12H\n" +
 	"\x13RemoveProjectAccess\x12\x1d.tarn.v1.ProjectAccessRequest\x1a\x12.tarn.v1.ShareType\x12f\n" +
-	"\x15ApplyShareTypePreview\x12%.tarn.v1.ApplyShareTypePreviewRequest\x1a&.tarn.v1.ApplyShareTypePreviewResponse2\xb8\n" +
-	"\n" +
+	"\x15ApplyShareTypePreview\x12%.tarn.v1.ApplyShareTypePreviewRequest\x1a&.tarn.v1.ApplyShareTypePreviewResponse2\x83\v\n" +
 	"\fShareService\x12:\n" +
 	"\vCreateShare\x12\x1b.tarn.v1.CreateShareRequest\x1a\x0e.tarn.v1.Share\x12/\n" +
 	"\bGetShare\x12\x13.tarn.v1.GetRequest\x1a\x0e.tarn.v1.Share\x12E\n" +
@@ -6001,7 +6357,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x10ResetShareStatus\x12\x1b.tarn.v1.ResetStatusRequest\x1a\x0e.tarn.v1.Share\x12B\n" +
 	"\x0fAcknowledgeLoss\x12\x1f.tarn.v1.AcknowledgeLossRequest\x1a\x0e.tarn.v1.Share\x12U\n" +
 	"\x18ListShareExportLocations\x12\x13.tarn.v1.GetRequest\x1a$.tarn.v1.ListExportLocationsResponse\x12O\n" +
-	"\x11GetShareRetention\x12!.tarn.v1.GetShareRetentionRequest\x1a\x17.tarn.v1.ShareRetention2\xc4\f\n" +
+	"\x11GetShareRetention\x12!.tarn.v1.GetShareRetentionRequest\x1a\x17.tarn.v1.ShareRetention\x12I\n" +
+	"\x0fGetShareHistory\x12\x1f.tarn.v1.GetShareHistoryRequest\x1a\x15.tarn.v1.ShareHistory2\x88\r\n" +
 	"\x0eReplicaService\x12@\n" +
 	"\rCreateReplica\x12\x1d.tarn.v1.CreateReplicaRequest\x1a\x10.tarn.v1.Replica\x123\n" +
 	"\n" +
@@ -6016,7 +6373,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x14ManageReplicaPreview\x12$.tarn.v1.ManageReplicaPreviewRequest\x1a\x16.tarn.v1.ManagePreview\x12D\n" +
 	"\x0fUnmanageReplica\x12\x1f.tarn.v1.UnmanageReplicaRequest\x1a\x10.tarn.v1.Replica\x12C\n" +
 	"\x12SetReplicaMetadata\x12\x1b.tarn.v1.SetMetadataRequest\x1a\x10.tarn.v1.Replica\x12G\n" +
-	"\x14UnsetReplicaMetadata\x12\x1d.tarn.v1.UnsetMetadataRequest\x1a\x10.tarn.v1.Replica\x12W\n" +
+	"\x14UnsetReplicaMetadata\x12\x1d.tarn.v1.UnsetMetadataRequest\x1a\x10.tarn.v1.Replica\x12B\n" +
+	"\x0eSetReplicaKeep\x12\x1e.tarn.v1.SetReplicaKeepRequest\x1a\x10.tarn.v1.Replica\x12W\n" +
 	"\x1aListReplicaExportLocations\x12\x13.tarn.v1.GetRequest\x1a$.tarn.v1.ListExportLocationsResponse\x12`\n" +
 	"\x13ListDivergentCopies\x12#.tarn.v1.ListDivergentCopiesRequest\x1a$.tarn.v1.ListDivergentCopiesResponse\x12N\n" +
 	"\x10GetDivergentCopy\x12 .tarn.v1.GetDivergentCopyRequest\x1a\x18.tarn.v1.DivergentDetail\x12P\n" +
@@ -6078,7 +6436,7 @@ func file_tarn_v1_shares_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_shares_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 91)
+var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 95)
 var file_tarn_v1_shares_proto_goTypes = []any{
 	(Consistency)(0),                      // 0: tarn.v1.Consistency
 	(*Empty)(nil),                         // 1: tarn.v1.Empty
@@ -6117,329 +6475,345 @@ var file_tarn_v1_shares_proto_goTypes = []any{
 	(*ResetReplicaStateRequest)(nil),      // 34: tarn.v1.ResetReplicaStateRequest
 	(*ListExportLocationsResponse)(nil),   // 35: tarn.v1.ListExportLocationsResponse
 	(*CreateReplicaRequest)(nil),          // 36: tarn.v1.CreateReplicaRequest
-	(*ListReplicasRequest)(nil),           // 37: tarn.v1.ListReplicasRequest
-	(*ListReplicasResponse)(nil),          // 38: tarn.v1.ListReplicasResponse
-	(*PromoteReplicaRequest)(nil),         // 39: tarn.v1.PromoteReplicaRequest
-	(*PromoteReplicaResponse)(nil),        // 40: tarn.v1.PromoteReplicaResponse
-	(*CancelPromotionRequest)(nil),        // 41: tarn.v1.CancelPromotionRequest
-	(*DeleteReplicaRequest)(nil),          // 42: tarn.v1.DeleteReplicaRequest
-	(*UnmanageReplicaRequest)(nil),        // 43: tarn.v1.UnmanageReplicaRequest
-	(*CreateSnapshotRequest)(nil),         // 44: tarn.v1.CreateSnapshotRequest
-	(*ManageSnapshotRequest)(nil),         // 45: tarn.v1.ManageSnapshotRequest
-	(*UnmanageSnapshotRequest)(nil),       // 46: tarn.v1.UnmanageSnapshotRequest
-	(*ListSnapshotsRequest)(nil),          // 47: tarn.v1.ListSnapshotsRequest
-	(*ListSnapshotsResponse)(nil),         // 48: tarn.v1.ListSnapshotsResponse
-	(*UpdateSnapshotRequest)(nil),         // 49: tarn.v1.UpdateSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),         // 50: tarn.v1.DeleteSnapshotRequest
-	(*ListSnapshotInstancesRequest)(nil),  // 51: tarn.v1.ListSnapshotInstancesRequest
-	(*ListSnapshotInstancesResponse)(nil), // 52: tarn.v1.ListSnapshotInstancesResponse
-	(*AllowAccessRequest)(nil),            // 53: tarn.v1.AllowAccessRequest
-	(*CreateLockRequest)(nil),             // 54: tarn.v1.CreateLockRequest
-	(*ListLocksRequest)(nil),              // 55: tarn.v1.ListLocksRequest
-	(*ListLocksResponse)(nil),             // 56: tarn.v1.ListLocksResponse
-	(*UpdateLockRequest)(nil),             // 57: tarn.v1.UpdateLockRequest
-	(*ListAccessRulesRequest)(nil),        // 58: tarn.v1.ListAccessRulesRequest
-	(*ListAccessRulesResponse)(nil),       // 59: tarn.v1.ListAccessRulesResponse
-	(*UpdateAccessRuleRequest)(nil),       // 60: tarn.v1.UpdateAccessRuleRequest
-	(*GetQuotaRequest)(nil),               // 61: tarn.v1.GetQuotaRequest
-	(*QuotaSet)(nil),                      // 62: tarn.v1.QuotaSet
-	(*ListMessagesRequest)(nil),           // 63: tarn.v1.ListMessagesRequest
-	(*ListMessagesResponse)(nil),          // 64: tarn.v1.ListMessagesResponse
-	(*ListEventsRequest)(nil),             // 65: tarn.v1.ListEventsRequest
-	(*ListEventsResponse)(nil),            // 66: tarn.v1.ListEventsResponse
-	(*Event)(nil),                         // 67: tarn.v1.Event
-	(*GetShareRetentionRequest)(nil),      // 68: tarn.v1.GetShareRetentionRequest
-	(*ShareRetention)(nil),                // 69: tarn.v1.ShareRetention
-	(*ReplicaRetention)(nil),              // 70: tarn.v1.ReplicaRetention
-	(*ListDivergentCopiesRequest)(nil),    // 71: tarn.v1.ListDivergentCopiesRequest
-	(*ListDivergentCopiesResponse)(nil),   // 72: tarn.v1.ListDivergentCopiesResponse
-	(*ListUnknownReplicasRequest)(nil),    // 73: tarn.v1.ListUnknownReplicasRequest
-	(*ListUnknownReplicasResponse)(nil),   // 74: tarn.v1.ListUnknownReplicasResponse
-	(*UnknownReplicaRequest)(nil),         // 75: tarn.v1.UnknownReplicaRequest
-	(*PurgeUnknownReplicaRequest)(nil),    // 76: tarn.v1.PurgeUnknownReplicaRequest
-	(*GetDivergentCopyRequest)(nil),       // 77: tarn.v1.GetDivergentCopyRequest
-	(*PurgeDivergentCopyRequest)(nil),     // 78: tarn.v1.PurgeDivergentCopyRequest
-	nil,                                   // 79: tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
-	nil,                                   // 80: tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 81: tarn.v1.CreateShareRequest.MetadataEntry
-	nil,                                   // 82: tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	nil,                                   // 83: tarn.v1.ManageShareRequest.MetadataEntry
-	nil,                                   // 84: tarn.v1.ListSharesRequest.MetadataEntry
-	nil,                                   // 85: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 86: tarn.v1.SetMetadataRequest.MetadataEntry
-	nil,                                   // 87: tarn.v1.CreateReplicaRequest.MetadataEntry
-	nil,                                   // 88: tarn.v1.CreateSnapshotRequest.MetadataEntry
-	nil,                                   // 89: tarn.v1.ManageSnapshotRequest.MetadataEntry
-	nil,                                   // 90: tarn.v1.AllowAccessRequest.MetadataEntry
-	nil,                                   // 91: tarn.v1.QuotaSet.QuotasEntry
-	(*ShareType)(nil),                     // 92: tarn.v1.ShareType
-	(*durationpb.Duration)(nil),           // 93: google.protobuf.Duration
-	(*ManageFinding)(nil),                 // 94: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),                   // 95: tarn.v1.BaseFinding
-	(Status)(0),                           // 96: tarn.v1.Status
-	(*Share)(nil),                         // 97: tarn.v1.Share
-	(*FieldViolation)(nil),                // 98: tarn.v1.FieldViolation
-	(ReplicaState)(0),                     // 99: tarn.v1.ReplicaState
-	(*ExportLocation)(nil),                // 100: tarn.v1.ExportLocation
-	(*Replica)(nil),                       // 101: tarn.v1.Replica
-	(*Consent)(nil),                       // 102: tarn.v1.Consent
-	(*Snapshot)(nil),                      // 103: tarn.v1.Snapshot
-	(*MetadataChange)(nil),                // 104: tarn.v1.MetadataChange
-	(*SnapshotInstance)(nil),              // 105: tarn.v1.SnapshotInstance
-	(AccessLevel)(0),                      // 106: tarn.v1.AccessLevel
-	(LockAction)(0),                       // 107: tarn.v1.LockAction
-	(*Lock)(nil),                          // 108: tarn.v1.Lock
-	(*AccessRule)(nil),                    // 109: tarn.v1.AccessRule
-	(*UserMessage)(nil),                   // 110: tarn.v1.UserMessage
-	(*timestamppb.Timestamp)(nil),         // 111: google.protobuf.Timestamp
-	(*Host)(nil),                          // 112: tarn.v1.Host
-	(*RetentionPreview)(nil),              // 113: tarn.v1.RetentionPreview
-	(*DivergentCopy)(nil),                 // 114: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),                // 115: tarn.v1.UnknownReplica
-	(*QuotaUsage)(nil),                    // 116: tarn.v1.QuotaUsage
-	(*QuotaLimits)(nil),                   // 117: tarn.v1.QuotaLimits
-	(*DivergentDetail)(nil),               // 118: tarn.v1.DivergentDetail
+	(*SetReplicaKeepRequest)(nil),         // 37: tarn.v1.SetReplicaKeepRequest
+	(*ListReplicasRequest)(nil),           // 38: tarn.v1.ListReplicasRequest
+	(*ListReplicasResponse)(nil),          // 39: tarn.v1.ListReplicasResponse
+	(*PromoteReplicaRequest)(nil),         // 40: tarn.v1.PromoteReplicaRequest
+	(*PromoteReplicaResponse)(nil),        // 41: tarn.v1.PromoteReplicaResponse
+	(*CancelPromotionRequest)(nil),        // 42: tarn.v1.CancelPromotionRequest
+	(*DeleteReplicaRequest)(nil),          // 43: tarn.v1.DeleteReplicaRequest
+	(*UnmanageReplicaRequest)(nil),        // 44: tarn.v1.UnmanageReplicaRequest
+	(*CreateSnapshotRequest)(nil),         // 45: tarn.v1.CreateSnapshotRequest
+	(*ManageSnapshotRequest)(nil),         // 46: tarn.v1.ManageSnapshotRequest
+	(*UnmanageSnapshotRequest)(nil),       // 47: tarn.v1.UnmanageSnapshotRequest
+	(*ListSnapshotsRequest)(nil),          // 48: tarn.v1.ListSnapshotsRequest
+	(*ListSnapshotsResponse)(nil),         // 49: tarn.v1.ListSnapshotsResponse
+	(*UpdateSnapshotRequest)(nil),         // 50: tarn.v1.UpdateSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),         // 51: tarn.v1.DeleteSnapshotRequest
+	(*ListSnapshotInstancesRequest)(nil),  // 52: tarn.v1.ListSnapshotInstancesRequest
+	(*ListSnapshotInstancesResponse)(nil), // 53: tarn.v1.ListSnapshotInstancesResponse
+	(*AllowAccessRequest)(nil),            // 54: tarn.v1.AllowAccessRequest
+	(*CreateLockRequest)(nil),             // 55: tarn.v1.CreateLockRequest
+	(*ListLocksRequest)(nil),              // 56: tarn.v1.ListLocksRequest
+	(*ListLocksResponse)(nil),             // 57: tarn.v1.ListLocksResponse
+	(*UpdateLockRequest)(nil),             // 58: tarn.v1.UpdateLockRequest
+	(*ListAccessRulesRequest)(nil),        // 59: tarn.v1.ListAccessRulesRequest
+	(*ListAccessRulesResponse)(nil),       // 60: tarn.v1.ListAccessRulesResponse
+	(*UpdateAccessRuleRequest)(nil),       // 61: tarn.v1.UpdateAccessRuleRequest
+	(*GetQuotaRequest)(nil),               // 62: tarn.v1.GetQuotaRequest
+	(*QuotaSet)(nil),                      // 63: tarn.v1.QuotaSet
+	(*ListMessagesRequest)(nil),           // 64: tarn.v1.ListMessagesRequest
+	(*ListMessagesResponse)(nil),          // 65: tarn.v1.ListMessagesResponse
+	(*ListEventsRequest)(nil),             // 66: tarn.v1.ListEventsRequest
+	(*ListEventsResponse)(nil),            // 67: tarn.v1.ListEventsResponse
+	(*Event)(nil),                         // 68: tarn.v1.Event
+	(*GetShareRetentionRequest)(nil),      // 69: tarn.v1.GetShareRetentionRequest
+	(*ShareRetention)(nil),                // 70: tarn.v1.ShareRetention
+	(*ReplicaRetention)(nil),              // 71: tarn.v1.ReplicaRetention
+	(*GetShareHistoryRequest)(nil),        // 72: tarn.v1.GetShareHistoryRequest
+	(*ShareHistory)(nil),                  // 73: tarn.v1.ShareHistory
+	(*HistorySource)(nil),                 // 74: tarn.v1.HistorySource
+	(*ListDivergentCopiesRequest)(nil),    // 75: tarn.v1.ListDivergentCopiesRequest
+	(*ListDivergentCopiesResponse)(nil),   // 76: tarn.v1.ListDivergentCopiesResponse
+	(*ListUnknownReplicasRequest)(nil),    // 77: tarn.v1.ListUnknownReplicasRequest
+	(*ListUnknownReplicasResponse)(nil),   // 78: tarn.v1.ListUnknownReplicasResponse
+	(*UnknownReplicaRequest)(nil),         // 79: tarn.v1.UnknownReplicaRequest
+	(*PurgeUnknownReplicaRequest)(nil),    // 80: tarn.v1.PurgeUnknownReplicaRequest
+	(*GetDivergentCopyRequest)(nil),       // 81: tarn.v1.GetDivergentCopyRequest
+	(*PurgeDivergentCopyRequest)(nil),     // 82: tarn.v1.PurgeDivergentCopyRequest
+	nil,                                   // 83: tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
+	nil,                                   // 84: tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 85: tarn.v1.CreateShareRequest.MetadataEntry
+	nil,                                   // 86: tarn.v1.CreateShareRequest.ExtraSpecsEntry
+	nil,                                   // 87: tarn.v1.ManageShareRequest.MetadataEntry
+	nil,                                   // 88: tarn.v1.ListSharesRequest.MetadataEntry
+	nil,                                   // 89: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 90: tarn.v1.SetMetadataRequest.MetadataEntry
+	nil,                                   // 91: tarn.v1.CreateReplicaRequest.MetadataEntry
+	nil,                                   // 92: tarn.v1.CreateSnapshotRequest.MetadataEntry
+	nil,                                   // 93: tarn.v1.ManageSnapshotRequest.MetadataEntry
+	nil,                                   // 94: tarn.v1.AllowAccessRequest.MetadataEntry
+	nil,                                   // 95: tarn.v1.QuotaSet.QuotasEntry
+	(*ShareType)(nil),                     // 96: tarn.v1.ShareType
+	(*timestamppb.Timestamp)(nil),         // 97: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),           // 98: google.protobuf.Duration
+	(*ManageFinding)(nil),                 // 99: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),                   // 100: tarn.v1.BaseFinding
+	(Status)(0),                           // 101: tarn.v1.Status
+	(*Share)(nil),                         // 102: tarn.v1.Share
+	(*FieldViolation)(nil),                // 103: tarn.v1.FieldViolation
+	(ReplicaState)(0),                     // 104: tarn.v1.ReplicaState
+	(*ExportLocation)(nil),                // 105: tarn.v1.ExportLocation
+	(*Replica)(nil),                       // 106: tarn.v1.Replica
+	(*Consent)(nil),                       // 107: tarn.v1.Consent
+	(*Snapshot)(nil),                      // 108: tarn.v1.Snapshot
+	(*MetadataChange)(nil),                // 109: tarn.v1.MetadataChange
+	(*SnapshotInstance)(nil),              // 110: tarn.v1.SnapshotInstance
+	(AccessLevel)(0),                      // 111: tarn.v1.AccessLevel
+	(LockAction)(0),                       // 112: tarn.v1.LockAction
+	(*Lock)(nil),                          // 113: tarn.v1.Lock
+	(*AccessRule)(nil),                    // 114: tarn.v1.AccessRule
+	(*UserMessage)(nil),                   // 115: tarn.v1.UserMessage
+	(*Host)(nil),                          // 116: tarn.v1.Host
+	(*RetentionPreview)(nil),              // 117: tarn.v1.RetentionPreview
+	(*HistoryState)(nil),                  // 118: tarn.v1.HistoryState
+	(*DivergentCopy)(nil),                 // 119: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),                // 120: tarn.v1.UnknownReplica
+	(*QuotaUsage)(nil),                    // 121: tarn.v1.QuotaUsage
+	(*QuotaLimits)(nil),                   // 122: tarn.v1.QuotaLimits
+	(*DivergentDetail)(nil),               // 123: tarn.v1.DivergentDetail
 }
 var file_tarn_v1_shares_proto_depIdxs = []int32{
 	0,   // 0: tarn.v1.GetRequest.consistency:type_name -> tarn.v1.Consistency
-	79,  // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
+	83,  // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
 	0,   // 2: tarn.v1.ListShareTypesRequest.consistency:type_name -> tarn.v1.Consistency
-	92,  // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
-	80,  // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
-	81,  // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
-	82,  // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	83,  // 7: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
-	11,  // 8: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
-	93,  // 9: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	93,  // 10: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	94,  // 11: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
-	95,  // 12: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
-	94,  // 13: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
-	0,   // 14: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
-	96,  // 15: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
-	84,  // 16: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
-	97,  // 17: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
-	85,  // 18: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	97,  // 19: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
-	21,  // 20: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
-	22,  // 21: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
-	98,  // 22: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
-	23,  // 23: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
-	0,   // 24: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
-	21,  // 25: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
-	86,  // 26: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
-	96,  // 27: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
-	99,  // 28: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	100, // 29: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
-	87,  // 30: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
-	0,   // 31: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	99,  // 32: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	96,  // 33: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
-	101, // 34: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
-	102, // 35: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
-	93,  // 36: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
-	101, // 37: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
-	88,  // 38: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
-	89,  // 39: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
-	0,   // 40: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
-	96,  // 41: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
-	103, // 42: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
-	104, // 43: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
-	0,   // 44: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
-	105, // 45: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
-	106, // 46: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
-	90,  // 47: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
-	107, // 48: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
-	107, // 49: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 50: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
-	108, // 51: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
-	107, // 52: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 53: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
-	109, // 54: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
-	106, // 55: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
-	104, // 56: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
-	91,  // 57: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
-	0,   // 58: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
-	110, // 59: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
-	93,  // 60: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
-	67,  // 61: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
-	111, // 62: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
-	97,  // 63: tarn.v1.Event.share:type_name -> tarn.v1.Share
-	101, // 64: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
-	103, // 65: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
-	110, // 66: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
-	112, // 67: tarn.v1.Event.host:type_name -> tarn.v1.Host
-	93,  // 68: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
-	70,  // 69: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
-	99,  // 70: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
-	113, // 71: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
-	0,   // 72: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
-	114, // 73: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	0,   // 74: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	115, // 75: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	93,  // 76: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
-	116, // 77: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
-	3,   // 78: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
-	2,   // 79: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
-	4,   // 80: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
-	6,   // 81: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
-	2,   // 82: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
-	7,   // 83: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
-	8,   // 84: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
-	9,   // 85: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	9,   // 86: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	24,  // 87: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	10,  // 88: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
-	2,   // 89: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
-	16,  // 90: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
-	18,  // 91: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
-	19,  // 92: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
-	26,  // 93: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
-	27,  // 94: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
-	2,   // 95: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
-	28,  // 96: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
-	29,  // 97: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
-	29,  // 98: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
-	31,  // 99: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
-	32,  // 100: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	11,  // 101: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
-	12,  // 102: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
-	15,  // 103: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
-	33,  // 104: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
-	30,  // 105: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
-	2,   // 106: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
-	68,  // 107: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
-	36,  // 108: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
-	2,   // 109: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
-	37,  // 110: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
-	39,  // 111: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
-	41,  // 112: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
-	2,   // 113: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
-	33,  // 114: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
-	34,  // 115: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
-	42,  // 116: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
-	13,  // 117: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
-	43,  // 118: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
-	31,  // 119: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
-	32,  // 120: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	2,   // 121: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
-	71,  // 122: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
-	77,  // 123: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
-	78,  // 124: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
-	73,  // 125: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
-	75,  // 126: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	75,  // 127: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	76,  // 128: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
-	44,  // 129: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
-	2,   // 130: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
-	47,  // 131: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
-	49,  // 132: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
-	50,  // 133: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
-	45,  // 134: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
-	46,  // 135: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
-	33,  // 136: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
-	2,   // 137: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
-	51,  // 138: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
-	53,  // 139: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
-	2,   // 140: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
-	58,  // 141: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
-	60,  // 142: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
-	2,   // 143: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
-	54,  // 144: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
-	2,   // 145: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
-	55,  // 146: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
-	57,  // 147: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
-	2,   // 148: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
-	61,  // 149: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
-	117, // 150: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
-	61,  // 151: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
-	2,   // 152: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
-	63,  // 153: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
-	2,   // 154: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
-	65,  // 155: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
-	92,  // 156: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
-	92,  // 157: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
-	5,   // 158: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
-	92,  // 159: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
-	1,   // 160: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
-	92,  // 161: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
-	92,  // 162: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
-	92,  // 163: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
-	92,  // 164: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
-	25,  // 165: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	97,  // 166: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
-	97,  // 167: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
-	17,  // 168: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
-	97,  // 169: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
-	20,  // 170: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
-	1,   // 171: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
-	97,  // 172: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
-	97,  // 173: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
-	97,  // 174: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
-	97,  // 175: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
-	97,  // 176: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
-	97,  // 177: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
-	97,  // 178: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
-	97,  // 179: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
-	14,  // 180: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
-	97,  // 181: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
-	97,  // 182: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
-	97,  // 183: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
-	35,  // 184: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	69,  // 185: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
-	101, // 186: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
-	101, // 187: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
-	38,  // 188: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
-	40,  // 189: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
-	101, // 190: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
-	101, // 191: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
-	101, // 192: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
-	101, // 193: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
-	1,   // 194: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
-	14,  // 195: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
-	101, // 196: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
-	101, // 197: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
-	101, // 198: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
-	35,  // 199: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	72,  // 200: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
-	118, // 201: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
-	114, // 202: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
-	74,  // 203: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
-	101, // 204: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
-	97,  // 205: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
-	115, // 206: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
-	103, // 207: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
-	103, // 208: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
-	48,  // 209: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
-	103, // 210: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
-	1,   // 211: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
-	103, // 212: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
-	103, // 213: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
-	103, // 214: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
-	105, // 215: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
-	52,  // 216: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
-	109, // 217: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
-	109, // 218: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
-	59,  // 219: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
-	109, // 220: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
-	1,   // 221: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
-	108, // 222: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
-	108, // 223: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
-	56,  // 224: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
-	108, // 225: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
-	1,   // 226: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
-	62,  // 227: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
-	62,  // 228: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
-	1,   // 229: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
-	110, // 230: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
-	64,  // 231: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
-	1,   // 232: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
-	66,  // 233: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
-	156, // [156:234] is the sub-list for method output_type
-	78,  // [78:156] is the sub-list for method input_type
-	78,  // [78:78] is the sub-list for extension type_name
-	78,  // [78:78] is the sub-list for extension extendee
-	0,   // [0:78] is the sub-list for field type_name
+	96,  // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
+	84,  // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
+	85,  // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
+	86,  // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
+	97,  // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
+	87,  // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
+	11,  // 9: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
+	98,  // 10: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	98,  // 11: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	99,  // 12: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
+	100, // 13: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
+	99,  // 14: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
+	0,   // 15: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
+	101, // 16: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
+	88,  // 17: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
+	102, // 18: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
+	89,  // 19: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	102, // 20: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
+	21,  // 21: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
+	22,  // 22: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
+	103, // 23: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
+	23,  // 24: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
+	0,   // 25: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
+	21,  // 26: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
+	97,  // 27: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
+	90,  // 28: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
+	101, // 29: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
+	104, // 30: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	105, // 31: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
+	91,  // 32: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
+	0,   // 33: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	104, // 34: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	101, // 35: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
+	106, // 36: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
+	107, // 37: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
+	98,  // 38: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
+	106, // 39: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
+	92,  // 40: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
+	97,  // 41: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
+	93,  // 42: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
+	0,   // 43: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
+	101, // 44: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
+	108, // 45: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
+	109, // 46: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
+	0,   // 47: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
+	110, // 48: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
+	111, // 49: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
+	94,  // 50: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
+	112, // 51: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
+	112, // 52: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 53: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
+	113, // 54: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
+	112, // 55: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 56: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
+	114, // 57: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
+	111, // 58: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
+	109, // 59: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
+	95,  // 60: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
+	0,   // 61: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
+	115, // 62: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
+	98,  // 63: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
+	68,  // 64: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
+	97,  // 65: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
+	102, // 66: tarn.v1.Event.share:type_name -> tarn.v1.Share
+	106, // 67: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
+	108, // 68: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
+	115, // 69: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
+	116, // 70: tarn.v1.Event.host:type_name -> tarn.v1.Host
+	98,  // 71: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
+	71,  // 72: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
+	104, // 73: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
+	117, // 74: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
+	97,  // 75: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
+	98,  // 76: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
+	118, // 77: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
+	74,  // 78: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
+	0,   // 79: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
+	119, // 80: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	0,   // 81: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	120, // 82: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	98,  // 83: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
+	121, // 84: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
+	3,   // 85: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
+	2,   // 86: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
+	4,   // 87: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
+	6,   // 88: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
+	2,   // 89: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
+	7,   // 90: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
+	8,   // 91: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
+	9,   // 92: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	9,   // 93: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	24,  // 94: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	10,  // 95: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
+	2,   // 96: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
+	16,  // 97: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
+	18,  // 98: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
+	19,  // 99: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
+	26,  // 100: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
+	27,  // 101: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
+	2,   // 102: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
+	28,  // 103: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
+	29,  // 104: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
+	29,  // 105: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
+	31,  // 106: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
+	32,  // 107: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	11,  // 108: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
+	12,  // 109: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
+	15,  // 110: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
+	33,  // 111: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
+	30,  // 112: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
+	2,   // 113: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
+	69,  // 114: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
+	72,  // 115: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
+	36,  // 116: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
+	2,   // 117: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
+	38,  // 118: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
+	40,  // 119: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
+	42,  // 120: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
+	2,   // 121: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
+	33,  // 122: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
+	34,  // 123: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
+	43,  // 124: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
+	13,  // 125: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
+	44,  // 126: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
+	31,  // 127: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
+	32,  // 128: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	37,  // 129: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
+	2,   // 130: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
+	75,  // 131: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
+	81,  // 132: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
+	82,  // 133: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
+	77,  // 134: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
+	79,  // 135: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	79,  // 136: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	80,  // 137: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
+	45,  // 138: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
+	2,   // 139: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
+	48,  // 140: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
+	50,  // 141: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
+	51,  // 142: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
+	46,  // 143: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
+	47,  // 144: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
+	33,  // 145: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
+	2,   // 146: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
+	52,  // 147: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
+	54,  // 148: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
+	2,   // 149: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
+	59,  // 150: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
+	61,  // 151: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
+	2,   // 152: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
+	55,  // 153: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
+	2,   // 154: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
+	56,  // 155: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
+	58,  // 156: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
+	2,   // 157: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
+	62,  // 158: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
+	122, // 159: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
+	62,  // 160: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
+	2,   // 161: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
+	64,  // 162: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
+	2,   // 163: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
+	66,  // 164: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
+	96,  // 165: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
+	96,  // 166: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
+	5,   // 167: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
+	96,  // 168: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
+	1,   // 169: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
+	96,  // 170: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
+	96,  // 171: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
+	96,  // 172: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
+	96,  // 173: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
+	25,  // 174: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	102, // 175: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
+	102, // 176: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
+	17,  // 177: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
+	102, // 178: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
+	20,  // 179: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
+	1,   // 180: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
+	102, // 181: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
+	102, // 182: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
+	102, // 183: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
+	102, // 184: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
+	102, // 185: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
+	102, // 186: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
+	102, // 187: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
+	102, // 188: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
+	14,  // 189: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
+	102, // 190: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
+	102, // 191: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
+	102, // 192: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
+	35,  // 193: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	70,  // 194: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
+	73,  // 195: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
+	106, // 196: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
+	106, // 197: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
+	39,  // 198: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
+	41,  // 199: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
+	106, // 200: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
+	106, // 201: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
+	106, // 202: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
+	106, // 203: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
+	1,   // 204: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
+	14,  // 205: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
+	106, // 206: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
+	106, // 207: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
+	106, // 208: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
+	106, // 209: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
+	35,  // 210: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	76,  // 211: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
+	123, // 212: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
+	119, // 213: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
+	78,  // 214: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
+	106, // 215: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
+	102, // 216: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
+	120, // 217: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
+	108, // 218: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
+	108, // 219: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
+	49,  // 220: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
+	108, // 221: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
+	1,   // 222: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
+	108, // 223: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
+	108, // 224: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
+	108, // 225: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
+	110, // 226: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
+	53,  // 227: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
+	114, // 228: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
+	114, // 229: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
+	60,  // 230: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
+	114, // 231: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
+	1,   // 232: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
+	113, // 233: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
+	113, // 234: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
+	57,  // 235: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
+	113, // 236: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
+	1,   // 237: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
+	63,  // 238: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
+	63,  // 239: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
+	1,   // 240: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
+	115, // 241: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
+	65,  // 242: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
+	1,   // 243: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
+	67,  // 244: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
+	165, // [165:245] is the sub-list for method output_type
+	85,  // [85:165] is the sub-list for method input_type
+	85,  // [85:85] is the sub-list for extension type_name
+	85,  // [85:85] is the sub-list for extension extendee
+	0,   // [0:85] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_shares_proto_init() }
@@ -6451,23 +6825,23 @@ func file_tarn_v1_shares_proto_init() {
 	file_tarn_v1_shares_proto_msgTypes[2].OneofWrappers = []any{}
 	file_tarn_v1_shares_proto_msgTypes[5].OneofWrappers = []any{}
 	file_tarn_v1_shares_proto_msgTypes[17].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[48].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[56].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[66].OneofWrappers = []any{
+	file_tarn_v1_shares_proto_msgTypes[49].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[57].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[67].OneofWrappers = []any{
 		(*Event_Share)(nil),
 		(*Event_Replica)(nil),
 		(*Event_Snapshot)(nil),
 		(*Event_Message)(nil),
 		(*Event_Host)(nil),
 	}
-	file_tarn_v1_shares_proto_msgTypes[67].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[68].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_shares_proto_rawDesc), len(file_tarn_v1_shares_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   91,
+			NumMessages:   95,
 			NumExtensions: 0,
 			NumServices:   8,
 		},

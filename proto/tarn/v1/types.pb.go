@@ -254,6 +254,61 @@ func (ReplicationType) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{2}
 }
 
+// StateMaker says who took the snapshot of a state.
+type StateMaker int32
+
+const (
+	StateMaker_STATE_MAKER_UNSPECIFIED StateMaker = 0
+	StateMaker_STATE_MAKER_TARN        StateMaker = 1
+	// A user of the share, with CreateSnapshot.
+	StateMaker_STATE_MAKER_USER StateMaker = 2
+	// Another snapshot tool, or an administrator with the zfs command.
+	StateMaker_STATE_MAKER_OTHER_TOOL StateMaker = 3
+)
+
+// Enum value maps for StateMaker.
+var (
+	StateMaker_name = map[int32]string{
+		0: "STATE_MAKER_UNSPECIFIED",
+		1: "STATE_MAKER_TARN",
+		2: "STATE_MAKER_USER",
+		3: "STATE_MAKER_OTHER_TOOL",
+	}
+	StateMaker_value = map[string]int32{
+		"STATE_MAKER_UNSPECIFIED": 0,
+		"STATE_MAKER_TARN":        1,
+		"STATE_MAKER_USER":        2,
+		"STATE_MAKER_OTHER_TOOL":  3,
+	}
+)
+
+func (x StateMaker) Enum() *StateMaker {
+	p := new(StateMaker)
+	*p = x
+	return p
+}
+
+func (x StateMaker) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (StateMaker) Descriptor() protoreflect.EnumDescriptor {
+	return file_tarn_v1_types_proto_enumTypes[3].Descriptor()
+}
+
+func (StateMaker) Type() protoreflect.EnumType {
+	return &file_tarn_v1_types_proto_enumTypes[3]
+}
+
+func (x StateMaker) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use StateMaker.Descriptor instead.
+func (StateMaker) EnumDescriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{3}
+}
+
 // ServingState says whether clients can read and write a share at this moment.
 type ServingState int32
 
@@ -294,11 +349,11 @@ func (x ServingState) String() string {
 }
 
 func (ServingState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[3].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[4].Descriptor()
 }
 
 func (ServingState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[3]
+	return &file_tarn_v1_types_proto_enumTypes[4]
 }
 
 func (x ServingState) Number() protoreflect.EnumNumber {
@@ -307,7 +362,7 @@ func (x ServingState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ServingState.Descriptor instead.
 func (ServingState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{3}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{4}
 }
 
 // ServingCause says why a share is not served.
@@ -372,11 +427,11 @@ func (x ServingCause) String() string {
 }
 
 func (ServingCause) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[4].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[5].Descriptor()
 }
 
 func (ServingCause) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[4]
+	return &file_tarn_v1_types_proto_enumTypes[5]
 }
 
 func (x ServingCause) Number() protoreflect.EnumNumber {
@@ -385,7 +440,7 @@ func (x ServingCause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ServingCause.Descriptor instead.
 func (ServingCause) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{4}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{5}
 }
 
 type FencingPhase int32
@@ -423,11 +478,11 @@ func (x FencingPhase) String() string {
 }
 
 func (FencingPhase) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[5].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[6].Descriptor()
 }
 
 func (FencingPhase) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[5]
+	return &file_tarn_v1_types_proto_enumTypes[6]
 }
 
 func (x FencingPhase) Number() protoreflect.EnumNumber {
@@ -436,7 +491,7 @@ func (x FencingPhase) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FencingPhase.Descriptor instead.
 func (FencingPhase) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{5}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{6}
 }
 
 type PromotionMode int32
@@ -472,11 +527,11 @@ func (x PromotionMode) String() string {
 }
 
 func (PromotionMode) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[6].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[7].Descriptor()
 }
 
 func (PromotionMode) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[6]
+	return &file_tarn_v1_types_proto_enumTypes[7]
 }
 
 func (x PromotionMode) Number() protoreflect.EnumNumber {
@@ -485,7 +540,7 @@ func (x PromotionMode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PromotionMode.Descriptor instead.
 func (PromotionMode) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{6}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{7}
 }
 
 // FencingProof is what shows that the former owner cannot write any more.
@@ -528,11 +583,11 @@ func (x FencingProof) String() string {
 }
 
 func (FencingProof) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[7].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[8].Descriptor()
 }
 
 func (FencingProof) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[7]
+	return &file_tarn_v1_types_proto_enumTypes[8]
 }
 
 func (x FencingProof) Number() protoreflect.EnumNumber {
@@ -541,7 +596,7 @@ func (x FencingProof) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FencingProof.Descriptor instead.
 func (FencingProof) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{7}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{8}
 }
 
 // WriteState is what the leader knows of an owner's lease and clients.
@@ -584,11 +639,11 @@ func (x WriteState) String() string {
 }
 
 func (WriteState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[8].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[9].Descriptor()
 }
 
 func (WriteState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[8]
+	return &file_tarn_v1_types_proto_enumTypes[9]
 }
 
 func (x WriteState) Number() protoreflect.EnumNumber {
@@ -597,7 +652,7 @@ func (x WriteState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use WriteState.Descriptor instead.
 func (WriteState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{8}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{9}
 }
 
 // KeyState says whether a host has the key of an encrypted replica. The control plane
@@ -638,11 +693,11 @@ func (x KeyState) String() string {
 }
 
 func (KeyState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[9].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[10].Descriptor()
 }
 
 func (KeyState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[9]
+	return &file_tarn_v1_types_proto_enumTypes[10]
 }
 
 func (x KeyState) Number() protoreflect.EnumNumber {
@@ -651,7 +706,7 @@ func (x KeyState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use KeyState.Descriptor instead.
 func (KeyState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{9}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{10}
 }
 
 // ReplicaErrorCode is the bounded class of a storage or replication failure.
@@ -685,8 +740,10 @@ const (
 	// What the source sent is not what a replica takes: it was refused before anything
 	// of it was written.
 	ReplicaErrorCode_REPLICA_ERROR_CODE_STREAM_REFUSED ReplicaErrorCode = 19
-	// The active replica's newest snapshot is one of this copy's older ones.
+	// The active replica was rolled back and not written since. This copy has the newer data.
 	ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK ReplicaErrorCode = 20
+	// The copy cannot be given a ZFS property of the active replica.
+	ReplicaErrorCode_REPLICA_ERROR_CODE_PROPERTIES_DIFFER ReplicaErrorCode = 21
 )
 
 // Enum value maps for ReplicaErrorCode.
@@ -713,6 +770,7 @@ var (
 		18: "REPLICA_ERROR_CODE_STORAGE_UNRESPONSIVE",
 		19: "REPLICA_ERROR_CODE_STREAM_REFUSED",
 		20: "REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK",
+		21: "REPLICA_ERROR_CODE_PROPERTIES_DIFFER",
 	}
 	ReplicaErrorCode_value = map[string]int32{
 		"REPLICA_ERROR_CODE_UNSPECIFIED":          0,
@@ -736,6 +794,7 @@ var (
 		"REPLICA_ERROR_CODE_STORAGE_UNRESPONSIVE": 18,
 		"REPLICA_ERROR_CODE_STREAM_REFUSED":       19,
 		"REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK":   20,
+		"REPLICA_ERROR_CODE_PROPERTIES_DIFFER":    21,
 	}
 )
 
@@ -750,11 +809,11 @@ func (x ReplicaErrorCode) String() string {
 }
 
 func (ReplicaErrorCode) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[10].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[11].Descriptor()
 }
 
 func (ReplicaErrorCode) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[10]
+	return &file_tarn_v1_types_proto_enumTypes[11]
 }
 
 func (x ReplicaErrorCode) Number() protoreflect.EnumNumber {
@@ -763,7 +822,7 @@ func (x ReplicaErrorCode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReplicaErrorCode.Descriptor instead.
 func (ReplicaErrorCode) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{10}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{11}
 }
 
 // RetentionReason is why retention leaves a snapshot alone.
@@ -793,6 +852,8 @@ const (
 	RetentionReason_RETENTION_REASON_DIVERGENT RetentionReason = 10
 	// It should go, but the storage refused; detail is what it said.
 	RetentionReason_RETENTION_REASON_STUCK RetentionReason = 11
+	// A copy's policy keeps it, and the copy has not received it yet; detail is the replica.
+	RetentionReason_RETENTION_REASON_AWAITED RetentionReason = 12
 )
 
 // Enum value maps for RetentionReason.
@@ -810,6 +871,7 @@ var (
 		9:  "RETENTION_REASON_FOREIGN",
 		10: "RETENTION_REASON_DIVERGENT",
 		11: "RETENTION_REASON_STUCK",
+		12: "RETENTION_REASON_AWAITED",
 	}
 	RetentionReason_value = map[string]int32{
 		"RETENTION_REASON_UNSPECIFIED": 0,
@@ -824,6 +886,7 @@ var (
 		"RETENTION_REASON_FOREIGN":     9,
 		"RETENTION_REASON_DIVERGENT":   10,
 		"RETENTION_REASON_STUCK":       11,
+		"RETENTION_REASON_AWAITED":     12,
 	}
 )
 
@@ -838,11 +901,11 @@ func (x RetentionReason) String() string {
 }
 
 func (RetentionReason) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[11].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[12].Descriptor()
 }
 
 func (RetentionReason) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[11]
+	return &file_tarn_v1_types_proto_enumTypes[12]
 }
 
 func (x RetentionReason) Number() protoreflect.EnumNumber {
@@ -851,7 +914,7 @@ func (x RetentionReason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RetentionReason.Descriptor instead.
 func (RetentionReason) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{11}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{12}
 }
 
 type AccessLevel int32
@@ -887,11 +950,11 @@ func (x AccessLevel) String() string {
 }
 
 func (AccessLevel) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[12].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[13].Descriptor()
 }
 
 func (AccessLevel) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[12]
+	return &file_tarn_v1_types_proto_enumTypes[13]
 }
 
 func (x AccessLevel) Number() protoreflect.EnumNumber {
@@ -900,7 +963,7 @@ func (x AccessLevel) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessLevel.Descriptor instead.
 func (AccessLevel) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{12}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{13}
 }
 
 type AccessRuleState int32
@@ -954,11 +1017,11 @@ func (x AccessRuleState) String() string {
 }
 
 func (AccessRuleState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[13].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[14].Descriptor()
 }
 
 func (AccessRuleState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[13]
+	return &file_tarn_v1_types_proto_enumTypes[14]
 }
 
 func (x AccessRuleState) Number() protoreflect.EnumNumber {
@@ -967,7 +1030,7 @@ func (x AccessRuleState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessRuleState.Descriptor instead.
 func (AccessRuleState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{13}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{14}
 }
 
 type AccessRulesStatus int32
@@ -1006,11 +1069,11 @@ func (x AccessRulesStatus) String() string {
 }
 
 func (AccessRulesStatus) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[14].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[15].Descriptor()
 }
 
 func (AccessRulesStatus) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[14]
+	return &file_tarn_v1_types_proto_enumTypes[15]
 }
 
 func (x AccessRulesStatus) Number() protoreflect.EnumNumber {
@@ -1019,7 +1082,7 @@ func (x AccessRulesStatus) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessRulesStatus.Descriptor instead.
 func (AccessRulesStatus) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{14}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{15}
 }
 
 // Role is what a replica's agent is to do with its dataset.
@@ -1070,11 +1133,11 @@ func (x Role) String() string {
 }
 
 func (Role) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[15].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[16].Descriptor()
 }
 
 func (Role) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[15]
+	return &file_tarn_v1_types_proto_enumTypes[16]
 }
 
 func (x Role) Number() protoreflect.EnumNumber {
@@ -1083,7 +1146,7 @@ func (x Role) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Role.Descriptor instead.
 func (Role) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{15}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
 }
 
 type HostState int32
@@ -1120,11 +1183,11 @@ func (x HostState) String() string {
 }
 
 func (HostState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[16].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[17].Descriptor()
 }
 
 func (HostState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[16]
+	return &file_tarn_v1_types_proto_enumTypes[17]
 }
 
 func (x HostState) Number() protoreflect.EnumNumber {
@@ -1133,7 +1196,7 @@ func (x HostState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use HostState.Descriptor instead.
 func (HostState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{17}
 }
 
 type HostAdminState int32
@@ -1174,11 +1237,11 @@ func (x HostAdminState) String() string {
 }
 
 func (HostAdminState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[17].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[18].Descriptor()
 }
 
 func (HostAdminState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[17]
+	return &file_tarn_v1_types_proto_enumTypes[18]
 }
 
 func (x HostAdminState) Number() protoreflect.EnumNumber {
@@ -1187,7 +1250,7 @@ func (x HostAdminState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use HostAdminState.Descriptor instead.
 func (HostAdminState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{17}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
 }
 
 // FenceClass says what enforces the end of a lease when the agent cannot.
@@ -1234,11 +1297,11 @@ func (x FenceClass) String() string {
 }
 
 func (FenceClass) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[18].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[19].Descriptor()
 }
 
 func (FenceClass) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[18]
+	return &file_tarn_v1_types_proto_enumTypes[19]
 }
 
 func (x FenceClass) Number() protoreflect.EnumNumber {
@@ -1247,7 +1310,7 @@ func (x FenceClass) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FenceClass.Descriptor instead.
 func (FenceClass) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
 }
 
 // MissingProof is what a forced promotion needs beside the silence of the owner's host.
@@ -1287,11 +1350,11 @@ func (x MissingProof) String() string {
 }
 
 func (MissingProof) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[19].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[20].Descriptor()
 }
 
 func (MissingProof) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[19]
+	return &file_tarn_v1_types_proto_enumTypes[20]
 }
 
 func (x MissingProof) Number() protoreflect.EnumNumber {
@@ -1300,7 +1363,7 @@ func (x MissingProof) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MissingProof.Descriptor instead.
 func (MissingProof) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
 }
 
 // LockAction is what a lock prevents.
@@ -1340,11 +1403,11 @@ func (x LockAction) String() string {
 }
 
 func (LockAction) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[20].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[21].Descriptor()
 }
 
 func (LockAction) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[20]
+	return &file_tarn_v1_types_proto_enumTypes[21]
 }
 
 func (x LockAction) Number() protoreflect.EnumNumber {
@@ -1353,7 +1416,7 @@ func (x LockAction) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LockAction.Descriptor instead.
 func (LockAction) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
 }
 
 // OnIsolation is what an owner does while it cannot reach the control plane.
@@ -1393,11 +1456,11 @@ func (x OnIsolation) String() string {
 }
 
 func (OnIsolation) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[21].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[22].Descriptor()
 }
 
 func (OnIsolation) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[21]
+	return &file_tarn_v1_types_proto_enumTypes[22]
 }
 
 func (x OnIsolation) Number() protoreflect.EnumNumber {
@@ -1406,7 +1469,7 @@ func (x OnIsolation) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use OnIsolation.Descriptor instead.
 func (OnIsolation) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
 }
 
 // ShareType is a named set of extra specs that the scheduler and the share follow.
@@ -1603,8 +1666,12 @@ type Share struct {
 	ShareServerId string `protobuf:"bytes,252,opt,name=share_server_id,json=shareServerId,proto3" json:"share_server_id,omitempty"`
 	// Output only: addresses of pools that the share has given up, and that its host may still have.
 	FormerAddresses []string `protobuf:"bytes,253,rep,name=former_addresses,json=formerAddresses,proto3" json:"former_addresses,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The state of another share's history that this share was created from, if any.
+	Origin *ShareOrigin `protobuf:"bytes,260,opt,name=origin,proto3" json:"origin,omitempty"`
+	// Output only, in GetShare: the history that each replica keeps.
+	Histories     []*ReplicaHistory `protobuf:"bytes,261,rep,name=histories,proto3" json:"histories,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Share) Reset() {
@@ -1931,6 +1998,330 @@ func (x *Share) GetFormerAddresses() []string {
 	return nil
 }
 
+func (x *Share) GetOrigin() *ShareOrigin {
+	if x != nil {
+		return x.Origin
+	}
+	return nil
+}
+
+func (x *Share) GetHistories() []*ReplicaHistory {
+	if x != nil {
+		return x.Histories
+	}
+	return nil
+}
+
+// ShareOrigin is the state that a share was cloned from.
+type ShareOrigin struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ShareId       string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
+	Guid          uint64                 `protobuf:"fixed64,2,opt,name=guid,proto3" json:"guid,omitempty"`
+	TakenAt       *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=taken_at,json=takenAt,proto3" json:"taken_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShareOrigin) Reset() {
+	*x = ShareOrigin{}
+	mi := &file_tarn_v1_types_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShareOrigin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShareOrigin) ProtoMessage() {}
+
+func (x *ShareOrigin) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShareOrigin.ProtoReflect.Descriptor instead.
+func (*ShareOrigin) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ShareOrigin) GetShareId() string {
+	if x != nil {
+		return x.ShareId
+	}
+	return ""
+}
+
+func (x *ShareOrigin) GetGuid() uint64 {
+	if x != nil {
+		return x.Guid
+	}
+	return 0
+}
+
+func (x *ShareOrigin) GetTakenAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.TakenAt
+	}
+	return nil
+}
+
+// ReplicaHistory is the retention policy of one replica, and the history that it has.
+type ReplicaHistory struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	ReplicaId        string                 `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
+	AvailabilityZone string                 `protobuf:"bytes,2,opt,name=availability_zone,json=availabilityZone,proto3" json:"availability_zone,omitempty"`
+	// host@backend#pool; operators only.
+	Host string `protobuf:"bytes,3,opt,name=host,proto3" json:"host,omitempty"`
+	// The policy in force, as in tarn:keep; empty or "none" if only the newest snapshots stay.
+	Keep string `protobuf:"bytes,4,opt,name=keep,proto3" json:"keep,omitempty"`
+	// Unset if the replica's host has not reported it.
+	Extent        *HistoryExtent `protobuf:"bytes,5,opt,name=extent,proto3" json:"extent,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplicaHistory) Reset() {
+	*x = ReplicaHistory{}
+	mi := &file_tarn_v1_types_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplicaHistory) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplicaHistory) ProtoMessage() {}
+
+func (x *ReplicaHistory) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplicaHistory.ProtoReflect.Descriptor instead.
+func (*ReplicaHistory) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ReplicaHistory) GetReplicaId() string {
+	if x != nil {
+		return x.ReplicaId
+	}
+	return ""
+}
+
+func (x *ReplicaHistory) GetAvailabilityZone() string {
+	if x != nil {
+		return x.AvailabilityZone
+	}
+	return ""
+}
+
+func (x *ReplicaHistory) GetHost() string {
+	if x != nil {
+		return x.Host
+	}
+	return ""
+}
+
+func (x *ReplicaHistory) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+func (x *ReplicaHistory) GetExtent() *HistoryExtent {
+	if x != nil {
+		return x.Extent
+	}
+	return nil
+}
+
+// HistoryExtent sums up the snapshots of one replica.
+type HistoryExtent struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When the oldest was taken.
+	Since  *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"`
+	States int32                  `protobuf:"varint,2,opt,name=states,proto3" json:"states,omitempty"`
+	// Space that only snapshots use.
+	Bytes         int64 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryExtent) Reset() {
+	*x = HistoryExtent{}
+	mi := &file_tarn_v1_types_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryExtent) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryExtent) ProtoMessage() {}
+
+func (x *HistoryExtent) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryExtent.ProtoReflect.Descriptor instead.
+func (*HistoryExtent) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *HistoryExtent) GetSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Since
+	}
+	return nil
+}
+
+func (x *HistoryExtent) GetStates() int32 {
+	if x != nil {
+		return x.States
+	}
+	return 0
+}
+
+func (x *HistoryExtent) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+// HistoryState is a share's files at one moment: a snapshot on one or more replicas.
+type HistoryState struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Guid  uint64                 `protobuf:"fixed64,1,opt,name=guid,proto3" json:"guid,omitempty"`
+	// Name of the ZFS snapshot, and of its directory in .zfs/snapshot.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// By the clock of the host that took it, in whole seconds.
+	TakenAt *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=taken_at,json=takenAt,proto3" json:"taken_at,omitempty"`
+	// Bytes written since the state before it, on the first of replica_ids; -1 unknown.
+	ChangedBytes int64      `protobuf:"varint,4,opt,name=changed_bytes,json=changedBytes,proto3" json:"changed_bytes,omitempty"`
+	Maker        StateMaker `protobuf:"varint,5,opt,name=maker,proto3,enum=tarn.v1.StateMaker" json:"maker,omitempty"`
+	// Set if the state is a user's snapshot.
+	SnapshotId   string `protobuf:"bytes,6,opt,name=snapshot_id,json=snapshotId,proto3" json:"snapshot_id,omitempty"`
+	SnapshotName string `protobuf:"bytes,7,opt,name=snapshot_name,json=snapshotName,proto3" json:"snapshot_name,omitempty"`
+	// Replicas that have it, the active one first.
+	ReplicaIds    []string `protobuf:"bytes,8,rep,name=replica_ids,json=replicaIds,proto3" json:"replica_ids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryState) Reset() {
+	*x = HistoryState{}
+	mi := &file_tarn_v1_types_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryState) ProtoMessage() {}
+
+func (x *HistoryState) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryState.ProtoReflect.Descriptor instead.
+func (*HistoryState) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *HistoryState) GetGuid() uint64 {
+	if x != nil {
+		return x.Guid
+	}
+	return 0
+}
+
+func (x *HistoryState) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *HistoryState) GetTakenAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.TakenAt
+	}
+	return nil
+}
+
+func (x *HistoryState) GetChangedBytes() int64 {
+	if x != nil {
+		return x.ChangedBytes
+	}
+	return 0
+}
+
+func (x *HistoryState) GetMaker() StateMaker {
+	if x != nil {
+		return x.Maker
+	}
+	return StateMaker_STATE_MAKER_UNSPECIFIED
+}
+
+func (x *HistoryState) GetSnapshotId() string {
+	if x != nil {
+		return x.SnapshotId
+	}
+	return ""
+}
+
+func (x *HistoryState) GetSnapshotName() string {
+	if x != nil {
+		return x.SnapshotName
+	}
+	return ""
+}
+
+func (x *HistoryState) GetReplicaIds() []string {
+	if x != nil {
+		return x.ReplicaIds
+	}
+	return nil
+}
+
 // Serving is what the leader knows of a share's being served.
 type Serving struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1946,7 +2337,7 @@ type Serving struct {
 
 func (x *Serving) Reset() {
 	*x = Serving{}
-	mi := &file_tarn_v1_types_proto_msgTypes[2]
+	mi := &file_tarn_v1_types_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1958,7 +2349,7 @@ func (x *Serving) String() string {
 func (*Serving) ProtoMessage() {}
 
 func (x *Serving) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[2]
+	mi := &file_tarn_v1_types_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1971,7 +2362,7 @@ func (x *Serving) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Serving.ProtoReflect.Descriptor instead.
 func (*Serving) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{2}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Serving) GetState() ServingState {
@@ -2068,7 +2459,7 @@ type Fencing struct {
 
 func (x *Fencing) Reset() {
 	*x = Fencing{}
-	mi := &file_tarn_v1_types_proto_msgTypes[3]
+	mi := &file_tarn_v1_types_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2080,7 +2471,7 @@ func (x *Fencing) String() string {
 func (*Fencing) ProtoMessage() {}
 
 func (x *Fencing) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[3]
+	mi := &file_tarn_v1_types_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2093,7 +2484,7 @@ func (x *Fencing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fencing.ProtoReflect.Descriptor instead.
 func (*Fencing) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{3}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Fencing) GetEpoch() uint64 {
@@ -2320,7 +2711,7 @@ type UnknownReplica struct {
 
 func (x *UnknownReplica) Reset() {
 	*x = UnknownReplica{}
-	mi := &file_tarn_v1_types_proto_msgTypes[4]
+	mi := &file_tarn_v1_types_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2332,7 +2723,7 @@ func (x *UnknownReplica) String() string {
 func (*UnknownReplica) ProtoMessage() {}
 
 func (x *UnknownReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[4]
+	mi := &file_tarn_v1_types_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2345,7 +2736,7 @@ func (x *UnknownReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownReplica.ProtoReflect.Descriptor instead.
 func (*UnknownReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{4}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *UnknownReplica) GetReplicaId() string {
@@ -2445,7 +2836,7 @@ type SecondConsent struct {
 
 func (x *SecondConsent) Reset() {
 	*x = SecondConsent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[5]
+	mi := &file_tarn_v1_types_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2457,7 +2848,7 @@ func (x *SecondConsent) String() string {
 func (*SecondConsent) ProtoMessage() {}
 
 func (x *SecondConsent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[5]
+	mi := &file_tarn_v1_types_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2470,7 +2861,7 @@ func (x *SecondConsent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecondConsent.ProtoReflect.Descriptor instead.
 func (*SecondConsent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{5}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SecondConsent) GetAskedBy() string {
@@ -2520,7 +2911,7 @@ type Preparation struct {
 
 func (x *Preparation) Reset() {
 	*x = Preparation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[6]
+	mi := &file_tarn_v1_types_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2532,7 +2923,7 @@ func (x *Preparation) String() string {
 func (*Preparation) ProtoMessage() {}
 
 func (x *Preparation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[6]
+	mi := &file_tarn_v1_types_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2545,7 +2936,7 @@ func (x *Preparation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Preparation.ProtoReflect.Descriptor instead.
 func (*Preparation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{6}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Preparation) GetTargetReplicaId() string {
@@ -2635,7 +3026,7 @@ type WriteRight struct {
 
 func (x *WriteRight) Reset() {
 	*x = WriteRight{}
-	mi := &file_tarn_v1_types_proto_msgTypes[7]
+	mi := &file_tarn_v1_types_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2647,7 +3038,7 @@ func (x *WriteRight) String() string {
 func (*WriteRight) ProtoMessage() {}
 
 func (x *WriteRight) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[7]
+	mi := &file_tarn_v1_types_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2660,7 +3051,7 @@ func (x *WriteRight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteRight.ProtoReflect.Descriptor instead.
 func (*WriteRight) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{7}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *WriteRight) GetReplicaId() string {
@@ -2734,16 +3125,17 @@ type LineageEntry struct {
 	// Newest snapshot common to the owner and the history when the epoch began; 0 for the first.
 	BaseGuid uint64                 `protobuf:"fixed64,3,opt,name=base_guid,json=baseGuid,proto3" json:"base_guid,omitempty"`
 	At       *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=at,proto3" json:"at,omitempty"`
-	// The share was reverted to base_guid, a user's snapshot: the owner, too, leaves aside what
-	// it has after that.
-	Reverted      bool `protobuf:"varint,5,opt,name=reverted,proto3" json:"reverted,omitempty"`
+	// The share was reverted to base_guid: the owner, too, puts its newer data aside.
+	Reverted bool `protobuf:"varint,5,opt,name=reverted,proto3" json:"reverted,omitempty"`
+	// When base_guid was taken, if the share was reverted to a time.
+	BaseTakenAt   *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=base_taken_at,json=baseTakenAt,proto3" json:"base_taken_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LineageEntry) Reset() {
 	*x = LineageEntry{}
-	mi := &file_tarn_v1_types_proto_msgTypes[8]
+	mi := &file_tarn_v1_types_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2755,7 +3147,7 @@ func (x *LineageEntry) String() string {
 func (*LineageEntry) ProtoMessage() {}
 
 func (x *LineageEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[8]
+	mi := &file_tarn_v1_types_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2768,7 +3160,7 @@ func (x *LineageEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LineageEntry.ProtoReflect.Descriptor instead.
 func (*LineageEntry) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{8}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LineageEntry) GetEpoch() uint64 {
@@ -2806,6 +3198,13 @@ func (x *LineageEntry) GetReverted() bool {
 	return false
 }
 
+func (x *LineageEntry) GetBaseTakenAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.BaseTakenAt
+	}
+	return nil
+}
+
 // Consent is what the operator agreed to lose in a forced failover.
 type Consent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2823,7 +3222,7 @@ type Consent struct {
 
 func (x *Consent) Reset() {
 	*x = Consent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[9]
+	mi := &file_tarn_v1_types_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2835,7 +3234,7 @@ func (x *Consent) String() string {
 func (*Consent) ProtoMessage() {}
 
 func (x *Consent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[9]
+	mi := &file_tarn_v1_types_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2848,7 +3247,7 @@ func (x *Consent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consent.ProtoReflect.Descriptor instead.
 func (*Consent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{9}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Consent) GetMaxLoss() *durationpb.Duration {
@@ -2901,7 +3300,7 @@ type LossReport struct {
 
 func (x *LossReport) Reset() {
 	*x = LossReport{}
-	mi := &file_tarn_v1_types_proto_msgTypes[10]
+	mi := &file_tarn_v1_types_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2913,7 +3312,7 @@ func (x *LossReport) String() string {
 func (*LossReport) ProtoMessage() {}
 
 func (x *LossReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[10]
+	mi := &file_tarn_v1_types_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2926,7 +3325,7 @@ func (x *LossReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LossReport.ProtoReflect.Descriptor instead.
 func (*LossReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{10}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *LossReport) GetEpochFrom() uint64 {
@@ -3009,7 +3408,7 @@ type Loss struct {
 
 func (x *Loss) Reset() {
 	*x = Loss{}
-	mi := &file_tarn_v1_types_proto_msgTypes[11]
+	mi := &file_tarn_v1_types_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3021,7 +3420,7 @@ func (x *Loss) String() string {
 func (*Loss) ProtoMessage() {}
 
 func (x *Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[11]
+	mi := &file_tarn_v1_types_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3034,7 +3433,7 @@ func (x *Loss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loss.ProtoReflect.Descriptor instead.
 func (*Loss) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{11}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Loss) GetAt() *timestamppb.Timestamp {
@@ -3085,7 +3484,7 @@ type LostSnapshot struct {
 
 func (x *LostSnapshot) Reset() {
 	*x = LostSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[12]
+	mi := &file_tarn_v1_types_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3097,7 +3496,7 @@ func (x *LostSnapshot) String() string {
 func (*LostSnapshot) ProtoMessage() {}
 
 func (x *LostSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[12]
+	mi := &file_tarn_v1_types_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3110,7 +3509,7 @@ func (x *LostSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostSnapshot.ProtoReflect.Descriptor instead.
 func (*LostSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{12}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LostSnapshot) GetSnapshotId() string {
@@ -3186,14 +3585,18 @@ type Replica struct {
 	// Output only: the leader's soft state, absent in stale reads of other nodes.
 	Observed *ReplicaObservation `protobuf:"bytes,40,opt,name=observed,proto3" json:"observed,omitempty"`
 	// Set in a share network.
-	ShareServer   *ReplicaServer `protobuf:"bytes,250,opt,name=share_server,json=shareServer,proto3" json:"share_server,omitempty"`
+	ShareServer *ReplicaServer `protobuf:"bytes,250,opt,name=share_server,json=shareServer,proto3" json:"share_server,omitempty"`
+	// This replica's own retention policy, as in tarn:keep, or "none". Empty: the share's.
+	Keep string `protobuf:"bytes,260,opt,name=keep,proto3" json:"keep,omitempty"`
+	// The replica is not sent the history from before its creation.
+	NoHistory     bool `protobuf:"varint,261,opt,name=no_history,json=noHistory,proto3" json:"no_history,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_tarn_v1_types_proto_msgTypes[13]
+	mi := &file_tarn_v1_types_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3205,7 +3608,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[13]
+	mi := &file_tarn_v1_types_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3218,7 +3621,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{13}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Replica) GetId() string {
@@ -3417,6 +3820,20 @@ func (x *Replica) GetShareServer() *ReplicaServer {
 	return nil
 }
 
+func (x *Replica) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+func (x *Replica) GetNoHistory() bool {
+	if x != nil {
+		return x.NoHistory
+	}
+	return false
+}
+
 // ReplicaObservation is what the replica's agent last said. Never in the Raft log.
 type ReplicaObservation struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -3443,14 +3860,18 @@ type ReplicaObservation struct {
 	// Whose silence keeps the replica from getting in sync, from serving or from being deleted; empty: nobody's.
 	WaitingFor string `protobuf:"bytes,140,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
 	// The leader has no lag of the replica's agent: lag is what it is at the least.
-	LagIsMinimum  bool `protobuf:"varint,190,opt,name=lag_is_minimum,json=lagIsMinimum,proto3" json:"lag_is_minimum,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	LagIsMinimum bool           `protobuf:"varint,190,opt,name=lag_is_minimum,json=lagIsMinimum,proto3" json:"lag_is_minimum,omitempty"`
+	History      *HistoryExtent `protobuf:"bytes,260,opt,name=history,proto3" json:"history,omitempty"`
+	// ZFS properties that decide who may use the files, and that differ from the active replica's.
+	// While there are any, the replica is neither exported nor in sync.
+	DifferingProperties []string `protobuf:"bytes,261,rep,name=differing_properties,json=differingProperties,proto3" json:"differing_properties,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *ReplicaObservation) Reset() {
 	*x = ReplicaObservation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[14]
+	mi := &file_tarn_v1_types_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3462,7 +3883,7 @@ func (x *ReplicaObservation) String() string {
 func (*ReplicaObservation) ProtoMessage() {}
 
 func (x *ReplicaObservation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[14]
+	mi := &file_tarn_v1_types_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3475,7 +3896,7 @@ func (x *ReplicaObservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaObservation.ProtoReflect.Descriptor instead.
 func (*ReplicaObservation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{14}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ReplicaObservation) GetReportedAt() *timestamppb.Timestamp {
@@ -3597,6 +4018,20 @@ func (x *ReplicaObservation) GetLagIsMinimum() bool {
 	return false
 }
 
+func (x *ReplicaObservation) GetHistory() *HistoryExtent {
+	if x != nil {
+		return x.History
+	}
+	return nil
+}
+
+func (x *ReplicaObservation) GetDifferingProperties() []string {
+	if x != nil {
+		return x.DifferingProperties
+	}
+	return nil
+}
+
 // TransferProgress describes one running stream.
 type TransferProgress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3616,7 +4051,7 @@ type TransferProgress struct {
 
 func (x *TransferProgress) Reset() {
 	*x = TransferProgress{}
-	mi := &file_tarn_v1_types_proto_msgTypes[15]
+	mi := &file_tarn_v1_types_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3628,7 +4063,7 @@ func (x *TransferProgress) String() string {
 func (*TransferProgress) ProtoMessage() {}
 
 func (x *TransferProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[15]
+	mi := &file_tarn_v1_types_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3641,7 +4076,7 @@ func (x *TransferProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferProgress.ProtoReflect.Descriptor instead.
 func (*TransferProgress) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{15}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *TransferProgress) GetKind() string {
@@ -3714,7 +4149,7 @@ type ReplicaError struct {
 
 func (x *ReplicaError) Reset() {
 	*x = ReplicaError{}
-	mi := &file_tarn_v1_types_proto_msgTypes[16]
+	mi := &file_tarn_v1_types_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3726,7 +4161,7 @@ func (x *ReplicaError) String() string {
 func (*ReplicaError) ProtoMessage() {}
 
 func (x *ReplicaError) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[16]
+	mi := &file_tarn_v1_types_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3739,7 +4174,7 @@ func (x *ReplicaError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaError.ProtoReflect.Descriptor instead.
 func (*ReplicaError) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ReplicaError) GetCode() ReplicaErrorCode {
@@ -3784,7 +4219,7 @@ type KeepPolicy struct {
 
 func (x *KeepPolicy) Reset() {
 	*x = KeepPolicy{}
-	mi := &file_tarn_v1_types_proto_msgTypes[17]
+	mi := &file_tarn_v1_types_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3796,7 +4231,7 @@ func (x *KeepPolicy) String() string {
 func (*KeepPolicy) ProtoMessage() {}
 
 func (x *KeepPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[17]
+	mi := &file_tarn_v1_types_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3809,7 +4244,7 @@ func (x *KeepPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPolicy.ProtoReflect.Descriptor instead.
 func (*KeepPolicy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{17}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *KeepPolicy) GetRules() []*KeepRule {
@@ -3826,7 +4261,7 @@ func (x *KeepPolicy) GetClaims() []string {
 	return nil
 }
 
-// KeepRule keeps the first snapshot of every stretch of time.
+// KeepRule keeps the state at every boundary between two stretches of time.
 type KeepRule struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Ages up to which the rule applies; younger ones belong to the rules before it.
@@ -3839,7 +4274,7 @@ type KeepRule struct {
 
 func (x *KeepRule) Reset() {
 	*x = KeepRule{}
-	mi := &file_tarn_v1_types_proto_msgTypes[18]
+	mi := &file_tarn_v1_types_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3851,7 +4286,7 @@ func (x *KeepRule) String() string {
 func (*KeepRule) ProtoMessage() {}
 
 func (x *KeepRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[18]
+	mi := &file_tarn_v1_types_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3864,7 +4299,7 @@ func (x *KeepRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepRule.ProtoReflect.Descriptor instead.
 func (*KeepRule) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *KeepRule) GetUpTo() *durationpb.Duration {
@@ -3892,7 +4327,7 @@ type RetentionCause struct {
 
 func (x *RetentionCause) Reset() {
 	*x = RetentionCause{}
-	mi := &file_tarn_v1_types_proto_msgTypes[19]
+	mi := &file_tarn_v1_types_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3904,7 +4339,7 @@ func (x *RetentionCause) String() string {
 func (*RetentionCause) ProtoMessage() {}
 
 func (x *RetentionCause) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[19]
+	mi := &file_tarn_v1_types_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3917,7 +4352,7 @@ func (x *RetentionCause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionCause.ProtoReflect.Descriptor instead.
 func (*RetentionCause) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *RetentionCause) GetReason() RetentionReason {
@@ -3949,7 +4384,7 @@ type RetentionVerdict struct {
 
 func (x *RetentionVerdict) Reset() {
 	*x = RetentionVerdict{}
-	mi := &file_tarn_v1_types_proto_msgTypes[20]
+	mi := &file_tarn_v1_types_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3961,7 +4396,7 @@ func (x *RetentionVerdict) String() string {
 func (*RetentionVerdict) ProtoMessage() {}
 
 func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[20]
+	mi := &file_tarn_v1_types_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3974,7 +4409,7 @@ func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionVerdict.ProtoReflect.Descriptor instead.
 func (*RetentionVerdict) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RetentionVerdict) GetName() string {
@@ -4033,7 +4468,7 @@ type RetentionPreview struct {
 
 func (x *RetentionPreview) Reset() {
 	*x = RetentionPreview{}
-	mi := &file_tarn_v1_types_proto_msgTypes[21]
+	mi := &file_tarn_v1_types_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4045,7 +4480,7 @@ func (x *RetentionPreview) String() string {
 func (*RetentionPreview) ProtoMessage() {}
 
 func (x *RetentionPreview) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[21]
+	mi := &file_tarn_v1_types_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4058,7 +4493,7 @@ func (x *RetentionPreview) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionPreview.ProtoReflect.Descriptor instead.
 func (*RetentionPreview) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RetentionPreview) GetKeep() string {
@@ -4137,7 +4572,7 @@ type DivergentCopy struct {
 
 func (x *DivergentCopy) Reset() {
 	*x = DivergentCopy{}
-	mi := &file_tarn_v1_types_proto_msgTypes[22]
+	mi := &file_tarn_v1_types_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4149,7 +4584,7 @@ func (x *DivergentCopy) String() string {
 func (*DivergentCopy) ProtoMessage() {}
 
 func (x *DivergentCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[22]
+	mi := &file_tarn_v1_types_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4162,7 +4597,7 @@ func (x *DivergentCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentCopy.ProtoReflect.Descriptor instead.
 func (*DivergentCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *DivergentCopy) GetDataset() string {
@@ -4276,7 +4711,7 @@ type PurgeOrder struct {
 
 func (x *PurgeOrder) Reset() {
 	*x = PurgeOrder{}
-	mi := &file_tarn_v1_types_proto_msgTypes[23]
+	mi := &file_tarn_v1_types_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4288,7 +4723,7 @@ func (x *PurgeOrder) String() string {
 func (*PurgeOrder) ProtoMessage() {}
 
 func (x *PurgeOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[23]
+	mi := &file_tarn_v1_types_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4301,7 +4736,7 @@ func (x *PurgeOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeOrder.ProtoReflect.Descriptor instead.
 func (*PurgeOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *PurgeOrder) GetHostId() string {
@@ -4405,7 +4840,7 @@ type DivergentDetail struct {
 
 func (x *DivergentDetail) Reset() {
 	*x = DivergentDetail{}
-	mi := &file_tarn_v1_types_proto_msgTypes[24]
+	mi := &file_tarn_v1_types_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4417,7 +4852,7 @@ func (x *DivergentDetail) String() string {
 func (*DivergentDetail) ProtoMessage() {}
 
 func (x *DivergentDetail) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[24]
+	mi := &file_tarn_v1_types_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4430,7 +4865,7 @@ func (x *DivergentDetail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentDetail.ProtoReflect.Descriptor instead.
 func (*DivergentDetail) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{24}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DivergentDetail) GetCopy() *DivergentCopy {
@@ -4484,7 +4919,7 @@ type DivergentSnapshot struct {
 
 func (x *DivergentSnapshot) Reset() {
 	*x = DivergentSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[25]
+	mi := &file_tarn_v1_types_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4496,7 +4931,7 @@ func (x *DivergentSnapshot) String() string {
 func (*DivergentSnapshot) ProtoMessage() {}
 
 func (x *DivergentSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[25]
+	mi := &file_tarn_v1_types_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4509,7 +4944,7 @@ func (x *DivergentSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentSnapshot.ProtoReflect.Descriptor instead.
 func (*DivergentSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{25}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DivergentSnapshot) GetName() string {
@@ -4570,15 +5005,17 @@ type ManageFinding struct {
 	HasQuota    bool     `protobuf:"varint,240,opt,name=has_quota,json=hasQuota,proto3" json:"has_quota,omitempty"`
 	// The dataset that was found for ManageQuestion.copy_of; empty if there is none.
 	Dataset string `protobuf:"bytes,241,opt,name=dataset,proto3" json:"dataset,omitempty"`
-	// The property acltype, if ACLs are on. Streams do not carry it.
-	AclType       string `protobuf:"bytes,242,opt,name=acl_type,json=aclType,proto3" json:"acl_type,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The property acltype, if ACLs are on.
+	AclType string `protobuf:"bytes,242,opt,name=acl_type,json=aclType,proto3" json:"acl_type,omitempty"`
+	// setuid and devices, if they are on and would be off until the dataset is given back.
+	SuspendedProperties []string `protobuf:"bytes,260,rep,name=suspended_properties,json=suspendedProperties,proto3" json:"suspended_properties,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *ManageFinding) Reset() {
 	*x = ManageFinding{}
-	mi := &file_tarn_v1_types_proto_msgTypes[26]
+	mi := &file_tarn_v1_types_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4590,7 +5027,7 @@ func (x *ManageFinding) String() string {
 func (*ManageFinding) ProtoMessage() {}
 
 func (x *ManageFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[26]
+	mi := &file_tarn_v1_types_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4603,7 +5040,7 @@ func (x *ManageFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManageFinding.ProtoReflect.Descriptor instead.
 func (*ManageFinding) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{26}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ManageFinding) GetObstacle() string {
@@ -4704,6 +5141,13 @@ func (x *ManageFinding) GetAclType() string {
 	return ""
 }
 
+func (x *ManageFinding) GetSuspendedProperties() []string {
+	if x != nil {
+		return x.SuspendedProperties
+	}
+	return nil
+}
+
 // BaseFinding is how a copy would go on from a source.
 type BaseFinding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4722,7 +5166,7 @@ type BaseFinding struct {
 
 func (x *BaseFinding) Reset() {
 	*x = BaseFinding{}
-	mi := &file_tarn_v1_types_proto_msgTypes[27]
+	mi := &file_tarn_v1_types_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4734,7 +5178,7 @@ func (x *BaseFinding) String() string {
 func (*BaseFinding) ProtoMessage() {}
 
 func (x *BaseFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[27]
+	mi := &file_tarn_v1_types_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4747,7 +5191,7 @@ func (x *BaseFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFinding.ProtoReflect.Descriptor instead.
 func (*BaseFinding) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{27}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *BaseFinding) GetKind() string {
@@ -4808,7 +5252,7 @@ type ExportLocation struct {
 
 func (x *ExportLocation) Reset() {
 	*x = ExportLocation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[28]
+	mi := &file_tarn_v1_types_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4820,7 +5264,7 @@ func (x *ExportLocation) String() string {
 func (*ExportLocation) ProtoMessage() {}
 
 func (x *ExportLocation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[28]
+	mi := &file_tarn_v1_types_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4833,7 +5277,7 @@ func (x *ExportLocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportLocation.ProtoReflect.Descriptor instead.
 func (*ExportLocation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{28}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ExportLocation) GetId() string {
@@ -4939,6 +5383,9 @@ type Snapshot struct {
 	ManagedFrom string `protobuf:"bytes,16,opt,name=managed_from,json=managedFrom,proto3" json:"managed_from,omitempty"`
 	// With deleting: it is given its former name back, not destroyed.
 	Unmanaging bool `protobuf:"varint,17,opt,name=unmanaging,proto3" json:"unmanaging,omitempty"`
+	// It was made of a state of the share's history. managed_from is the name that the state had,
+	// and gets back when the snapshot is deleted.
+	FromHistory bool `protobuf:"varint,260,opt,name=from_history,json=fromHistory,proto3" json:"from_history,omitempty"`
 	// Output only: aggregate over instances on active and in_sync replicas.
 	Status        Status `protobuf:"varint,40,opt,name=status,proto3,enum=tarn.v1.Status" json:"status,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4947,7 +5394,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[29]
+	mi := &file_tarn_v1_types_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4959,7 +5406,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[29]
+	mi := &file_tarn_v1_types_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4972,7 +5419,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{29}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Snapshot) GetId() string {
@@ -5094,6 +5541,13 @@ func (x *Snapshot) GetUnmanaging() bool {
 	return false
 }
 
+func (x *Snapshot) GetFromHistory() bool {
+	if x != nil {
+		return x.FromHistory
+	}
+	return false
+}
+
 func (x *Snapshot) GetStatus() Status {
 	if x != nil {
 		return x.Status
@@ -5121,7 +5575,7 @@ type SnapshotInstance struct {
 
 func (x *SnapshotInstance) Reset() {
 	*x = SnapshotInstance{}
-	mi := &file_tarn_v1_types_proto_msgTypes[30]
+	mi := &file_tarn_v1_types_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5133,7 +5587,7 @@ func (x *SnapshotInstance) String() string {
 func (*SnapshotInstance) ProtoMessage() {}
 
 func (x *SnapshotInstance) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[30]
+	mi := &file_tarn_v1_types_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5146,7 +5600,7 @@ func (x *SnapshotInstance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotInstance.ProtoReflect.Descriptor instead.
 func (*SnapshotInstance) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{30}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *SnapshotInstance) GetId() string {
@@ -5243,7 +5697,7 @@ type AccessRule struct {
 
 func (x *AccessRule) Reset() {
 	*x = AccessRule{}
-	mi := &file_tarn_v1_types_proto_msgTypes[31]
+	mi := &file_tarn_v1_types_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5255,7 +5709,7 @@ func (x *AccessRule) String() string {
 func (*AccessRule) ProtoMessage() {}
 
 func (x *AccessRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[31]
+	mi := &file_tarn_v1_types_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5268,7 +5722,7 @@ func (x *AccessRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRule.ProtoReflect.Descriptor instead.
 func (*AccessRule) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{31}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *AccessRule) GetId() string {
@@ -5382,7 +5836,7 @@ type MetadataChange struct {
 
 func (x *MetadataChange) Reset() {
 	*x = MetadataChange{}
-	mi := &file_tarn_v1_types_proto_msgTypes[32]
+	mi := &file_tarn_v1_types_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5394,7 +5848,7 @@ func (x *MetadataChange) String() string {
 func (*MetadataChange) ProtoMessage() {}
 
 func (x *MetadataChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[32]
+	mi := &file_tarn_v1_types_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5407,7 +5861,7 @@ func (x *MetadataChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetadataChange.ProtoReflect.Descriptor instead.
 func (*MetadataChange) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{32}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *MetadataChange) GetSet() map[string]string {
@@ -5441,7 +5895,7 @@ type RuleError struct {
 
 func (x *RuleError) Reset() {
 	*x = RuleError{}
-	mi := &file_tarn_v1_types_proto_msgTypes[33]
+	mi := &file_tarn_v1_types_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5453,7 +5907,7 @@ func (x *RuleError) String() string {
 func (*RuleError) ProtoMessage() {}
 
 func (x *RuleError) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[33]
+	mi := &file_tarn_v1_types_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5466,7 +5920,7 @@ func (x *RuleError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RuleError.ProtoReflect.Descriptor instead.
 func (*RuleError) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{33}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RuleError) GetAccessRuleId() string {
@@ -5496,7 +5950,7 @@ type RefusedRegistration struct {
 
 func (x *RefusedRegistration) Reset() {
 	*x = RefusedRegistration{}
-	mi := &file_tarn_v1_types_proto_msgTypes[34]
+	mi := &file_tarn_v1_types_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5508,7 +5962,7 @@ func (x *RefusedRegistration) String() string {
 func (*RefusedRegistration) ProtoMessage() {}
 
 func (x *RefusedRegistration) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[34]
+	mi := &file_tarn_v1_types_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5521,7 +5975,7 @@ func (x *RefusedRegistration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedRegistration.ProtoReflect.Descriptor instead.
 func (*RefusedRegistration) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{34}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RefusedRegistration) GetAt() *timestamppb.Timestamp {
@@ -5603,7 +6057,7 @@ type Host struct {
 
 func (x *Host) Reset() {
 	*x = Host{}
-	mi := &file_tarn_v1_types_proto_msgTypes[35]
+	mi := &file_tarn_v1_types_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5615,7 +6069,7 @@ func (x *Host) String() string {
 func (*Host) ProtoMessage() {}
 
 func (x *Host) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[35]
+	mi := &file_tarn_v1_types_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5628,7 +6082,7 @@ func (x *Host) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Host.ProtoReflect.Descriptor instead.
 func (*Host) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{35}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Host) GetId() string {
@@ -5842,7 +6296,7 @@ type HeldSetting struct {
 
 func (x *HeldSetting) Reset() {
 	*x = HeldSetting{}
-	mi := &file_tarn_v1_types_proto_msgTypes[36]
+	mi := &file_tarn_v1_types_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5854,7 +6308,7 @@ func (x *HeldSetting) String() string {
 func (*HeldSetting) ProtoMessage() {}
 
 func (x *HeldSetting) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[36]
+	mi := &file_tarn_v1_types_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5867,7 +6321,7 @@ func (x *HeldSetting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldSetting.ProtoReflect.Descriptor instead.
 func (*HeldSetting) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{36}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *HeldSetting) GetKey() string {
@@ -5932,7 +6386,7 @@ type Pool struct {
 
 func (x *Pool) Reset() {
 	*x = Pool{}
-	mi := &file_tarn_v1_types_proto_msgTypes[37]
+	mi := &file_tarn_v1_types_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5944,7 +6398,7 @@ func (x *Pool) String() string {
 func (*Pool) ProtoMessage() {}
 
 func (x *Pool) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[37]
+	mi := &file_tarn_v1_types_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5957,7 +6411,7 @@ func (x *Pool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pool.ProtoReflect.Descriptor instead.
 func (*Pool) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{37}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Pool) GetName() string {
@@ -6083,7 +6537,7 @@ type AvailabilityZone struct {
 
 func (x *AvailabilityZone) Reset() {
 	*x = AvailabilityZone{}
-	mi := &file_tarn_v1_types_proto_msgTypes[38]
+	mi := &file_tarn_v1_types_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6095,7 +6549,7 @@ func (x *AvailabilityZone) String() string {
 func (*AvailabilityZone) ProtoMessage() {}
 
 func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[38]
+	mi := &file_tarn_v1_types_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6108,7 +6562,7 @@ func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AvailabilityZone.ProtoReflect.Descriptor instead.
 func (*AvailabilityZone) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{38}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *AvailabilityZone) GetName() string {
@@ -6149,7 +6603,7 @@ type QuotaLimits struct {
 
 func (x *QuotaLimits) Reset() {
 	*x = QuotaLimits{}
-	mi := &file_tarn_v1_types_proto_msgTypes[39]
+	mi := &file_tarn_v1_types_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6161,7 +6615,7 @@ func (x *QuotaLimits) String() string {
 func (*QuotaLimits) ProtoMessage() {}
 
 func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[39]
+	mi := &file_tarn_v1_types_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6174,7 +6628,7 @@ func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaLimits.ProtoReflect.Descriptor instead.
 func (*QuotaLimits) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{39}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *QuotaLimits) GetProjectId() string {
@@ -6222,7 +6676,7 @@ type QuotaUsage struct {
 
 func (x *QuotaUsage) Reset() {
 	*x = QuotaUsage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[40]
+	mi := &file_tarn_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6234,7 +6688,7 @@ func (x *QuotaUsage) String() string {
 func (*QuotaUsage) ProtoMessage() {}
 
 func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[40]
+	mi := &file_tarn_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6247,7 +6701,7 @@ func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaUsage.ProtoReflect.Descriptor instead.
 func (*QuotaUsage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{40}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *QuotaUsage) GetLimit() int64 {
@@ -6288,7 +6742,7 @@ type UserMessage struct {
 
 func (x *UserMessage) Reset() {
 	*x = UserMessage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[41]
+	mi := &file_tarn_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6300,7 +6754,7 @@ func (x *UserMessage) String() string {
 func (*UserMessage) ProtoMessage() {}
 
 func (x *UserMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[41]
+	mi := &file_tarn_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6313,7 +6767,7 @@ func (x *UserMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserMessage.ProtoReflect.Descriptor instead.
 func (*UserMessage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{41}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *UserMessage) GetId() string {
@@ -6411,7 +6865,7 @@ type FieldViolation struct {
 
 func (x *FieldViolation) Reset() {
 	*x = FieldViolation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[42]
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6423,7 +6877,7 @@ func (x *FieldViolation) String() string {
 func (*FieldViolation) ProtoMessage() {}
 
 func (x *FieldViolation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[42]
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6436,7 +6890,7 @@ func (x *FieldViolation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FieldViolation.ProtoReflect.Descriptor instead.
 func (*FieldViolation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{42}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *FieldViolation) GetField() string {
@@ -6465,7 +6919,7 @@ type NotLeader struct {
 
 func (x *NotLeader) Reset() {
 	*x = NotLeader{}
-	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6477,7 +6931,7 @@ func (x *NotLeader) String() string {
 func (*NotLeader) ProtoMessage() {}
 
 func (x *NotLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6490,7 +6944,7 @@ func (x *NotLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotLeader.ProtoReflect.Descriptor instead.
 func (*NotLeader) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *NotLeader) GetLeaderId() string {
@@ -6535,7 +6989,7 @@ type OwnerSilent struct {
 
 func (x *OwnerSilent) Reset() {
 	*x = OwnerSilent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[44]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6547,7 +7001,7 @@ func (x *OwnerSilent) String() string {
 func (*OwnerSilent) ProtoMessage() {}
 
 func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[44]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6560,7 +7014,7 @@ func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerSilent.ProtoReflect.Descriptor instead.
 func (*OwnerSilent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *OwnerSilent) GetHost() string {
@@ -6618,7 +7072,7 @@ type PlacementFailure struct {
 
 func (x *PlacementFailure) Reset() {
 	*x = PlacementFailure{}
-	mi := &file_tarn_v1_types_proto_msgTypes[45]
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6630,7 +7084,7 @@ func (x *PlacementFailure) String() string {
 func (*PlacementFailure) ProtoMessage() {}
 
 func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[45]
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6643,7 +7097,7 @@ func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementFailure.ProtoReflect.Descriptor instead.
 func (*PlacementFailure) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *PlacementFailure) GetRefusals() []*PoolRefusal {
@@ -6673,7 +7127,7 @@ type PoolRefusal struct {
 
 func (x *PoolRefusal) Reset() {
 	*x = PoolRefusal{}
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6685,7 +7139,7 @@ func (x *PoolRefusal) String() string {
 func (*PoolRefusal) ProtoMessage() {}
 
 func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6698,7 +7152,7 @@ func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolRefusal.ProtoReflect.Descriptor instead.
 func (*PoolRefusal) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *PoolRefusal) GetPool() string {
@@ -6735,7 +7189,7 @@ type QuotaExceeded struct {
 
 func (x *QuotaExceeded) Reset() {
 	*x = QuotaExceeded{}
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6747,7 +7201,7 @@ func (x *QuotaExceeded) String() string {
 func (*QuotaExceeded) ProtoMessage() {}
 
 func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6760,7 +7214,7 @@ func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaExceeded.ProtoReflect.Descriptor instead.
 func (*QuotaExceeded) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *QuotaExceeded) GetKey() string {
@@ -6828,7 +7282,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6840,7 +7294,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6853,7 +7307,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *AuditRecord) GetSeq() uint64 {
@@ -6998,7 +7452,7 @@ type AuditLink struct {
 
 func (x *AuditLink) Reset() {
 	*x = AuditLink{}
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7010,7 +7464,7 @@ func (x *AuditLink) String() string {
 func (*AuditLink) ProtoMessage() {}
 
 func (x *AuditLink) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7023,7 +7477,7 @@ func (x *AuditLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLink.ProtoReflect.Descriptor instead.
 func (*AuditLink) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *AuditLink) GetSeq() uint64 {
@@ -7076,7 +7530,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7088,7 +7542,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7101,7 +7555,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *User) GetId() string {
@@ -7204,7 +7658,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7216,7 +7670,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7229,7 +7683,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Lock) GetId() string {
@@ -7315,7 +7769,7 @@ type ServiceAddress struct {
 
 func (x *ServiceAddress) Reset() {
 	*x = ServiceAddress{}
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7327,7 +7781,7 @@ func (x *ServiceAddress) String() string {
 func (*ServiceAddress) ProtoMessage() {}
 
 func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7340,7 +7794,7 @@ func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceAddress.ProtoReflect.Descriptor instead.
 func (*ServiceAddress) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ServiceAddress) GetPoolId() string {
@@ -7379,7 +7833,7 @@ type ReplicaServer struct {
 
 func (x *ReplicaServer) Reset() {
 	*x = ReplicaServer{}
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7391,7 +7845,7 @@ func (x *ReplicaServer) String() string {
 func (*ReplicaServer) ProtoMessage() {}
 
 func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7404,7 +7858,7 @@ func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaServer.ProtoReflect.Descriptor instead.
 func (*ReplicaServer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ReplicaServer) GetId() string {
@@ -7465,7 +7919,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	" \x01(\x04R\brevision\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcc\x0f\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb3\x10\n" +
 	"\x05Share\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
@@ -7515,13 +7969,41 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x0fservice_address\x18\xfa\x01 \x01(\v2\x17.tarn.v1.ServiceAddressR\x0eserviceAddress\x12)\n" +
 	"\x10share_network_id\x18\xfb\x01 \x01(\tR\x0eshareNetworkId\x12'\n" +
 	"\x0fshare_server_id\x18\xfc\x01 \x01(\tR\rshareServerId\x12*\n" +
-	"\x10former_addresses\x18\xfd\x01 \x03(\tR\x0fformerAddresses\x1a;\n" +
+	"\x10former_addresses\x18\xfd\x01 \x03(\tR\x0fformerAddresses\x12-\n" +
+	"\x06origin\x18\x84\x02 \x01(\v2\x14.tarn.v1.ShareOriginR\x06origin\x126\n" +
+	"\thistories\x18\x85\x02 \x03(\v2\x17.tarn.v1.ReplicaHistoryR\thistories\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xad\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"s\n" +
+	"\vShareOrigin\x12\x19\n" +
+	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x12\n" +
+	"\x04guid\x18\x02 \x01(\x06R\x04guid\x125\n" +
+	"\btaken_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\atakenAt\"\xb4\x01\n" +
+	"\x0eReplicaHistory\x12\x1d\n" +
+	"\n" +
+	"replica_id\x18\x01 \x01(\tR\treplicaId\x12+\n" +
+	"\x11availability_zone\x18\x02 \x01(\tR\x10availabilityZone\x12\x12\n" +
+	"\x04host\x18\x03 \x01(\tR\x04host\x12\x12\n" +
+	"\x04keep\x18\x04 \x01(\tR\x04keep\x12.\n" +
+	"\x06extent\x18\x05 \x01(\v2\x16.tarn.v1.HistoryExtentR\x06extent\"o\n" +
+	"\rHistoryExtent\x120\n" +
+	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x16\n" +
+	"\x06states\x18\x02 \x01(\x05R\x06states\x12\x14\n" +
+	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\"\xa4\x02\n" +
+	"\fHistoryState\x12\x12\n" +
+	"\x04guid\x18\x01 \x01(\x06R\x04guid\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x125\n" +
+	"\btaken_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\atakenAt\x12#\n" +
+	"\rchanged_bytes\x18\x04 \x01(\x03R\fchangedBytes\x12)\n" +
+	"\x05maker\x18\x05 \x01(\x0e2\x13.tarn.v1.StateMakerR\x05maker\x12\x1f\n" +
+	"\vsnapshot_id\x18\x06 \x01(\tR\n" +
+	"snapshotId\x12#\n" +
+	"\rsnapshot_name\x18\a \x01(\tR\fsnapshotName\x12\x1f\n" +
+	"\vreplica_ids\x18\b \x03(\tR\n" +
+	"replicaIds\"\xad\x01\n" +
 	"\aServing\x12+\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x15.tarn.v1.ServingStateR\x05state\x12+\n" +
 	"\x05cause\x18\x02 \x01(\x0e2\x15.tarn.v1.ServingCauseR\x05cause\x120\n" +
@@ -7605,13 +8087,14 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vwaiting_for\x18\b \x01(\tR\n" +
 	"waitingFor\x124\n" +
 	"\vfence_class\x18\t \x01(\x0e2\x13.tarn.v1.FenceClassR\n" +
-	"fenceClass\"\xb3\x01\n" +
+	"fenceClass\"\xf3\x01\n" +
 	"\fLineageEntry\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12(\n" +
 	"\x10owner_replica_id\x18\x02 \x01(\tR\x0eownerReplicaId\x12\x1b\n" +
 	"\tbase_guid\x18\x03 \x01(\x06R\bbaseGuid\x12*\n" +
 	"\x02at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x1a\n" +
-	"\breverted\x18\x05 \x01(\bR\breverted\"\x93\x01\n" +
+	"\breverted\x18\x05 \x01(\bR\breverted\x12>\n" +
+	"\rbase_taken_at\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\vbaseTakenAt\"\x93\x01\n" +
 	"\aConsent\x124\n" +
 	"\bmax_loss\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\amaxLoss\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x1b\n" +
@@ -7644,7 +8127,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x04guid\x18\x03 \x01(\x06R\x04guid\x12\x1e\n" +
 	"\n" +
 	"replicated\x18\x04 \x01(\bR\n" +
-	"replicated\"\xb7\n" +
+	"replicated\"\xec\n" +
 	"\n" +
 	"\aReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
@@ -7680,10 +8163,13 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x10divergent_copies\x18\x19 \x03(\v2\x16.tarn.v1.DivergentCopyR\x0fdivergentCopies\x12!\n" +
 	"\fmanaged_from\x18\x1c \x01(\tR\vmanagedFrom\x127\n" +
 	"\bobserved\x18( \x01(\v2\x1b.tarn.v1.ReplicaObservationR\bobserved\x12:\n" +
-	"\fshare_server\x18\xfa\x01 \x01(\v2\x16.tarn.v1.ReplicaServerR\vshareServer\x1a;\n" +
+	"\fshare_server\x18\xfa\x01 \x01(\v2\x16.tarn.v1.ReplicaServerR\vshareServer\x12\x13\n" +
+	"\x04keep\x18\x84\x02 \x01(\tR\x04keep\x12\x1e\n" +
+	"\n" +
+	"no_history\x18\x85\x02 \x01(\bR\tnoHistory\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xcf\x05\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb6\x06\n" +
 	"\x12ReplicaObservation\x12;\n" +
 	"\vreported_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"reportedAt\x12+\n" +
@@ -7707,7 +8193,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\bkey_file\x183 \x01(\tR\akeyFile\x12 \n" +
 	"\vwaiting_for\x18\x8c\x01 \x01(\tR\n" +
 	"waitingFor\x12%\n" +
-	"\x0elag_is_minimum\x18\xbe\x01 \x01(\bR\flagIsMinimum\"\xae\x02\n" +
+	"\x0elag_is_minimum\x18\xbe\x01 \x01(\bR\flagIsMinimum\x121\n" +
+	"\ahistory\x18\x84\x02 \x01(\v2\x16.tarn.v1.HistoryExtentR\ahistory\x122\n" +
+	"\x14differing_properties\x18\x85\x02 \x03(\tR\x13differingProperties\"\xae\x02\n" +
 	"\x10TransferProgress\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1b\n" +
 	"\tfrom_guid\x18\x02 \x01(\x06R\bfromGuid\x12\x17\n" +
@@ -7793,7 +8281,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"created_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x14\n" +
 	"\x05holds\x18\x04 \x03(\tR\x05holds\x12\x16\n" +
-	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xe1\x03\n" +
+	"\x06clones\x18\x05 \x03(\tR\x06clones\"\x95\x04\n" +
 	"\rManageFinding\x12\x1a\n" +
 	"\bobstacle\x18\x01 \x01(\tR\bobstacle\x12\x1d\n" +
 	"\n" +
@@ -7812,7 +8300,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\fswitched_off\x18\v \x03(\tR\vswitchedOff\x12\x1c\n" +
 	"\thas_quota\x18\xf0\x01 \x01(\bR\bhasQuota\x12\x19\n" +
 	"\adataset\x18\xf1\x01 \x01(\tR\adataset\x12\x1a\n" +
-	"\bacl_type\x18\xf2\x01 \x01(\tR\aaclType\"\xb6\x01\n" +
+	"\bacl_type\x18\xf2\x01 \x01(\tR\aaclType\x122\n" +
+	"\x14suspended_properties\x18\x84\x02 \x03(\tR\x13suspendedProperties\"\xb6\x01\n" +
 	"\vBaseFinding\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\tR\x04base\x12B\n" +
@@ -7835,7 +8324,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x11availability_zone\x18\n" +
 	" \x01(\tR\x10availabilityZone\x12)\n" +
 	"\rmount_options\x18\x82\x01 \x01(\tH\x00R\fmountOptions\x88\x01\x01B\x10\n" +
-	"\x0e_mount_options\"\xbe\x05\n" +
+	"\x0e_mount_options\"\xe2\x05\n" +
 	"\bSnapshot\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
@@ -7860,7 +8349,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\fmanaged_from\x18\x10 \x01(\tR\vmanagedFrom\x12\x1e\n" +
 	"\n" +
 	"unmanaging\x18\x11 \x01(\bR\n" +
-	"unmanaging\x12'\n" +
+	"unmanaging\x12\"\n" +
+	"\ffrom_history\x18\x84\x02 \x01(\bR\vfromHistory\x12'\n" +
 	"\x06status\x18( \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -8164,7 +8654,13 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x1cREPLICATION_TYPE_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19REPLICATION_TYPE_WRITABLE\x10\x01\x12\x1d\n" +
 	"\x19REPLICATION_TYPE_READABLE\x10\x02\x12\x17\n" +
-	"\x13REPLICATION_TYPE_DR\x10\x03*\x81\x01\n" +
+	"\x13REPLICATION_TYPE_DR\x10\x03*q\n" +
+	"\n" +
+	"StateMaker\x12\x1b\n" +
+	"\x17STATE_MAKER_UNSPECIFIED\x10\x00\x12\x14\n" +
+	"\x10STATE_MAKER_TARN\x10\x01\x12\x14\n" +
+	"\x10STATE_MAKER_USER\x10\x02\x12\x1a\n" +
+	"\x16STATE_MAKER_OTHER_TOOL\x10\x03*\x81\x01\n" +
 	"\fServingState\x12\x1d\n" +
 	"\x19SERVING_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14SERVING_STATE_SERVED\x10\x01\x12\x1a\n" +
@@ -8204,7 +8700,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\bKeyState\x12\x19\n" +
 	"\x15KEY_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13KEY_STATE_AVAILABLE\x10\x01\x12\x15\n" +
-	"\x11KEY_STATE_MISSING\x10\x02*\xbe\x06\n" +
+	"\x11KEY_STATE_MISSING\x10\x02*\xe8\x06\n" +
 	"\x10ReplicaErrorCode\x12\"\n" +
 	"\x1eREPLICA_ERROR_CODE_UNSPECIFIED\x10\x00\x12\x1f\n" +
 	"\x1bREPLICA_ERROR_CODE_INTERNAL\x10\x01\x12#\n" +
@@ -8227,7 +8723,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"!REPLICA_ERROR_CODE_NOT_MANAGEABLE\x10\x0f\x12+\n" +
 	"'REPLICA_ERROR_CODE_STORAGE_UNRESPONSIVE\x10\x12\x12%\n" +
 	"!REPLICA_ERROR_CODE_STREAM_REFUSED\x10\x13\x12)\n" +
-	"%REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK\x10\x14*\xf0\x02\n" +
+	"%REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK\x10\x14\x12(\n" +
+	"$REPLICA_ERROR_CODE_PROPERTIES_DIFFER\x10\x15*\x8e\x03\n" +
 	"\x0fRetentionReason\x12 \n" +
 	"\x1cRETENTION_REASON_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17RETENTION_REASON_NEWEST\x10\x01\x12\x1b\n" +
@@ -8241,7 +8738,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x18RETENTION_REASON_FOREIGN\x10\t\x12\x1e\n" +
 	"\x1aRETENTION_REASON_DIVERGENT\x10\n" +
 	"\x12\x1a\n" +
-	"\x16RETENTION_REASON_STUCK\x10\v*U\n" +
+	"\x16RETENTION_REASON_STUCK\x10\v\x12\x1c\n" +
+	"\x18RETENTION_REASON_AWAITED\x10\f*U\n" +
 	"\vAccessLevel\x12\x1c\n" +
 	"\x18ACCESS_LEVEL_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fACCESS_LEVEL_RW\x10\x01\x12\x13\n" +
@@ -8310,253 +8808,267 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 	return file_tarn_v1_types_proto_rawDescData
 }
 
-var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 22)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 65)
+var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 23)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 69)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
 	(ReplicationType)(0),          // 2: tarn.v1.ReplicationType
-	(ServingState)(0),             // 3: tarn.v1.ServingState
-	(ServingCause)(0),             // 4: tarn.v1.ServingCause
-	(FencingPhase)(0),             // 5: tarn.v1.FencingPhase
-	(PromotionMode)(0),            // 6: tarn.v1.PromotionMode
-	(FencingProof)(0),             // 7: tarn.v1.FencingProof
-	(WriteState)(0),               // 8: tarn.v1.WriteState
-	(KeyState)(0),                 // 9: tarn.v1.KeyState
-	(ReplicaErrorCode)(0),         // 10: tarn.v1.ReplicaErrorCode
-	(RetentionReason)(0),          // 11: tarn.v1.RetentionReason
-	(AccessLevel)(0),              // 12: tarn.v1.AccessLevel
-	(AccessRuleState)(0),          // 13: tarn.v1.AccessRuleState
-	(AccessRulesStatus)(0),        // 14: tarn.v1.AccessRulesStatus
-	(Role)(0),                     // 15: tarn.v1.Role
-	(HostState)(0),                // 16: tarn.v1.HostState
-	(HostAdminState)(0),           // 17: tarn.v1.HostAdminState
-	(FenceClass)(0),               // 18: tarn.v1.FenceClass
-	(MissingProof)(0),             // 19: tarn.v1.MissingProof
-	(LockAction)(0),               // 20: tarn.v1.LockAction
-	(OnIsolation)(0),              // 21: tarn.v1.OnIsolation
-	(*ShareType)(nil),             // 22: tarn.v1.ShareType
-	(*Share)(nil),                 // 23: tarn.v1.Share
-	(*Serving)(nil),               // 24: tarn.v1.Serving
-	(*Fencing)(nil),               // 25: tarn.v1.Fencing
-	(*UnknownReplica)(nil),        // 26: tarn.v1.UnknownReplica
-	(*SecondConsent)(nil),         // 27: tarn.v1.SecondConsent
-	(*Preparation)(nil),           // 28: tarn.v1.Preparation
-	(*WriteRight)(nil),            // 29: tarn.v1.WriteRight
-	(*LineageEntry)(nil),          // 30: tarn.v1.LineageEntry
-	(*Consent)(nil),               // 31: tarn.v1.Consent
-	(*LossReport)(nil),            // 32: tarn.v1.LossReport
-	(*Loss)(nil),                  // 33: tarn.v1.Loss
-	(*LostSnapshot)(nil),          // 34: tarn.v1.LostSnapshot
-	(*Replica)(nil),               // 35: tarn.v1.Replica
-	(*ReplicaObservation)(nil),    // 36: tarn.v1.ReplicaObservation
-	(*TransferProgress)(nil),      // 37: tarn.v1.TransferProgress
-	(*ReplicaError)(nil),          // 38: tarn.v1.ReplicaError
-	(*KeepPolicy)(nil),            // 39: tarn.v1.KeepPolicy
-	(*KeepRule)(nil),              // 40: tarn.v1.KeepRule
-	(*RetentionCause)(nil),        // 41: tarn.v1.RetentionCause
-	(*RetentionVerdict)(nil),      // 42: tarn.v1.RetentionVerdict
-	(*RetentionPreview)(nil),      // 43: tarn.v1.RetentionPreview
-	(*DivergentCopy)(nil),         // 44: tarn.v1.DivergentCopy
-	(*PurgeOrder)(nil),            // 45: tarn.v1.PurgeOrder
-	(*DivergentDetail)(nil),       // 46: tarn.v1.DivergentDetail
-	(*DivergentSnapshot)(nil),     // 47: tarn.v1.DivergentSnapshot
-	(*ManageFinding)(nil),         // 48: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 49: tarn.v1.BaseFinding
-	(*ExportLocation)(nil),        // 50: tarn.v1.ExportLocation
-	(*Snapshot)(nil),              // 51: tarn.v1.Snapshot
-	(*SnapshotInstance)(nil),      // 52: tarn.v1.SnapshotInstance
-	(*AccessRule)(nil),            // 53: tarn.v1.AccessRule
-	(*MetadataChange)(nil),        // 54: tarn.v1.MetadataChange
-	(*RuleError)(nil),             // 55: tarn.v1.RuleError
-	(*RefusedRegistration)(nil),   // 56: tarn.v1.RefusedRegistration
-	(*Host)(nil),                  // 57: tarn.v1.Host
-	(*HeldSetting)(nil),           // 58: tarn.v1.HeldSetting
-	(*Pool)(nil),                  // 59: tarn.v1.Pool
-	(*AvailabilityZone)(nil),      // 60: tarn.v1.AvailabilityZone
-	(*QuotaLimits)(nil),           // 61: tarn.v1.QuotaLimits
-	(*QuotaUsage)(nil),            // 62: tarn.v1.QuotaUsage
-	(*UserMessage)(nil),           // 63: tarn.v1.UserMessage
-	(*FieldViolation)(nil),        // 64: tarn.v1.FieldViolation
-	(*NotLeader)(nil),             // 65: tarn.v1.NotLeader
-	(*OwnerSilent)(nil),           // 66: tarn.v1.OwnerSilent
-	(*PlacementFailure)(nil),      // 67: tarn.v1.PlacementFailure
-	(*PoolRefusal)(nil),           // 68: tarn.v1.PoolRefusal
-	(*QuotaExceeded)(nil),         // 69: tarn.v1.QuotaExceeded
-	(*AuditRecord)(nil),           // 70: tarn.v1.AuditRecord
-	(*AuditLink)(nil),             // 71: tarn.v1.AuditLink
-	(*User)(nil),                  // 72: tarn.v1.User
-	(*Lock)(nil),                  // 73: tarn.v1.Lock
-	(*ServiceAddress)(nil),        // 74: tarn.v1.ServiceAddress
-	(*ReplicaServer)(nil),         // 75: tarn.v1.ReplicaServer
-	nil,                           // 76: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 77: tarn.v1.Share.MetadataEntry
-	nil,                           // 78: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 79: tarn.v1.Replica.MetadataEntry
-	nil,                           // 80: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 81: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 82: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 83: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 84: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 85: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 86: tarn.v1.PlacementFailure.RefusedByEntry
-	(*timestamppb.Timestamp)(nil), // 87: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 88: google.protobuf.Duration
+	(StateMaker)(0),               // 3: tarn.v1.StateMaker
+	(ServingState)(0),             // 4: tarn.v1.ServingState
+	(ServingCause)(0),             // 5: tarn.v1.ServingCause
+	(FencingPhase)(0),             // 6: tarn.v1.FencingPhase
+	(PromotionMode)(0),            // 7: tarn.v1.PromotionMode
+	(FencingProof)(0),             // 8: tarn.v1.FencingProof
+	(WriteState)(0),               // 9: tarn.v1.WriteState
+	(KeyState)(0),                 // 10: tarn.v1.KeyState
+	(ReplicaErrorCode)(0),         // 11: tarn.v1.ReplicaErrorCode
+	(RetentionReason)(0),          // 12: tarn.v1.RetentionReason
+	(AccessLevel)(0),              // 13: tarn.v1.AccessLevel
+	(AccessRuleState)(0),          // 14: tarn.v1.AccessRuleState
+	(AccessRulesStatus)(0),        // 15: tarn.v1.AccessRulesStatus
+	(Role)(0),                     // 16: tarn.v1.Role
+	(HostState)(0),                // 17: tarn.v1.HostState
+	(HostAdminState)(0),           // 18: tarn.v1.HostAdminState
+	(FenceClass)(0),               // 19: tarn.v1.FenceClass
+	(MissingProof)(0),             // 20: tarn.v1.MissingProof
+	(LockAction)(0),               // 21: tarn.v1.LockAction
+	(OnIsolation)(0),              // 22: tarn.v1.OnIsolation
+	(*ShareType)(nil),             // 23: tarn.v1.ShareType
+	(*Share)(nil),                 // 24: tarn.v1.Share
+	(*ShareOrigin)(nil),           // 25: tarn.v1.ShareOrigin
+	(*ReplicaHistory)(nil),        // 26: tarn.v1.ReplicaHistory
+	(*HistoryExtent)(nil),         // 27: tarn.v1.HistoryExtent
+	(*HistoryState)(nil),          // 28: tarn.v1.HistoryState
+	(*Serving)(nil),               // 29: tarn.v1.Serving
+	(*Fencing)(nil),               // 30: tarn.v1.Fencing
+	(*UnknownReplica)(nil),        // 31: tarn.v1.UnknownReplica
+	(*SecondConsent)(nil),         // 32: tarn.v1.SecondConsent
+	(*Preparation)(nil),           // 33: tarn.v1.Preparation
+	(*WriteRight)(nil),            // 34: tarn.v1.WriteRight
+	(*LineageEntry)(nil),          // 35: tarn.v1.LineageEntry
+	(*Consent)(nil),               // 36: tarn.v1.Consent
+	(*LossReport)(nil),            // 37: tarn.v1.LossReport
+	(*Loss)(nil),                  // 38: tarn.v1.Loss
+	(*LostSnapshot)(nil),          // 39: tarn.v1.LostSnapshot
+	(*Replica)(nil),               // 40: tarn.v1.Replica
+	(*ReplicaObservation)(nil),    // 41: tarn.v1.ReplicaObservation
+	(*TransferProgress)(nil),      // 42: tarn.v1.TransferProgress
+	(*ReplicaError)(nil),          // 43: tarn.v1.ReplicaError
+	(*KeepPolicy)(nil),            // 44: tarn.v1.KeepPolicy
+	(*KeepRule)(nil),              // 45: tarn.v1.KeepRule
+	(*RetentionCause)(nil),        // 46: tarn.v1.RetentionCause
+	(*RetentionVerdict)(nil),      // 47: tarn.v1.RetentionVerdict
+	(*RetentionPreview)(nil),      // 48: tarn.v1.RetentionPreview
+	(*DivergentCopy)(nil),         // 49: tarn.v1.DivergentCopy
+	(*PurgeOrder)(nil),            // 50: tarn.v1.PurgeOrder
+	(*DivergentDetail)(nil),       // 51: tarn.v1.DivergentDetail
+	(*DivergentSnapshot)(nil),     // 52: tarn.v1.DivergentSnapshot
+	(*ManageFinding)(nil),         // 53: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 54: tarn.v1.BaseFinding
+	(*ExportLocation)(nil),        // 55: tarn.v1.ExportLocation
+	(*Snapshot)(nil),              // 56: tarn.v1.Snapshot
+	(*SnapshotInstance)(nil),      // 57: tarn.v1.SnapshotInstance
+	(*AccessRule)(nil),            // 58: tarn.v1.AccessRule
+	(*MetadataChange)(nil),        // 59: tarn.v1.MetadataChange
+	(*RuleError)(nil),             // 60: tarn.v1.RuleError
+	(*RefusedRegistration)(nil),   // 61: tarn.v1.RefusedRegistration
+	(*Host)(nil),                  // 62: tarn.v1.Host
+	(*HeldSetting)(nil),           // 63: tarn.v1.HeldSetting
+	(*Pool)(nil),                  // 64: tarn.v1.Pool
+	(*AvailabilityZone)(nil),      // 65: tarn.v1.AvailabilityZone
+	(*QuotaLimits)(nil),           // 66: tarn.v1.QuotaLimits
+	(*QuotaUsage)(nil),            // 67: tarn.v1.QuotaUsage
+	(*UserMessage)(nil),           // 68: tarn.v1.UserMessage
+	(*FieldViolation)(nil),        // 69: tarn.v1.FieldViolation
+	(*NotLeader)(nil),             // 70: tarn.v1.NotLeader
+	(*OwnerSilent)(nil),           // 71: tarn.v1.OwnerSilent
+	(*PlacementFailure)(nil),      // 72: tarn.v1.PlacementFailure
+	(*PoolRefusal)(nil),           // 73: tarn.v1.PoolRefusal
+	(*QuotaExceeded)(nil),         // 74: tarn.v1.QuotaExceeded
+	(*AuditRecord)(nil),           // 75: tarn.v1.AuditRecord
+	(*AuditLink)(nil),             // 76: tarn.v1.AuditLink
+	(*User)(nil),                  // 77: tarn.v1.User
+	(*Lock)(nil),                  // 78: tarn.v1.Lock
+	(*ServiceAddress)(nil),        // 79: tarn.v1.ServiceAddress
+	(*ReplicaServer)(nil),         // 80: tarn.v1.ReplicaServer
+	nil,                           // 81: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 82: tarn.v1.Share.MetadataEntry
+	nil,                           // 83: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 84: tarn.v1.Replica.MetadataEntry
+	nil,                           // 85: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 86: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 87: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 88: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 89: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 90: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 91: tarn.v1.PlacementFailure.RefusedByEntry
+	(*timestamppb.Timestamp)(nil), // 92: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 93: google.protobuf.Duration
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	76,  // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	87,  // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	87,  // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	81,  // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	92,  // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	92,  // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	77,  // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	88,  // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	87,  // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	87,  // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
-	25,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
+	82,  // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	93,  // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	92,  // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	92,  // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	30,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	78,  // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
-	33,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	87,  // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	83,  // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	38,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
+	92,  // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
-	14,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
-	50,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
-	24,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
-	74,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
-	3,   // 18: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
-	4,   // 19: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	87,  // 20: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
-	5,   // 21: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
-	6,   // 22: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
-	7,   // 23: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	31,  // 24: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	32,  // 25: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	87,  // 26: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	30,  // 27: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	28,  // 28: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	27,  // 29: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	87,  // 30: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	26,  // 31: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	29,  // 32: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
-	21,  // 33: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	87,  // 34: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	45,  // 35: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	87,  // 36: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	87,  // 37: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	87,  // 38: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	31,  // 39: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	27,  // 40: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
-	7,   // 41: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	87,  // 42: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
-	8,   // 43: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
-	18,  // 44: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	87,  // 45: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	88,  // 46: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	87,  // 47: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	88,  // 48: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	34,  // 49: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	87,  // 50: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	87,  // 51: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	32,  // 52: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	44,  // 53: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
-	0,   // 54: tarn.v1.Replica.status:type_name -> tarn.v1.Status
-	1,   // 55: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	87,  // 56: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	87,  // 57: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	87,  // 58: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	79,  // 59: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	50,  // 60: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	55,  // 61: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	87,  // 62: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	38,  // 63: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	44,  // 64: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	36,  // 65: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	75,  // 66: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	87,  // 67: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	88,  // 68: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	37,  // 69: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	15,  // 70: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	87,  // 71: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	38,  // 72: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	9,   // 73: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	88,  // 74: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	88,  // 75: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	10,  // 76: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	87,  // 77: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	40,  // 78: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	88,  // 79: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	88,  // 80: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	11,  // 81: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	87,  // 82: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	41,  // 83: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	87,  // 84: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	42,  // 85: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	87,  // 86: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	87,  // 87: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	45,  // 88: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	87,  // 89: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	44,  // 90: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	47,  // 91: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	87,  // 92: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	87,  // 93: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	87,  // 94: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	87,  // 95: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	87,  // 96: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 97: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	80,  // 98: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	87,  // 99: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	87,  // 100: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	87,  // 101: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 102: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 103: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	87,  // 104: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	87,  // 105: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	12,  // 106: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	81,  // 107: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	87,  // 108: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	87,  // 109: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	13,  // 110: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	82,  // 111: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	87,  // 112: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	59,  // 113: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	18,  // 114: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	16,  // 115: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	17,  // 116: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	87,  // 117: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	87,  // 118: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	83,  // 119: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	45,  // 120: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	87,  // 121: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	18,  // 122: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	87,  // 123: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	56,  // 124: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	87,  // 125: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	58,  // 126: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	2,   // 127: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	84,  // 128: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	87,  // 129: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	85,  // 130: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	87,  // 131: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	87,  // 132: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	88,  // 133: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	88,  // 134: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	19,  // 135: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	88,  // 136: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	32,  // 137: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	68,  // 138: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	86,  // 139: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	87,  // 140: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	87,  // 141: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	87,  // 142: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	87,  // 143: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	20,  // 144: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	87,  // 145: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	87,  // 146: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	87,  // 147: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	148, // [148:148] is the sub-list for method output_type
-	148, // [148:148] is the sub-list for method input_type
-	148, // [148:148] is the sub-list for extension type_name
-	148, // [148:148] is the sub-list for extension extendee
-	0,   // [0:148] is the sub-list for field type_name
+	15,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
+	55,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
+	29,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
+	79,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
+	25,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
+	26,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
+	92,  // 20: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	27,  // 21: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
+	92,  // 22: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	92,  // 23: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	3,   // 24: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
+	4,   // 25: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
+	5,   // 26: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
+	92,  // 27: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	6,   // 28: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
+	7,   // 29: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
+	8,   // 30: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
+	36,  // 31: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	37,  // 32: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	92,  // 33: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	35,  // 34: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	33,  // 35: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	32,  // 36: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	92,  // 37: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	31,  // 38: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	34,  // 39: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	22,  // 40: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
+	92,  // 41: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	50,  // 42: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	92,  // 43: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	92,  // 44: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	92,  // 45: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	36,  // 46: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	32,  // 47: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	8,   // 48: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
+	92,  // 49: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	9,   // 50: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
+	19,  // 51: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
+	92,  // 52: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	92,  // 53: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	93,  // 54: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	92,  // 55: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	93,  // 56: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	39,  // 57: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	92,  // 58: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	92,  // 59: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	37,  // 60: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	49,  // 61: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	0,   // 62: tarn.v1.Replica.status:type_name -> tarn.v1.Status
+	1,   // 63: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
+	92,  // 64: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	92,  // 65: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	92,  // 66: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	84,  // 67: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	55,  // 68: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	60,  // 69: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	92,  // 70: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	43,  // 71: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	49,  // 72: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	41,  // 73: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	80,  // 74: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	92,  // 75: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	93,  // 76: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	42,  // 77: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	16,  // 78: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	92,  // 79: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	43,  // 80: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	10,  // 81: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	27,  // 82: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	93,  // 83: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	93,  // 84: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	11,  // 85: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	92,  // 86: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	45,  // 87: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	93,  // 88: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	93,  // 89: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	12,  // 90: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	92,  // 91: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	46,  // 92: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	92,  // 93: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	47,  // 94: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	92,  // 95: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	92,  // 96: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	50,  // 97: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	92,  // 98: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	49,  // 99: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	52,  // 100: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	92,  // 101: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	92,  // 102: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	92,  // 103: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	92,  // 104: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	92,  // 105: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 106: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	85,  // 107: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	92,  // 108: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	92,  // 109: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	92,  // 110: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 111: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 112: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	92,  // 113: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	92,  // 114: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	13,  // 115: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	86,  // 116: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	92,  // 117: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	92,  // 118: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	14,  // 119: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	87,  // 120: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	92,  // 121: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	64,  // 122: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	19,  // 123: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	17,  // 124: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	18,  // 125: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	92,  // 126: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	92,  // 127: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	88,  // 128: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	50,  // 129: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	92,  // 130: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	19,  // 131: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	92,  // 132: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	61,  // 133: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	92,  // 134: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	63,  // 135: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	2,   // 136: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	89,  // 137: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	92,  // 138: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	90,  // 139: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	92,  // 140: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	92,  // 141: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	93,  // 142: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	93,  // 143: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	20,  // 144: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	93,  // 145: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	37,  // 146: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	73,  // 147: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	91,  // 148: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	92,  // 149: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	92,  // 150: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	92,  // 151: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	92,  // 152: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	21,  // 153: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	92,  // 154: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	92,  // 155: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	92,  // 156: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	157, // [157:157] is the sub-list for method output_type
+	157, // [157:157] is the sub-list for method input_type
+	157, // [157:157] is the sub-list for extension type_name
+	157, // [157:157] is the sub-list for extension extendee
+	0,   // [0:157] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -8564,14 +9076,14 @@ func file_tarn_v1_types_proto_init() {
 	if File_tarn_v1_types_proto != nil {
 		return
 	}
-	file_tarn_v1_types_proto_msgTypes[28].OneofWrappers = []any{}
+	file_tarn_v1_types_proto_msgTypes[32].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
-			NumEnums:      22,
-			NumMessages:   65,
+			NumEnums:      23,
+			NumMessages:   69,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

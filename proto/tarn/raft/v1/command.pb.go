@@ -107,6 +107,7 @@ type Command struct {
 	//	*Command_PutShareNetwork
 	//	*Command_DeleteAddressPool
 	//	*Command_DeleteShareNetwork
+	//	*Command_SetReplicaKeep
 	Verb          isCommand_Verb `protobuf_oneof:"verb"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -754,6 +755,15 @@ func (x *Command) GetDeleteShareNetwork() *DeleteNetwork {
 	return nil
 }
 
+func (x *Command) GetSetReplicaKeep() *SetReplicaKeep {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_SetReplicaKeep); ok {
+			return x.SetReplicaKeep
+		}
+	}
+	return nil
+}
+
 type isCommand_Verb interface {
 	isCommand_Verb()
 }
@@ -1005,6 +1015,10 @@ type Command_DeleteShareNetwork struct {
 	DeleteShareNetwork *DeleteNetwork `protobuf:"bytes,253,opt,name=delete_share_network,json=deleteShareNetwork,proto3,oneof"`
 }
 
+type Command_SetReplicaKeep struct {
+	SetReplicaKeep *SetReplicaKeep `protobuf:"bytes,260,opt,name=set_replica_keep,json=setReplicaKeep,proto3,oneof"`
+}
+
 func (*Command_PutShareType) isCommand_Verb() {}
 
 func (*Command_DeleteShareType) isCommand_Verb() {}
@@ -1126,6 +1140,8 @@ func (*Command_PutShareNetwork) isCommand_Verb() {}
 func (*Command_DeleteAddressPool) isCommand_Verb() {}
 
 func (*Command_DeleteShareNetwork) isCommand_Verb() {}
+
+func (*Command_SetReplicaKeep) isCommand_Verb() {}
 
 // AuditNote is what the proposer knows for the audit record; the state machine adds the
 // number, the epochs, the result and the hash.
@@ -2140,9 +2156,14 @@ func (x *RestoreShare) GetId() string {
 
 // RevertShare begins an epoch of the same owner at a snapshot. From command version 7 on.
 type RevertShare struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	SnapshotId    string                 `protobuf:"bytes,2,opt,name=snapshot_id,json=snapshotId,proto3" json:"snapshot_id,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Id         string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	SnapshotId string                 `protobuf:"bytes,2,opt,name=snapshot_id,json=snapshotId,proto3" json:"snapshot_id,omitempty"`
+	// In place of snapshot_id: a state that the owner had under expected_epoch. From command
+	// version 8 on.
+	Guid          uint64                 `protobuf:"fixed64,3,opt,name=guid,proto3" json:"guid,omitempty"`
+	TakenAt       *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=taken_at,json=takenAt,proto3" json:"taken_at,omitempty"`
+	ExpectedEpoch uint64                 `protobuf:"varint,5,opt,name=expected_epoch,json=expectedEpoch,proto3" json:"expected_epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2189,6 +2210,27 @@ func (x *RevertShare) GetSnapshotId() string {
 		return x.SnapshotId
 	}
 	return ""
+}
+
+func (x *RevertShare) GetGuid() uint64 {
+	if x != nil {
+		return x.Guid
+	}
+	return 0
+}
+
+func (x *RevertShare) GetTakenAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.TakenAt
+	}
+	return nil
+}
+
+func (x *RevertShare) GetExpectedEpoch() uint64 {
+	if x != nil {
+		return x.ExpectedEpoch
+	}
+	return 0
 }
 
 type ResizeShare struct {
@@ -2478,6 +2520,59 @@ func (x *UpdateReplicaMetadata) GetReplaceMetadata() bool {
 	return false
 }
 
+// SetReplicaKeep sets Replica.keep. From command version 8 on.
+type SetReplicaKeep struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Keep          string                 `protobuf:"bytes,2,opt,name=keep,proto3" json:"keep,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetReplicaKeep) Reset() {
+	*x = SetReplicaKeep{}
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetReplicaKeep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetReplicaKeep) ProtoMessage() {}
+
+func (x *SetReplicaKeep) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetReplicaKeep.ProtoReflect.Descriptor instead.
+func (*SetReplicaKeep) Descriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *SetReplicaKeep) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *SetReplicaKeep) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
 type DeleteReplica struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Id               string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2489,7 +2584,7 @@ type DeleteReplica struct {
 
 func (x *DeleteReplica) Reset() {
 	*x = DeleteReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[19]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2501,7 +2596,7 @@ func (x *DeleteReplica) String() string {
 func (*DeleteReplica) ProtoMessage() {}
 
 func (x *DeleteReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[19]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2514,7 +2609,7 @@ func (x *DeleteReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReplica.ProtoReflect.Descriptor instead.
 func (*DeleteReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{19}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DeleteReplica) GetId() string {
@@ -2549,7 +2644,7 @@ type UnmanageReplica struct {
 
 func (x *UnmanageReplica) Reset() {
 	*x = UnmanageReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[20]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2561,7 +2656,7 @@ func (x *UnmanageReplica) String() string {
 func (*UnmanageReplica) ProtoMessage() {}
 
 func (x *UnmanageReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[20]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2574,7 +2669,7 @@ func (x *UnmanageReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmanageReplica.ProtoReflect.Descriptor instead.
 func (*UnmanageReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{20}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *UnmanageReplica) GetId() string {
@@ -2625,7 +2720,7 @@ type PromoteReplica struct {
 
 func (x *PromoteReplica) Reset() {
 	*x = PromoteReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[21]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2637,7 +2732,7 @@ func (x *PromoteReplica) String() string {
 func (*PromoteReplica) ProtoMessage() {}
 
 func (x *PromoteReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[21]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2650,7 +2745,7 @@ func (x *PromoteReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteReplica.ProtoReflect.Descriptor instead.
 func (*PromoteReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{21}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PromoteReplica) GetId() string {
@@ -2751,7 +2846,7 @@ type BeginPromotion struct {
 
 func (x *BeginPromotion) Reset() {
 	*x = BeginPromotion{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[22]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2763,7 +2858,7 @@ func (x *BeginPromotion) String() string {
 func (*BeginPromotion) ProtoMessage() {}
 
 func (x *BeginPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[22]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2776,7 +2871,7 @@ func (x *BeginPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginPromotion.ProtoReflect.Descriptor instead.
 func (*BeginPromotion) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{22}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *BeginPromotion) GetShareId() string {
@@ -2814,7 +2909,7 @@ type CancelPromotion struct {
 
 func (x *CancelPromotion) Reset() {
 	*x = CancelPromotion{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[23]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2826,7 +2921,7 @@ func (x *CancelPromotion) String() string {
 func (*CancelPromotion) ProtoMessage() {}
 
 func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[23]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2839,7 +2934,7 @@ func (x *CancelPromotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelPromotion.ProtoReflect.Descriptor instead.
 func (*CancelPromotion) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{23}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *CancelPromotion) GetShareId() string {
@@ -2872,7 +2967,7 @@ type ResyncReplica struct {
 
 func (x *ResyncReplica) Reset() {
 	*x = ResyncReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[24]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2884,7 +2979,7 @@ func (x *ResyncReplica) String() string {
 func (*ResyncReplica) ProtoMessage() {}
 
 func (x *ResyncReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[24]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2897,7 +2992,7 @@ func (x *ResyncReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResyncReplica.ProtoReflect.Descriptor instead.
 func (*ResyncReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{24}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ResyncReplica) GetId() string {
@@ -2917,7 +3012,7 @@ type ResetReplicaStatus struct {
 
 func (x *ResetReplicaStatus) Reset() {
 	*x = ResetReplicaStatus{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[25]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2929,7 +3024,7 @@ func (x *ResetReplicaStatus) String() string {
 func (*ResetReplicaStatus) ProtoMessage() {}
 
 func (x *ResetReplicaStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[25]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2942,7 +3037,7 @@ func (x *ResetReplicaStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetReplicaStatus.ProtoReflect.Descriptor instead.
 func (*ResetReplicaStatus) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{25}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ResetReplicaStatus) GetId() string {
@@ -2969,7 +3064,7 @@ type ResetReplicaState struct {
 
 func (x *ResetReplicaState) Reset() {
 	*x = ResetReplicaState{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[26]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2981,7 +3076,7 @@ func (x *ResetReplicaState) String() string {
 func (*ResetReplicaState) ProtoMessage() {}
 
 func (x *ResetReplicaState) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[26]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2994,7 +3089,7 @@ func (x *ResetReplicaState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetReplicaState.ProtoReflect.Descriptor instead.
 func (*ResetReplicaState) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{26}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ResetReplicaState) GetId() string {
@@ -3022,7 +3117,7 @@ type CreateSnapshot struct {
 
 func (x *CreateSnapshot) Reset() {
 	*x = CreateSnapshot{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[27]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3034,7 +3129,7 @@ func (x *CreateSnapshot) String() string {
 func (*CreateSnapshot) ProtoMessage() {}
 
 func (x *CreateSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[27]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3047,7 +3142,7 @@ func (x *CreateSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSnapshot.ProtoReflect.Descriptor instead.
 func (*CreateSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{27}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CreateSnapshot) GetSnapshot() *v1.Snapshot {
@@ -3078,7 +3173,7 @@ type UpdateSnapshot struct {
 
 func (x *UpdateSnapshot) Reset() {
 	*x = UpdateSnapshot{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[28]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3090,7 +3185,7 @@ func (x *UpdateSnapshot) String() string {
 func (*UpdateSnapshot) ProtoMessage() {}
 
 func (x *UpdateSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[28]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3103,7 +3198,7 @@ func (x *UpdateSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSnapshot.ProtoReflect.Descriptor instead.
 func (*UpdateSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{28}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *UpdateSnapshot) GetId() string {
@@ -3151,7 +3246,7 @@ type DeleteSnapshot struct {
 
 func (x *DeleteSnapshot) Reset() {
 	*x = DeleteSnapshot{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[29]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3163,7 +3258,7 @@ func (x *DeleteSnapshot) String() string {
 func (*DeleteSnapshot) ProtoMessage() {}
 
 func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[29]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3176,7 +3271,7 @@ func (x *DeleteSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshot.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{29}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DeleteSnapshot) GetId() string {
@@ -3204,7 +3299,7 @@ type UnmanageSnapshot struct {
 
 func (x *UnmanageSnapshot) Reset() {
 	*x = UnmanageSnapshot{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[30]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3216,7 +3311,7 @@ func (x *UnmanageSnapshot) String() string {
 func (*UnmanageSnapshot) ProtoMessage() {}
 
 func (x *UnmanageSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[30]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3229,7 +3324,7 @@ func (x *UnmanageSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmanageSnapshot.ProtoReflect.Descriptor instead.
 func (*UnmanageSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{30}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *UnmanageSnapshot) GetId() string {
@@ -3256,7 +3351,7 @@ type ResetSnapshotStatus struct {
 
 func (x *ResetSnapshotStatus) Reset() {
 	*x = ResetSnapshotStatus{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[31]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3268,7 +3363,7 @@ func (x *ResetSnapshotStatus) String() string {
 func (*ResetSnapshotStatus) ProtoMessage() {}
 
 func (x *ResetSnapshotStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[31]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3281,7 +3376,7 @@ func (x *ResetSnapshotStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetSnapshotStatus.ProtoReflect.Descriptor instead.
 func (*ResetSnapshotStatus) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{31}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ResetSnapshotStatus) GetId() string {
@@ -3309,7 +3404,7 @@ type AllowAccess struct {
 
 func (x *AllowAccess) Reset() {
 	*x = AllowAccess{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[32]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3321,7 +3416,7 @@ func (x *AllowAccess) String() string {
 func (*AllowAccess) ProtoMessage() {}
 
 func (x *AllowAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[32]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3334,7 +3429,7 @@ func (x *AllowAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowAccess.ProtoReflect.Descriptor instead.
 func (*AllowAccess) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{32}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AllowAccess) GetAccessRule() *v1.AccessRule {
@@ -3364,7 +3459,7 @@ type UpdateAccess struct {
 
 func (x *UpdateAccess) Reset() {
 	*x = UpdateAccess{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[33]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3376,7 +3471,7 @@ func (x *UpdateAccess) String() string {
 func (*UpdateAccess) ProtoMessage() {}
 
 func (x *UpdateAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[33]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3389,7 +3484,7 @@ func (x *UpdateAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateAccess.ProtoReflect.Descriptor instead.
 func (*UpdateAccess) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{33}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *UpdateAccess) GetId() string {
@@ -3422,7 +3517,7 @@ type DenyAccess struct {
 
 func (x *DenyAccess) Reset() {
 	*x = DenyAccess{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[34]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3434,7 +3529,7 @@ func (x *DenyAccess) String() string {
 func (*DenyAccess) ProtoMessage() {}
 
 func (x *DenyAccess) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[34]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3447,7 +3542,7 @@ func (x *DenyAccess) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DenyAccess.ProtoReflect.Descriptor instead.
 func (*DenyAccess) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{34}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *DenyAccess) GetId() string {
@@ -3467,7 +3562,7 @@ type CreateLock struct {
 
 func (x *CreateLock) Reset() {
 	*x = CreateLock{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[35]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3479,7 +3574,7 @@ func (x *CreateLock) String() string {
 func (*CreateLock) ProtoMessage() {}
 
 func (x *CreateLock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[35]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3492,7 +3587,7 @@ func (x *CreateLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLock.ProtoReflect.Descriptor instead.
 func (*CreateLock) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{35}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CreateLock) GetLock() *v1.Lock {
@@ -3514,7 +3609,7 @@ type UpdateLock struct {
 
 func (x *UpdateLock) Reset() {
 	*x = UpdateLock{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[36]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3526,7 +3621,7 @@ func (x *UpdateLock) String() string {
 func (*UpdateLock) ProtoMessage() {}
 
 func (x *UpdateLock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[36]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3539,7 +3634,7 @@ func (x *UpdateLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateLock.ProtoReflect.Descriptor instead.
 func (*UpdateLock) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{36}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *UpdateLock) GetId() string {
@@ -3572,7 +3667,7 @@ type DeleteLock struct {
 
 func (x *DeleteLock) Reset() {
 	*x = DeleteLock{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[37]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3584,7 +3679,7 @@ func (x *DeleteLock) String() string {
 func (*DeleteLock) ProtoMessage() {}
 
 func (x *DeleteLock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[37]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3597,7 +3692,7 @@ func (x *DeleteLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteLock.ProtoReflect.Descriptor instead.
 func (*DeleteLock) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{37}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *DeleteLock) GetId() string {
@@ -3616,7 +3711,7 @@ type PutQuota struct {
 
 func (x *PutQuota) Reset() {
 	*x = PutQuota{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[38]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3628,7 +3723,7 @@ func (x *PutQuota) String() string {
 func (*PutQuota) ProtoMessage() {}
 
 func (x *PutQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[38]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3641,7 +3736,7 @@ func (x *PutQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutQuota.ProtoReflect.Descriptor instead.
 func (*PutQuota) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{38}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *PutQuota) GetLimits() *v1.QuotaLimits {
@@ -3662,7 +3757,7 @@ type ResetQuota struct {
 
 func (x *ResetQuota) Reset() {
 	*x = ResetQuota{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[39]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3674,7 +3769,7 @@ func (x *ResetQuota) String() string {
 func (*ResetQuota) ProtoMessage() {}
 
 func (x *ResetQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[39]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3687,7 +3782,7 @@ func (x *ResetQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetQuota.ProtoReflect.Descriptor instead.
 func (*ResetQuota) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{39}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ResetQuota) GetProjectId() string {
@@ -3720,7 +3815,7 @@ type DeleteMessage struct {
 
 func (x *DeleteMessage) Reset() {
 	*x = DeleteMessage{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[40]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3732,7 +3827,7 @@ func (x *DeleteMessage) String() string {
 func (*DeleteMessage) ProtoMessage() {}
 
 func (x *DeleteMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[40]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3745,7 +3840,7 @@ func (x *DeleteMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMessage.ProtoReflect.Descriptor instead.
 func (*DeleteMessage) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{40}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *DeleteMessage) GetId() string {
@@ -3764,7 +3859,7 @@ type RegisterHost struct {
 
 func (x *RegisterHost) Reset() {
 	*x = RegisterHost{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[41]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3776,7 +3871,7 @@ func (x *RegisterHost) String() string {
 func (*RegisterHost) ProtoMessage() {}
 
 func (x *RegisterHost) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[41]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3789,7 +3884,7 @@ func (x *RegisterHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterHost.ProtoReflect.Descriptor instead.
 func (*RegisterHost) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{41}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RegisterHost) GetHost() *v1.Host {
@@ -3810,7 +3905,7 @@ type SetHostAdminState struct {
 
 func (x *SetHostAdminState) Reset() {
 	*x = SetHostAdminState{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[42]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3822,7 +3917,7 @@ func (x *SetHostAdminState) String() string {
 func (*SetHostAdminState) ProtoMessage() {}
 
 func (x *SetHostAdminState) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[42]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3835,7 +3930,7 @@ func (x *SetHostAdminState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetHostAdminState.ProtoReflect.Descriptor instead.
 func (*SetHostAdminState) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{42}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *SetHostAdminState) GetId() string {
@@ -3868,7 +3963,7 @@ type RemoveHost struct {
 
 func (x *RemoveHost) Reset() {
 	*x = RemoveHost{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[43]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3880,7 +3975,7 @@ func (x *RemoveHost) String() string {
 func (*RemoveHost) ProtoMessage() {}
 
 func (x *RemoveHost) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[43]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3893,7 +3988,7 @@ func (x *RemoveHost) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveHost.ProtoReflect.Descriptor instead.
 func (*RemoveHost) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{43}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *RemoveHost) GetId() string {
@@ -3914,7 +4009,7 @@ type PurgeDivergentCopy struct {
 
 func (x *PurgeDivergentCopy) Reset() {
 	*x = PurgeDivergentCopy{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[44]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3926,7 +4021,7 @@ func (x *PurgeDivergentCopy) String() string {
 func (*PurgeDivergentCopy) ProtoMessage() {}
 
 func (x *PurgeDivergentCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[44]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3939,7 +4034,7 @@ func (x *PurgeDivergentCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDivergentCopy.ProtoReflect.Descriptor instead.
 func (*PurgeDivergentCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{44}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *PurgeDivergentCopy) GetOrder() *v1.PurgeOrder {
@@ -3971,7 +4066,7 @@ type JoinToken struct {
 
 func (x *JoinToken) Reset() {
 	*x = JoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3983,7 +4078,7 @@ func (x *JoinToken) String() string {
 func (*JoinToken) ProtoMessage() {}
 
 func (x *JoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[45]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3996,7 +4091,7 @@ func (x *JoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinToken.ProtoReflect.Descriptor instead.
 func (*JoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{45}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *JoinToken) GetHash() string {
@@ -4080,7 +4175,7 @@ type RevokeJoinToken struct {
 
 func (x *RevokeJoinToken) Reset() {
 	*x = RevokeJoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4092,7 +4187,7 @@ func (x *RevokeJoinToken) String() string {
 func (*RevokeJoinToken) ProtoMessage() {}
 
 func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[46]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4105,7 +4200,7 @@ func (x *RevokeJoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeJoinToken.ProtoReflect.Descriptor instead.
 func (*RevokeJoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{46}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RevokeJoinToken) GetHash() string {
@@ -4133,7 +4228,7 @@ type UserRecord struct {
 
 func (x *UserRecord) Reset() {
 	*x = UserRecord{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4145,7 +4240,7 @@ func (x *UserRecord) String() string {
 func (*UserRecord) ProtoMessage() {}
 
 func (x *UserRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[47]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4158,7 +4253,7 @@ func (x *UserRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserRecord.ProtoReflect.Descriptor instead.
 func (*UserRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{47}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *UserRecord) GetUser() *v1.User {
@@ -4188,7 +4283,7 @@ type PutUser struct {
 
 func (x *PutUser) Reset() {
 	*x = PutUser{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4200,7 +4295,7 @@ func (x *PutUser) String() string {
 func (*PutUser) ProtoMessage() {}
 
 func (x *PutUser) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[48]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4213,7 +4308,7 @@ func (x *PutUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutUser.ProtoReflect.Descriptor instead.
 func (*PutUser) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{48}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *PutUser) GetUser() *v1.User {
@@ -4249,7 +4344,7 @@ type RevokeUser struct {
 
 func (x *RevokeUser) Reset() {
 	*x = RevokeUser{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4261,7 +4356,7 @@ func (x *RevokeUser) String() string {
 func (*RevokeUser) ProtoMessage() {}
 
 func (x *RevokeUser) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[49]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4274,7 +4369,7 @@ func (x *RevokeUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeUser.ProtoReflect.Descriptor instead.
 func (*RevokeUser) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{49}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RevokeUser) GetId() string {
@@ -4307,7 +4402,7 @@ type PutJoinToken struct {
 
 func (x *PutJoinToken) Reset() {
 	*x = PutJoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4319,7 +4414,7 @@ func (x *PutJoinToken) String() string {
 func (*PutJoinToken) ProtoMessage() {}
 
 func (x *PutJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[50]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4332,7 +4427,7 @@ func (x *PutJoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutJoinToken.ProtoReflect.Descriptor instead.
 func (*PutJoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{50}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *PutJoinToken) GetToken() *JoinToken {
@@ -4353,7 +4448,7 @@ type UseJoinToken struct {
 
 func (x *UseJoinToken) Reset() {
 	*x = UseJoinToken{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4365,7 +4460,7 @@ func (x *UseJoinToken) String() string {
 func (*UseJoinToken) ProtoMessage() {}
 
 func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[51]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4378,7 +4473,7 @@ func (x *UseJoinToken) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseJoinToken.ProtoReflect.Descriptor instead.
 func (*UseJoinToken) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{51}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *UseJoinToken) GetHash() string {
@@ -4420,7 +4515,7 @@ type Transitions struct {
 
 func (x *Transitions) Reset() {
 	*x = Transitions{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4432,7 +4527,7 @@ func (x *Transitions) String() string {
 func (*Transitions) ProtoMessage() {}
 
 func (x *Transitions) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[52]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4445,7 +4540,7 @@ func (x *Transitions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Transitions.ProtoReflect.Descriptor instead.
 func (*Transitions) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{52}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Transitions) GetReplicas() []*ReplicaTransition {
@@ -4525,7 +4620,7 @@ type ReplicaTransition struct {
 
 func (x *ReplicaTransition) Reset() {
 	*x = ReplicaTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4537,7 +4632,7 @@ func (x *ReplicaTransition) String() string {
 func (*ReplicaTransition) ProtoMessage() {}
 
 func (x *ReplicaTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[53]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4550,7 +4645,7 @@ func (x *ReplicaTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaTransition.ProtoReflect.Descriptor instead.
 func (*ReplicaTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{53}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ReplicaTransition) GetId() string {
@@ -4689,7 +4784,7 @@ type SnapshotTransition struct {
 
 func (x *SnapshotTransition) Reset() {
 	*x = SnapshotTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4701,7 +4796,7 @@ func (x *SnapshotTransition) String() string {
 func (*SnapshotTransition) ProtoMessage() {}
 
 func (x *SnapshotTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[54]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4714,7 +4809,7 @@ func (x *SnapshotTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotTransition.ProtoReflect.Descriptor instead.
 func (*SnapshotTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{54}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *SnapshotTransition) GetSnapshotId() string {
@@ -4778,7 +4873,7 @@ type HostTransition struct {
 
 func (x *HostTransition) Reset() {
 	*x = HostTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4790,7 +4885,7 @@ func (x *HostTransition) String() string {
 func (*HostTransition) ProtoMessage() {}
 
 func (x *HostTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[55]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4803,7 +4898,7 @@ func (x *HostTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostTransition.ProtoReflect.Descriptor instead.
 func (*HostTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{55}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *HostTransition) GetId() string {
@@ -4838,7 +4933,7 @@ type PurgeTransition struct {
 
 func (x *PurgeTransition) Reset() {
 	*x = PurgeTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4850,7 +4945,7 @@ func (x *PurgeTransition) String() string {
 func (*PurgeTransition) ProtoMessage() {}
 
 func (x *PurgeTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[56]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4863,7 +4958,7 @@ func (x *PurgeTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeTransition.ProtoReflect.Descriptor instead.
 func (*PurgeTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{56}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *PurgeTransition) GetHostId() string {
@@ -4891,7 +4986,7 @@ type RemovalTransition struct {
 
 func (x *RemovalTransition) Reset() {
 	*x = RemovalTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4903,7 +4998,7 @@ func (x *RemovalTransition) String() string {
 func (*RemovalTransition) ProtoMessage() {}
 
 func (x *RemovalTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[57]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4916,7 +5011,7 @@ func (x *RemovalTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemovalTransition.ProtoReflect.Descriptor instead.
 func (*RemovalTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{57}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RemovalTransition) GetReplicaId() string {
@@ -4952,7 +5047,7 @@ type ShareTransition struct {
 
 func (x *ShareTransition) Reset() {
 	*x = ShareTransition{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4964,7 +5059,7 @@ func (x *ShareTransition) String() string {
 func (*ShareTransition) ProtoMessage() {}
 
 func (x *ShareTransition) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[58]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4977,7 +5072,7 @@ func (x *ShareTransition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareTransition.ProtoReflect.Descriptor instead.
 func (*ShareTransition) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{58}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ShareTransition) GetId() string {
@@ -5063,7 +5158,7 @@ type FoundEpochs struct {
 
 func (x *FoundEpochs) Reset() {
 	*x = FoundEpochs{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5075,7 +5170,7 @@ func (x *FoundEpochs) String() string {
 func (*FoundEpochs) ProtoMessage() {}
 
 func (x *FoundEpochs) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[59]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5088,7 +5183,7 @@ func (x *FoundEpochs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundEpochs.ProtoReflect.Descriptor instead.
 func (*FoundEpochs) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{59}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *FoundEpochs) GetExpectedEpoch() uint64 {
@@ -5145,7 +5240,7 @@ type DismissUnknownReplica struct {
 
 func (x *DismissUnknownReplica) Reset() {
 	*x = DismissUnknownReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5157,7 +5252,7 @@ func (x *DismissUnknownReplica) String() string {
 func (*DismissUnknownReplica) ProtoMessage() {}
 
 func (x *DismissUnknownReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5170,7 +5265,7 @@ func (x *DismissUnknownReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DismissUnknownReplica.ProtoReflect.Descriptor instead.
 func (*DismissUnknownReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{60}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *DismissUnknownReplica) GetShareId() string {
@@ -5201,7 +5296,7 @@ type CommitDemotion struct {
 
 func (x *CommitDemotion) Reset() {
 	*x = CommitDemotion{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5213,7 +5308,7 @@ func (x *CommitDemotion) String() string {
 func (*CommitDemotion) ProtoMessage() {}
 
 func (x *CommitDemotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5226,7 +5321,7 @@ func (x *CommitDemotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitDemotion.ProtoReflect.Descriptor instead.
 func (*CommitDemotion) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{61}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *CommitDemotion) GetShareId() string {
@@ -5278,7 +5373,7 @@ type CommitSeal struct {
 
 func (x *CommitSeal) Reset() {
 	*x = CommitSeal{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5290,7 +5385,7 @@ func (x *CommitSeal) String() string {
 func (*CommitSeal) ProtoMessage() {}
 
 func (x *CommitSeal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5303,7 +5398,7 @@ func (x *CommitSeal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitSeal.ProtoReflect.Descriptor instead.
 func (*CommitSeal) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{62}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *CommitSeal) GetShareId() string {
@@ -5356,7 +5451,7 @@ type CommitProof struct {
 
 func (x *CommitProof) Reset() {
 	*x = CommitProof{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5368,7 +5463,7 @@ func (x *CommitProof) String() string {
 func (*CommitProof) ProtoMessage() {}
 
 func (x *CommitProof) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5381,7 +5476,7 @@ func (x *CommitProof) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitProof.ProtoReflect.Descriptor instead.
 func (*CommitProof) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{63}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *CommitProof) GetShareId() string {
@@ -5443,7 +5538,7 @@ type Activate struct {
 
 func (x *Activate) Reset() {
 	*x = Activate{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5455,7 +5550,7 @@ func (x *Activate) String() string {
 func (*Activate) ProtoMessage() {}
 
 func (x *Activate) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5468,7 +5563,7 @@ func (x *Activate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activate.ProtoReflect.Descriptor instead.
 func (*Activate) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{64}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Activate) GetShareId() string {
@@ -5518,7 +5613,7 @@ type AcknowledgeLoss struct {
 
 func (x *AcknowledgeLoss) Reset() {
 	*x = AcknowledgeLoss{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5530,7 +5625,7 @@ func (x *AcknowledgeLoss) String() string {
 func (*AcknowledgeLoss) ProtoMessage() {}
 
 func (x *AcknowledgeLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5543,7 +5638,7 @@ func (x *AcknowledgeLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeLoss.ProtoReflect.Descriptor instead.
 func (*AcknowledgeLoss) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{65}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *AcknowledgeLoss) GetShareId() string {
@@ -5570,7 +5665,7 @@ type CheckHash struct {
 
 func (x *CheckHash) Reset() {
 	*x = CheckHash{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5582,7 +5677,7 @@ func (x *CheckHash) String() string {
 func (*CheckHash) ProtoMessage() {}
 
 func (x *CheckHash) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5595,7 +5690,7 @@ func (x *CheckHash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckHash.ProtoReflect.Descriptor instead.
 func (*CheckHash) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{66}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *CheckHash) GetIndex() uint64 {
@@ -5621,7 +5716,7 @@ type InitCluster struct {
 
 func (x *InitCluster) Reset() {
 	*x = InitCluster{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5633,7 +5728,7 @@ func (x *InitCluster) String() string {
 func (*InitCluster) ProtoMessage() {}
 
 func (x *InitCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5646,7 +5741,7 @@ func (x *InitCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitCluster.ProtoReflect.Descriptor instead.
 func (*InitCluster) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{67}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *InitCluster) GetClusterId() string {
@@ -5666,7 +5761,7 @@ type SetCommandVersion struct {
 
 func (x *SetCommandVersion) Reset() {
 	*x = SetCommandVersion{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5678,7 +5773,7 @@ func (x *SetCommandVersion) String() string {
 func (*SetCommandVersion) ProtoMessage() {}
 
 func (x *SetCommandVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5691,7 +5786,7 @@ func (x *SetCommandVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCommandVersion.ProtoReflect.Descriptor instead.
 func (*SetCommandVersion) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{68}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *SetCommandVersion) GetVersion() uint32 {
@@ -5715,7 +5810,7 @@ type SetLeaseWait struct {
 
 func (x *SetLeaseWait) Reset() {
 	*x = SetLeaseWait{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5727,7 +5822,7 @@ func (x *SetLeaseWait) String() string {
 func (*SetLeaseWait) ProtoMessage() {}
 
 func (x *SetLeaseWait) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5740,7 +5835,7 @@ func (x *SetLeaseWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLeaseWait.ProtoReflect.Descriptor instead.
 func (*SetLeaseWait) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{69}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *SetLeaseWait) GetWait() *durationpb.Duration {
@@ -5773,7 +5868,7 @@ type SnapshotHeader struct {
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5785,7 +5880,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5798,7 +5893,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{70}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *SnapshotHeader) GetFormat() uint32 {
@@ -5879,7 +5974,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5891,7 +5986,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5904,7 +5999,7 @@ func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
 func (*SnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{71}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *SnapshotRecord) GetRecord() isSnapshotRecord_Record {
@@ -6200,7 +6295,7 @@ type KeptAudit struct {
 
 func (x *KeptAudit) Reset() {
 	*x = KeptAudit{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6212,7 +6307,7 @@ func (x *KeptAudit) String() string {
 func (*KeptAudit) ProtoMessage() {}
 
 func (x *KeptAudit) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6225,7 +6320,7 @@ func (x *KeptAudit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptAudit.ProtoReflect.Descriptor instead.
 func (*KeptAudit) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{72}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *KeptAudit) GetRecord() *v1.AuditRecord {
@@ -6253,7 +6348,7 @@ type PurgeUnknownReplica struct {
 
 func (x *PurgeUnknownReplica) Reset() {
 	*x = PurgeUnknownReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6265,7 +6360,7 @@ func (x *PurgeUnknownReplica) String() string {
 func (*PurgeUnknownReplica) ProtoMessage() {}
 
 func (x *PurgeUnknownReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6278,7 +6373,7 @@ func (x *PurgeUnknownReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeUnknownReplica.ProtoReflect.Descriptor instead.
 func (*PurgeUnknownReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{73}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *PurgeUnknownReplica) GetOrder() *v1.PurgeOrder {
@@ -6300,7 +6395,7 @@ type IsolationChange struct {
 
 func (x *IsolationChange) Reset() {
 	*x = IsolationChange{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6312,7 +6407,7 @@ func (x *IsolationChange) String() string {
 func (*IsolationChange) ProtoMessage() {}
 
 func (x *IsolationChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6325,7 +6420,7 @@ func (x *IsolationChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IsolationChange.ProtoReflect.Descriptor instead.
 func (*IsolationChange) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{74}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *IsolationChange) GetTo() v1.OnIsolation {
@@ -6358,7 +6453,7 @@ type DeleteNetwork struct {
 
 func (x *DeleteNetwork) Reset() {
 	*x = DeleteNetwork{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[75]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6370,7 +6465,7 @@ func (x *DeleteNetwork) String() string {
 func (*DeleteNetwork) ProtoMessage() {}
 
 func (x *DeleteNetwork) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[75]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6383,7 +6478,7 @@ func (x *DeleteNetwork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNetwork.ProtoReflect.Descriptor instead.
 func (*DeleteNetwork) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{75}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *DeleteNetwork) GetId() string {
@@ -6397,7 +6492,7 @@ var File_tarn_raft_v1_command_proto protoreflect.FileDescriptor
 
 const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16tarn/v1/networks.proto\x1a\x15tarn/v1/options.proto\x1a\x13tarn/v1/types.proto\"\xa8$\n" +
+	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16tarn/v1/networks.proto\x1a\x15tarn/v1/options.proto\x1a\x13tarn/v1/types.proto\"\xf3$\n" +
 	"\aCommand\x12;\n" +
 	"\vproposed_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"proposedAt\x12\x14\n" +
@@ -6480,7 +6575,8 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x10put_address_pool\x18\xfa\x01 \x01(\v2\x14.tarn.v1.AddressPoolH\x00R\x0eputAddressPool\x12D\n" +
 	"\x11put_share_network\x18\xfb\x01 \x01(\v2\x15.tarn.v1.ShareNetworkH\x00R\x0fputShareNetwork\x12N\n" +
 	"\x13delete_address_pool\x18\xfc\x01 \x01(\v2\x1b.tarn.raft.v1.DeleteNetworkH\x00R\x11deleteAddressPool\x12P\n" +
-	"\x14delete_share_network\x18\xfd\x01 \x01(\v2\x1b.tarn.raft.v1.DeleteNetworkH\x00R\x12deleteShareNetworkB\x06\n" +
+	"\x14delete_share_network\x18\xfd\x01 \x01(\v2\x1b.tarn.raft.v1.DeleteNetworkH\x00R\x12deleteShareNetwork\x12I\n" +
+	"\x10set_replica_keep\x18\x84\x02 \x01(\v2\x1c.tarn.raft.v1.SetReplicaKeepH\x00R\x0esetReplicaKeepB\x06\n" +
 	"\x04verb\"J\n" +
 	"\n" +
 	"RequestKey\x12\x10\n" +
@@ -6565,11 +6661,14 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x11expected_revision\x18\x02 \x01(\x04R\x10expectedRevision\x12-\n" +
 	"\x04keep\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04keep\"\x1e\n" +
 	"\fRestoreShare\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\">\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xb0\x01\n" +
 	"\vRevertShare\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vsnapshot_id\x18\x02 \x01(\tR\n" +
-	"snapshotId\"W\n" +
+	"snapshotId\x12\x12\n" +
+	"\x04guid\x18\x03 \x01(\x06R\x04guid\x125\n" +
+	"\btaken_at\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\atakenAt\x12%\n" +
+	"\x0eexpected_epoch\x18\x05 \x01(\x04R\rexpectedEpoch\"W\n" +
 	"\vResizeShare\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\fnew_size_gib\x18\x02 \x01(\x03R\n" +
@@ -6594,7 +6693,10 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x10replace_metadata\x18\x04 \x01(\bR\x0freplaceMetadata\x1a>\n" +
 	"\x10SetMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"b\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"4\n" +
+	"\x0eSetReplicaKeep\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04keep\x18\x02 \x01(\tR\x04keep\"b\n" +
 	"\rDeleteReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
 	"\x11expected_revision\x18\x02 \x01(\x04R\x10expectedRevision\x12\x14\n" +
@@ -6917,7 +7019,7 @@ func file_tarn_raft_v1_command_proto_rawDescGZIP() []byte {
 	return file_tarn_raft_v1_command_proto_rawDescData
 }
 
-var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
+var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
 var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*Command)(nil),               // 0: tarn.raft.v1.Command
 	(*RequestKey)(nil),            // 1: tarn.raft.v1.RequestKey
@@ -6938,106 +7040,107 @@ var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*ResetShareStatus)(nil),      // 16: tarn.raft.v1.ResetShareStatus
 	(*CreateReplica)(nil),         // 17: tarn.raft.v1.CreateReplica
 	(*UpdateReplicaMetadata)(nil), // 18: tarn.raft.v1.UpdateReplicaMetadata
-	(*DeleteReplica)(nil),         // 19: tarn.raft.v1.DeleteReplica
-	(*UnmanageReplica)(nil),       // 20: tarn.raft.v1.UnmanageReplica
-	(*PromoteReplica)(nil),        // 21: tarn.raft.v1.PromoteReplica
-	(*BeginPromotion)(nil),        // 22: tarn.raft.v1.BeginPromotion
-	(*CancelPromotion)(nil),       // 23: tarn.raft.v1.CancelPromotion
-	(*ResyncReplica)(nil),         // 24: tarn.raft.v1.ResyncReplica
-	(*ResetReplicaStatus)(nil),    // 25: tarn.raft.v1.ResetReplicaStatus
-	(*ResetReplicaState)(nil),     // 26: tarn.raft.v1.ResetReplicaState
-	(*CreateSnapshot)(nil),        // 27: tarn.raft.v1.CreateSnapshot
-	(*UpdateSnapshot)(nil),        // 28: tarn.raft.v1.UpdateSnapshot
-	(*DeleteSnapshot)(nil),        // 29: tarn.raft.v1.DeleteSnapshot
-	(*UnmanageSnapshot)(nil),      // 30: tarn.raft.v1.UnmanageSnapshot
-	(*ResetSnapshotStatus)(nil),   // 31: tarn.raft.v1.ResetSnapshotStatus
-	(*AllowAccess)(nil),           // 32: tarn.raft.v1.AllowAccess
-	(*UpdateAccess)(nil),          // 33: tarn.raft.v1.UpdateAccess
-	(*DenyAccess)(nil),            // 34: tarn.raft.v1.DenyAccess
-	(*CreateLock)(nil),            // 35: tarn.raft.v1.CreateLock
-	(*UpdateLock)(nil),            // 36: tarn.raft.v1.UpdateLock
-	(*DeleteLock)(nil),            // 37: tarn.raft.v1.DeleteLock
-	(*PutQuota)(nil),              // 38: tarn.raft.v1.PutQuota
-	(*ResetQuota)(nil),            // 39: tarn.raft.v1.ResetQuota
-	(*DeleteMessage)(nil),         // 40: tarn.raft.v1.DeleteMessage
-	(*RegisterHost)(nil),          // 41: tarn.raft.v1.RegisterHost
-	(*SetHostAdminState)(nil),     // 42: tarn.raft.v1.SetHostAdminState
-	(*RemoveHost)(nil),            // 43: tarn.raft.v1.RemoveHost
-	(*PurgeDivergentCopy)(nil),    // 44: tarn.raft.v1.PurgeDivergentCopy
-	(*JoinToken)(nil),             // 45: tarn.raft.v1.JoinToken
-	(*RevokeJoinToken)(nil),       // 46: tarn.raft.v1.RevokeJoinToken
-	(*UserRecord)(nil),            // 47: tarn.raft.v1.UserRecord
-	(*PutUser)(nil),               // 48: tarn.raft.v1.PutUser
-	(*RevokeUser)(nil),            // 49: tarn.raft.v1.RevokeUser
-	(*PutJoinToken)(nil),          // 50: tarn.raft.v1.PutJoinToken
-	(*UseJoinToken)(nil),          // 51: tarn.raft.v1.UseJoinToken
-	(*Transitions)(nil),           // 52: tarn.raft.v1.Transitions
-	(*ReplicaTransition)(nil),     // 53: tarn.raft.v1.ReplicaTransition
-	(*SnapshotTransition)(nil),    // 54: tarn.raft.v1.SnapshotTransition
-	(*HostTransition)(nil),        // 55: tarn.raft.v1.HostTransition
-	(*PurgeTransition)(nil),       // 56: tarn.raft.v1.PurgeTransition
-	(*RemovalTransition)(nil),     // 57: tarn.raft.v1.RemovalTransition
-	(*ShareTransition)(nil),       // 58: tarn.raft.v1.ShareTransition
-	(*FoundEpochs)(nil),           // 59: tarn.raft.v1.FoundEpochs
-	(*DismissUnknownReplica)(nil), // 60: tarn.raft.v1.DismissUnknownReplica
-	(*CommitDemotion)(nil),        // 61: tarn.raft.v1.CommitDemotion
-	(*CommitSeal)(nil),            // 62: tarn.raft.v1.CommitSeal
-	(*CommitProof)(nil),           // 63: tarn.raft.v1.CommitProof
-	(*Activate)(nil),              // 64: tarn.raft.v1.Activate
-	(*AcknowledgeLoss)(nil),       // 65: tarn.raft.v1.AcknowledgeLoss
-	(*CheckHash)(nil),             // 66: tarn.raft.v1.CheckHash
-	(*InitCluster)(nil),           // 67: tarn.raft.v1.InitCluster
-	(*SetCommandVersion)(nil),     // 68: tarn.raft.v1.SetCommandVersion
-	(*SetLeaseWait)(nil),          // 69: tarn.raft.v1.SetLeaseWait
-	(*SnapshotHeader)(nil),        // 70: tarn.raft.v1.SnapshotHeader
-	(*SnapshotRecord)(nil),        // 71: tarn.raft.v1.SnapshotRecord
-	(*KeptAudit)(nil),             // 72: tarn.raft.v1.KeptAudit
-	(*PurgeUnknownReplica)(nil),   // 73: tarn.raft.v1.PurgeUnknownReplica
-	(*IsolationChange)(nil),       // 74: tarn.raft.v1.IsolationChange
-	(*DeleteNetwork)(nil),         // 75: tarn.raft.v1.DeleteNetwork
-	nil,                           // 76: tarn.raft.v1.UpdateShare.SetMetadataEntry
-	nil,                           // 77: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	nil,                           // 78: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	nil,                           // 79: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	(*timestamppb.Timestamp)(nil), // 80: google.protobuf.Timestamp
-	(*v1.AddressPool)(nil),        // 81: tarn.v1.AddressPool
-	(*v1.ShareNetwork)(nil),       // 82: tarn.v1.ShareNetwork
-	(*v1.ShareType)(nil),          // 83: tarn.v1.ShareType
-	(*v1.Share)(nil),              // 84: tarn.v1.Share
-	(*v1.Replica)(nil),            // 85: tarn.v1.Replica
-	(*v1.Snapshot)(nil),           // 86: tarn.v1.Snapshot
-	(*v1.AccessRule)(nil),         // 87: tarn.v1.AccessRule
-	(*v1.QuotaLimits)(nil),        // 88: tarn.v1.QuotaLimits
-	(*v1.Host)(nil),               // 89: tarn.v1.Host
-	(*v1.PurgeOrder)(nil),         // 90: tarn.v1.PurgeOrder
-	(*v1.User)(nil),               // 91: tarn.v1.User
-	(*v1.Lock)(nil),               // 92: tarn.v1.Lock
-	(*v1.QuotaExceeded)(nil),      // 93: tarn.v1.QuotaExceeded
-	(*durationpb.Duration)(nil),   // 94: google.protobuf.Duration
-	(v1.Status)(0),                // 95: tarn.v1.Status
-	(v1.PromotionMode)(0),         // 96: tarn.v1.PromotionMode
-	(*v1.Consent)(nil),            // 97: tarn.v1.Consent
-	(v1.ReplicaState)(0),          // 98: tarn.v1.ReplicaState
-	(*v1.MetadataChange)(nil),     // 99: tarn.v1.MetadataChange
-	(v1.AccessLevel)(0),           // 100: tarn.v1.AccessLevel
-	(v1.LockAction)(0),            // 101: tarn.v1.LockAction
-	(v1.HostAdminState)(0),        // 102: tarn.v1.HostAdminState
-	(*v1.UserMessage)(nil),        // 103: tarn.v1.UserMessage
-	(*v1.ExportLocation)(nil),     // 104: tarn.v1.ExportLocation
-	(*v1.RuleError)(nil),          // 105: tarn.v1.RuleError
-	(*v1.ReplicaError)(nil),       // 106: tarn.v1.ReplicaError
-	(*v1.DivergentCopy)(nil),      // 107: tarn.v1.DivergentCopy
-	(v1.HostState)(0),             // 108: tarn.v1.HostState
-	(*v1.UnknownReplica)(nil),     // 109: tarn.v1.UnknownReplica
-	(v1.FencingProof)(0),          // 110: tarn.v1.FencingProof
-	(*v1.LossReport)(nil),         // 111: tarn.v1.LossReport
-	(*v1.SnapshotInstance)(nil),   // 112: tarn.v1.SnapshotInstance
-	(*v1.AuditRecord)(nil),        // 113: tarn.v1.AuditRecord
-	(*v1.AuditLink)(nil),          // 114: tarn.v1.AuditLink
-	(v1.OnIsolation)(0),           // 115: tarn.v1.OnIsolation
+	(*SetReplicaKeep)(nil),        // 19: tarn.raft.v1.SetReplicaKeep
+	(*DeleteReplica)(nil),         // 20: tarn.raft.v1.DeleteReplica
+	(*UnmanageReplica)(nil),       // 21: tarn.raft.v1.UnmanageReplica
+	(*PromoteReplica)(nil),        // 22: tarn.raft.v1.PromoteReplica
+	(*BeginPromotion)(nil),        // 23: tarn.raft.v1.BeginPromotion
+	(*CancelPromotion)(nil),       // 24: tarn.raft.v1.CancelPromotion
+	(*ResyncReplica)(nil),         // 25: tarn.raft.v1.ResyncReplica
+	(*ResetReplicaStatus)(nil),    // 26: tarn.raft.v1.ResetReplicaStatus
+	(*ResetReplicaState)(nil),     // 27: tarn.raft.v1.ResetReplicaState
+	(*CreateSnapshot)(nil),        // 28: tarn.raft.v1.CreateSnapshot
+	(*UpdateSnapshot)(nil),        // 29: tarn.raft.v1.UpdateSnapshot
+	(*DeleteSnapshot)(nil),        // 30: tarn.raft.v1.DeleteSnapshot
+	(*UnmanageSnapshot)(nil),      // 31: tarn.raft.v1.UnmanageSnapshot
+	(*ResetSnapshotStatus)(nil),   // 32: tarn.raft.v1.ResetSnapshotStatus
+	(*AllowAccess)(nil),           // 33: tarn.raft.v1.AllowAccess
+	(*UpdateAccess)(nil),          // 34: tarn.raft.v1.UpdateAccess
+	(*DenyAccess)(nil),            // 35: tarn.raft.v1.DenyAccess
+	(*CreateLock)(nil),            // 36: tarn.raft.v1.CreateLock
+	(*UpdateLock)(nil),            // 37: tarn.raft.v1.UpdateLock
+	(*DeleteLock)(nil),            // 38: tarn.raft.v1.DeleteLock
+	(*PutQuota)(nil),              // 39: tarn.raft.v1.PutQuota
+	(*ResetQuota)(nil),            // 40: tarn.raft.v1.ResetQuota
+	(*DeleteMessage)(nil),         // 41: tarn.raft.v1.DeleteMessage
+	(*RegisterHost)(nil),          // 42: tarn.raft.v1.RegisterHost
+	(*SetHostAdminState)(nil),     // 43: tarn.raft.v1.SetHostAdminState
+	(*RemoveHost)(nil),            // 44: tarn.raft.v1.RemoveHost
+	(*PurgeDivergentCopy)(nil),    // 45: tarn.raft.v1.PurgeDivergentCopy
+	(*JoinToken)(nil),             // 46: tarn.raft.v1.JoinToken
+	(*RevokeJoinToken)(nil),       // 47: tarn.raft.v1.RevokeJoinToken
+	(*UserRecord)(nil),            // 48: tarn.raft.v1.UserRecord
+	(*PutUser)(nil),               // 49: tarn.raft.v1.PutUser
+	(*RevokeUser)(nil),            // 50: tarn.raft.v1.RevokeUser
+	(*PutJoinToken)(nil),          // 51: tarn.raft.v1.PutJoinToken
+	(*UseJoinToken)(nil),          // 52: tarn.raft.v1.UseJoinToken
+	(*Transitions)(nil),           // 53: tarn.raft.v1.Transitions
+	(*ReplicaTransition)(nil),     // 54: tarn.raft.v1.ReplicaTransition
+	(*SnapshotTransition)(nil),    // 55: tarn.raft.v1.SnapshotTransition
+	(*HostTransition)(nil),        // 56: tarn.raft.v1.HostTransition
+	(*PurgeTransition)(nil),       // 57: tarn.raft.v1.PurgeTransition
+	(*RemovalTransition)(nil),     // 58: tarn.raft.v1.RemovalTransition
+	(*ShareTransition)(nil),       // 59: tarn.raft.v1.ShareTransition
+	(*FoundEpochs)(nil),           // 60: tarn.raft.v1.FoundEpochs
+	(*DismissUnknownReplica)(nil), // 61: tarn.raft.v1.DismissUnknownReplica
+	(*CommitDemotion)(nil),        // 62: tarn.raft.v1.CommitDemotion
+	(*CommitSeal)(nil),            // 63: tarn.raft.v1.CommitSeal
+	(*CommitProof)(nil),           // 64: tarn.raft.v1.CommitProof
+	(*Activate)(nil),              // 65: tarn.raft.v1.Activate
+	(*AcknowledgeLoss)(nil),       // 66: tarn.raft.v1.AcknowledgeLoss
+	(*CheckHash)(nil),             // 67: tarn.raft.v1.CheckHash
+	(*InitCluster)(nil),           // 68: tarn.raft.v1.InitCluster
+	(*SetCommandVersion)(nil),     // 69: tarn.raft.v1.SetCommandVersion
+	(*SetLeaseWait)(nil),          // 70: tarn.raft.v1.SetLeaseWait
+	(*SnapshotHeader)(nil),        // 71: tarn.raft.v1.SnapshotHeader
+	(*SnapshotRecord)(nil),        // 72: tarn.raft.v1.SnapshotRecord
+	(*KeptAudit)(nil),             // 73: tarn.raft.v1.KeptAudit
+	(*PurgeUnknownReplica)(nil),   // 74: tarn.raft.v1.PurgeUnknownReplica
+	(*IsolationChange)(nil),       // 75: tarn.raft.v1.IsolationChange
+	(*DeleteNetwork)(nil),         // 76: tarn.raft.v1.DeleteNetwork
+	nil,                           // 77: tarn.raft.v1.UpdateShare.SetMetadataEntry
+	nil,                           // 78: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	nil,                           // 79: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	nil,                           // 80: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	(*timestamppb.Timestamp)(nil), // 81: google.protobuf.Timestamp
+	(*v1.AddressPool)(nil),        // 82: tarn.v1.AddressPool
+	(*v1.ShareNetwork)(nil),       // 83: tarn.v1.ShareNetwork
+	(*v1.ShareType)(nil),          // 84: tarn.v1.ShareType
+	(*v1.Share)(nil),              // 85: tarn.v1.Share
+	(*v1.Replica)(nil),            // 86: tarn.v1.Replica
+	(*v1.Snapshot)(nil),           // 87: tarn.v1.Snapshot
+	(*v1.AccessRule)(nil),         // 88: tarn.v1.AccessRule
+	(*v1.QuotaLimits)(nil),        // 89: tarn.v1.QuotaLimits
+	(*v1.Host)(nil),               // 90: tarn.v1.Host
+	(*v1.PurgeOrder)(nil),         // 91: tarn.v1.PurgeOrder
+	(*v1.User)(nil),               // 92: tarn.v1.User
+	(*v1.Lock)(nil),               // 93: tarn.v1.Lock
+	(*v1.QuotaExceeded)(nil),      // 94: tarn.v1.QuotaExceeded
+	(*durationpb.Duration)(nil),   // 95: google.protobuf.Duration
+	(v1.Status)(0),                // 96: tarn.v1.Status
+	(v1.PromotionMode)(0),         // 97: tarn.v1.PromotionMode
+	(*v1.Consent)(nil),            // 98: tarn.v1.Consent
+	(v1.ReplicaState)(0),          // 99: tarn.v1.ReplicaState
+	(*v1.MetadataChange)(nil),     // 100: tarn.v1.MetadataChange
+	(v1.AccessLevel)(0),           // 101: tarn.v1.AccessLevel
+	(v1.LockAction)(0),            // 102: tarn.v1.LockAction
+	(v1.HostAdminState)(0),        // 103: tarn.v1.HostAdminState
+	(*v1.UserMessage)(nil),        // 104: tarn.v1.UserMessage
+	(*v1.ExportLocation)(nil),     // 105: tarn.v1.ExportLocation
+	(*v1.RuleError)(nil),          // 106: tarn.v1.RuleError
+	(*v1.ReplicaError)(nil),       // 107: tarn.v1.ReplicaError
+	(*v1.DivergentCopy)(nil),      // 108: tarn.v1.DivergentCopy
+	(v1.HostState)(0),             // 109: tarn.v1.HostState
+	(*v1.UnknownReplica)(nil),     // 110: tarn.v1.UnknownReplica
+	(v1.FencingProof)(0),          // 111: tarn.v1.FencingProof
+	(*v1.LossReport)(nil),         // 112: tarn.v1.LossReport
+	(*v1.SnapshotInstance)(nil),   // 113: tarn.v1.SnapshotInstance
+	(*v1.AuditRecord)(nil),        // 114: tarn.v1.AuditRecord
+	(*v1.AuditLink)(nil),          // 115: tarn.v1.AuditLink
+	(v1.OnIsolation)(0),           // 116: tarn.v1.OnIsolation
 }
 var file_tarn_raft_v1_command_proto_depIdxs = []int32{
-	80,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
+	81,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
 	4,   // 1: tarn.raft.v1.Command.audit:type_name -> tarn.raft.v1.AuditNote
 	1,   // 2: tarn.raft.v1.Command.key:type_name -> tarn.raft.v1.RequestKey
 	5,   // 3: tarn.raft.v1.Command.put_share_type:type_name -> tarn.raft.v1.PutShareType
@@ -7049,165 +7152,167 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	16,  // 9: tarn.raft.v1.Command.reset_share_status:type_name -> tarn.raft.v1.ResetShareStatus
 	17,  // 10: tarn.raft.v1.Command.create_replica:type_name -> tarn.raft.v1.CreateReplica
 	18,  // 11: tarn.raft.v1.Command.update_replica_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata
-	19,  // 12: tarn.raft.v1.Command.delete_replica:type_name -> tarn.raft.v1.DeleteReplica
-	21,  // 13: tarn.raft.v1.Command.promote_replica:type_name -> tarn.raft.v1.PromoteReplica
-	23,  // 14: tarn.raft.v1.Command.cancel_promotion:type_name -> tarn.raft.v1.CancelPromotion
-	24,  // 15: tarn.raft.v1.Command.resync_replica:type_name -> tarn.raft.v1.ResyncReplica
-	25,  // 16: tarn.raft.v1.Command.reset_replica_status:type_name -> tarn.raft.v1.ResetReplicaStatus
-	26,  // 17: tarn.raft.v1.Command.reset_replica_state:type_name -> tarn.raft.v1.ResetReplicaState
-	27,  // 18: tarn.raft.v1.Command.create_snapshot:type_name -> tarn.raft.v1.CreateSnapshot
-	28,  // 19: tarn.raft.v1.Command.update_snapshot:type_name -> tarn.raft.v1.UpdateSnapshot
-	29,  // 20: tarn.raft.v1.Command.delete_snapshot:type_name -> tarn.raft.v1.DeleteSnapshot
-	31,  // 21: tarn.raft.v1.Command.reset_snapshot_status:type_name -> tarn.raft.v1.ResetSnapshotStatus
-	32,  // 22: tarn.raft.v1.Command.allow_access:type_name -> tarn.raft.v1.AllowAccess
-	33,  // 23: tarn.raft.v1.Command.update_access:type_name -> tarn.raft.v1.UpdateAccess
-	34,  // 24: tarn.raft.v1.Command.deny_access:type_name -> tarn.raft.v1.DenyAccess
-	38,  // 25: tarn.raft.v1.Command.put_quota:type_name -> tarn.raft.v1.PutQuota
-	39,  // 26: tarn.raft.v1.Command.reset_quota:type_name -> tarn.raft.v1.ResetQuota
-	40,  // 27: tarn.raft.v1.Command.delete_message:type_name -> tarn.raft.v1.DeleteMessage
-	41,  // 28: tarn.raft.v1.Command.register_host:type_name -> tarn.raft.v1.RegisterHost
-	42,  // 29: tarn.raft.v1.Command.set_host_admin_state:type_name -> tarn.raft.v1.SetHostAdminState
-	43,  // 30: tarn.raft.v1.Command.remove_host:type_name -> tarn.raft.v1.RemoveHost
-	50,  // 31: tarn.raft.v1.Command.put_join_token:type_name -> tarn.raft.v1.PutJoinToken
-	51,  // 32: tarn.raft.v1.Command.use_join_token:type_name -> tarn.raft.v1.UseJoinToken
-	20,  // 33: tarn.raft.v1.Command.unmanage_replica:type_name -> tarn.raft.v1.UnmanageReplica
+	20,  // 12: tarn.raft.v1.Command.delete_replica:type_name -> tarn.raft.v1.DeleteReplica
+	22,  // 13: tarn.raft.v1.Command.promote_replica:type_name -> tarn.raft.v1.PromoteReplica
+	24,  // 14: tarn.raft.v1.Command.cancel_promotion:type_name -> tarn.raft.v1.CancelPromotion
+	25,  // 15: tarn.raft.v1.Command.resync_replica:type_name -> tarn.raft.v1.ResyncReplica
+	26,  // 16: tarn.raft.v1.Command.reset_replica_status:type_name -> tarn.raft.v1.ResetReplicaStatus
+	27,  // 17: tarn.raft.v1.Command.reset_replica_state:type_name -> tarn.raft.v1.ResetReplicaState
+	28,  // 18: tarn.raft.v1.Command.create_snapshot:type_name -> tarn.raft.v1.CreateSnapshot
+	29,  // 19: tarn.raft.v1.Command.update_snapshot:type_name -> tarn.raft.v1.UpdateSnapshot
+	30,  // 20: tarn.raft.v1.Command.delete_snapshot:type_name -> tarn.raft.v1.DeleteSnapshot
+	32,  // 21: tarn.raft.v1.Command.reset_snapshot_status:type_name -> tarn.raft.v1.ResetSnapshotStatus
+	33,  // 22: tarn.raft.v1.Command.allow_access:type_name -> tarn.raft.v1.AllowAccess
+	34,  // 23: tarn.raft.v1.Command.update_access:type_name -> tarn.raft.v1.UpdateAccess
+	35,  // 24: tarn.raft.v1.Command.deny_access:type_name -> tarn.raft.v1.DenyAccess
+	39,  // 25: tarn.raft.v1.Command.put_quota:type_name -> tarn.raft.v1.PutQuota
+	40,  // 26: tarn.raft.v1.Command.reset_quota:type_name -> tarn.raft.v1.ResetQuota
+	41,  // 27: tarn.raft.v1.Command.delete_message:type_name -> tarn.raft.v1.DeleteMessage
+	42,  // 28: tarn.raft.v1.Command.register_host:type_name -> tarn.raft.v1.RegisterHost
+	43,  // 29: tarn.raft.v1.Command.set_host_admin_state:type_name -> tarn.raft.v1.SetHostAdminState
+	44,  // 30: tarn.raft.v1.Command.remove_host:type_name -> tarn.raft.v1.RemoveHost
+	51,  // 31: tarn.raft.v1.Command.put_join_token:type_name -> tarn.raft.v1.PutJoinToken
+	52,  // 32: tarn.raft.v1.Command.use_join_token:type_name -> tarn.raft.v1.UseJoinToken
+	21,  // 33: tarn.raft.v1.Command.unmanage_replica:type_name -> tarn.raft.v1.UnmanageReplica
 	15,  // 34: tarn.raft.v1.Command.unmanage_share:type_name -> tarn.raft.v1.UnmanageShare
-	30,  // 35: tarn.raft.v1.Command.unmanage_snapshot:type_name -> tarn.raft.v1.UnmanageSnapshot
-	52,  // 36: tarn.raft.v1.Command.transitions:type_name -> tarn.raft.v1.Transitions
-	22,  // 37: tarn.raft.v1.Command.begin_promotion:type_name -> tarn.raft.v1.BeginPromotion
-	61,  // 38: tarn.raft.v1.Command.commit_demotion:type_name -> tarn.raft.v1.CommitDemotion
-	62,  // 39: tarn.raft.v1.Command.commit_seal:type_name -> tarn.raft.v1.CommitSeal
-	63,  // 40: tarn.raft.v1.Command.commit_proof:type_name -> tarn.raft.v1.CommitProof
-	64,  // 41: tarn.raft.v1.Command.activate:type_name -> tarn.raft.v1.Activate
-	66,  // 42: tarn.raft.v1.Command.check_hash:type_name -> tarn.raft.v1.CheckHash
-	67,  // 43: tarn.raft.v1.Command.init_cluster:type_name -> tarn.raft.v1.InitCluster
-	44,  // 44: tarn.raft.v1.Command.purge_divergent_copy:type_name -> tarn.raft.v1.PurgeDivergentCopy
-	73,  // 45: tarn.raft.v1.Command.purge_unknown_replica:type_name -> tarn.raft.v1.PurgeUnknownReplica
-	68,  // 46: tarn.raft.v1.Command.set_command_version:type_name -> tarn.raft.v1.SetCommandVersion
-	48,  // 47: tarn.raft.v1.Command.put_user:type_name -> tarn.raft.v1.PutUser
-	49,  // 48: tarn.raft.v1.Command.revoke_user:type_name -> tarn.raft.v1.RevokeUser
-	60,  // 49: tarn.raft.v1.Command.dismiss_unknown_replica:type_name -> tarn.raft.v1.DismissUnknownReplica
-	69,  // 50: tarn.raft.v1.Command.set_lease_wait:type_name -> tarn.raft.v1.SetLeaseWait
-	65,  // 51: tarn.raft.v1.Command.acknowledge_loss:type_name -> tarn.raft.v1.AcknowledgeLoss
+	31,  // 35: tarn.raft.v1.Command.unmanage_snapshot:type_name -> tarn.raft.v1.UnmanageSnapshot
+	53,  // 36: tarn.raft.v1.Command.transitions:type_name -> tarn.raft.v1.Transitions
+	23,  // 37: tarn.raft.v1.Command.begin_promotion:type_name -> tarn.raft.v1.BeginPromotion
+	62,  // 38: tarn.raft.v1.Command.commit_demotion:type_name -> tarn.raft.v1.CommitDemotion
+	63,  // 39: tarn.raft.v1.Command.commit_seal:type_name -> tarn.raft.v1.CommitSeal
+	64,  // 40: tarn.raft.v1.Command.commit_proof:type_name -> tarn.raft.v1.CommitProof
+	65,  // 41: tarn.raft.v1.Command.activate:type_name -> tarn.raft.v1.Activate
+	67,  // 42: tarn.raft.v1.Command.check_hash:type_name -> tarn.raft.v1.CheckHash
+	68,  // 43: tarn.raft.v1.Command.init_cluster:type_name -> tarn.raft.v1.InitCluster
+	45,  // 44: tarn.raft.v1.Command.purge_divergent_copy:type_name -> tarn.raft.v1.PurgeDivergentCopy
+	74,  // 45: tarn.raft.v1.Command.purge_unknown_replica:type_name -> tarn.raft.v1.PurgeUnknownReplica
+	69,  // 46: tarn.raft.v1.Command.set_command_version:type_name -> tarn.raft.v1.SetCommandVersion
+	49,  // 47: tarn.raft.v1.Command.put_user:type_name -> tarn.raft.v1.PutUser
+	50,  // 48: tarn.raft.v1.Command.revoke_user:type_name -> tarn.raft.v1.RevokeUser
+	61,  // 49: tarn.raft.v1.Command.dismiss_unknown_replica:type_name -> tarn.raft.v1.DismissUnknownReplica
+	70,  // 50: tarn.raft.v1.Command.set_lease_wait:type_name -> tarn.raft.v1.SetLeaseWait
+	66,  // 51: tarn.raft.v1.Command.acknowledge_loss:type_name -> tarn.raft.v1.AcknowledgeLoss
 	9,   // 52: tarn.raft.v1.Command.set_share_specs:type_name -> tarn.raft.v1.SetShareSpecs
-	46,  // 53: tarn.raft.v1.Command.revoke_join_token:type_name -> tarn.raft.v1.RevokeJoinToken
+	47,  // 53: tarn.raft.v1.Command.revoke_join_token:type_name -> tarn.raft.v1.RevokeJoinToken
 	11,  // 54: tarn.raft.v1.Command.soft_delete_share:type_name -> tarn.raft.v1.SoftDeleteShare
 	12,  // 55: tarn.raft.v1.Command.restore_share:type_name -> tarn.raft.v1.RestoreShare
 	13,  // 56: tarn.raft.v1.Command.revert_share:type_name -> tarn.raft.v1.RevertShare
-	35,  // 57: tarn.raft.v1.Command.create_lock:type_name -> tarn.raft.v1.CreateLock
-	36,  // 58: tarn.raft.v1.Command.update_lock:type_name -> tarn.raft.v1.UpdateLock
-	37,  // 59: tarn.raft.v1.Command.delete_lock:type_name -> tarn.raft.v1.DeleteLock
-	81,  // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
-	82,  // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
-	75,  // 62: tarn.raft.v1.Command.delete_address_pool:type_name -> tarn.raft.v1.DeleteNetwork
-	75,  // 63: tarn.raft.v1.Command.delete_share_network:type_name -> tarn.raft.v1.DeleteNetwork
-	80,  // 64: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
-	3,   // 65: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
-	83,  // 66: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
-	84,  // 67: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
-	85,  // 68: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
-	86,  // 69: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
-	87,  // 70: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
-	88,  // 71: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
-	89,  // 72: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
-	90,  // 73: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
-	91,  // 74: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
-	92,  // 75: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
-	81,  // 76: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
-	82,  // 77: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
-	93,  // 78: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
-	83,  // 79: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
-	84,  // 80: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
-	85,  // 81: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
-	76,  // 82: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
-	84,  // 83: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
-	94,  // 84: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
-	95,  // 85: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
-	85,  // 86: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
-	77,  // 87: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	78,  // 88: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	96,  // 89: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
-	97,  // 90: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
-	94,  // 91: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
-	94,  // 92: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
-	95,  // 93: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
-	98,  // 94: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
-	86,  // 95: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
-	79,  // 96: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	99,  // 97: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
-	95,  // 98: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
-	87,  // 99: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
-	92,  // 100: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
-	100, // 101: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
-	99,  // 102: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
-	92,  // 103: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
-	101, // 104: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
-	88,  // 105: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
-	89,  // 106: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
-	102, // 107: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
-	90,  // 108: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
-	80,  // 109: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	80,  // 110: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	91,  // 111: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
-	91,  // 112: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
-	45,  // 113: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
-	53,  // 114: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
-	54,  // 115: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
-	55,  // 116: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
-	58,  // 117: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
-	103, // 118: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
-	56,  // 119: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
-	57,  // 120: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
-	95,  // 121: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
-	98,  // 122: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
-	104, // 123: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
-	105, // 124: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
-	80,  // 125: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
-	106, // 126: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
-	107, // 127: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	95,  // 128: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
-	80,  // 129: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
-	108, // 130: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
-	108, // 131: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
-	95,  // 132: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
-	59,  // 133: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
-	74,  // 134: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
-	109, // 135: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	80,  // 136: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	80,  // 137: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	110, // 138: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	111, // 139: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	103, // 140: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
-	94,  // 141: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	80,  // 142: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	94,  // 143: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	83,  // 144: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	84,  // 145: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	85,  // 146: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	86,  // 147: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	112, // 148: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	87,  // 149: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	88,  // 150: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	103, // 151: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	89,  // 152: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
-	45,  // 153: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	113, // 154: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
-	47,  // 155: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
-	2,   // 156: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
-	72,  // 157: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	90,  // 158: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	92,  // 159: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
-	81,  // 160: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
-	82,  // 161: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
-	113, // 162: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	114, // 163: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	90,  // 164: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	115, // 165: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
-	166, // [166:166] is the sub-list for method output_type
-	166, // [166:166] is the sub-list for method input_type
-	166, // [166:166] is the sub-list for extension type_name
-	166, // [166:166] is the sub-list for extension extendee
-	0,   // [0:166] is the sub-list for field type_name
+	36,  // 57: tarn.raft.v1.Command.create_lock:type_name -> tarn.raft.v1.CreateLock
+	37,  // 58: tarn.raft.v1.Command.update_lock:type_name -> tarn.raft.v1.UpdateLock
+	38,  // 59: tarn.raft.v1.Command.delete_lock:type_name -> tarn.raft.v1.DeleteLock
+	82,  // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
+	83,  // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
+	76,  // 62: tarn.raft.v1.Command.delete_address_pool:type_name -> tarn.raft.v1.DeleteNetwork
+	76,  // 63: tarn.raft.v1.Command.delete_share_network:type_name -> tarn.raft.v1.DeleteNetwork
+	19,  // 64: tarn.raft.v1.Command.set_replica_keep:type_name -> tarn.raft.v1.SetReplicaKeep
+	81,  // 65: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
+	3,   // 66: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
+	84,  // 67: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
+	85,  // 68: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
+	86,  // 69: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
+	87,  // 70: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
+	88,  // 71: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
+	89,  // 72: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
+	90,  // 73: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
+	91,  // 74: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
+	92,  // 75: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
+	93,  // 76: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
+	82,  // 77: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
+	83,  // 78: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
+	94,  // 79: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
+	84,  // 80: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
+	85,  // 81: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
+	86,  // 82: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
+	77,  // 83: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
+	85,  // 84: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
+	95,  // 85: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
+	81,  // 86: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
+	96,  // 87: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
+	86,  // 88: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
+	78,  // 89: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	79,  // 90: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	97,  // 91: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
+	98,  // 92: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
+	95,  // 93: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
+	95,  // 94: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
+	96,  // 95: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
+	99,  // 96: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
+	87,  // 97: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
+	80,  // 98: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	100, // 99: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
+	96,  // 100: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
+	88,  // 101: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
+	93,  // 102: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
+	101, // 103: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
+	100, // 104: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
+	93,  // 105: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
+	102, // 106: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
+	89,  // 107: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
+	90,  // 108: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
+	103, // 109: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
+	91,  // 110: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
+	81,  // 111: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	81,  // 112: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	92,  // 113: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
+	92,  // 114: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
+	46,  // 115: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
+	54,  // 116: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
+	55,  // 117: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
+	56,  // 118: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
+	59,  // 119: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
+	104, // 120: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
+	57,  // 121: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
+	58,  // 122: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
+	96,  // 123: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
+	99,  // 124: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
+	105, // 125: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
+	106, // 126: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
+	81,  // 127: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
+	107, // 128: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
+	108, // 129: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	96,  // 130: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
+	81,  // 131: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
+	109, // 132: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
+	109, // 133: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
+	96,  // 134: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
+	60,  // 135: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
+	75,  // 136: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
+	110, // 137: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
+	81,  // 138: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	81,  // 139: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	111, // 140: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	112, // 141: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	104, // 142: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	95,  // 143: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	81,  // 144: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	95,  // 145: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	84,  // 146: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	85,  // 147: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	86,  // 148: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	87,  // 149: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	113, // 150: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	88,  // 151: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	89,  // 152: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	104, // 153: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	90,  // 154: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	46,  // 155: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
+	114, // 156: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	48,  // 157: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
+	2,   // 158: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
+	73,  // 159: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
+	91,  // 160: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	93,  // 161: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	82,  // 162: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
+	83,  // 163: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
+	114, // 164: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	115, // 165: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	91,  // 166: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	116, // 167: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
+	168, // [168:168] is the sub-list for method output_type
+	168, // [168:168] is the sub-list for method input_type
+	168, // [168:168] is the sub-list for extension type_name
+	168, // [168:168] is the sub-list for extension extendee
+	0,   // [0:168] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }
@@ -7277,6 +7382,7 @@ func file_tarn_raft_v1_command_proto_init() {
 		(*Command_PutShareNetwork)(nil),
 		(*Command_DeleteAddressPool)(nil),
 		(*Command_DeleteShareNetwork)(nil),
+		(*Command_SetReplicaKeep)(nil),
 	}
 	file_tarn_raft_v1_command_proto_msgTypes[2].OneofWrappers = []any{
 		(*KeptOutcome_ShareType)(nil),
@@ -7293,10 +7399,10 @@ func file_tarn_raft_v1_command_proto_init() {
 		(*KeptOutcome_ShareNetwork)(nil),
 	}
 	file_tarn_raft_v1_command_proto_msgTypes[8].OneofWrappers = []any{}
-	file_tarn_raft_v1_command_proto_msgTypes[28].OneofWrappers = []any{}
-	file_tarn_raft_v1_command_proto_msgTypes[36].OneofWrappers = []any{}
-	file_tarn_raft_v1_command_proto_msgTypes[53].OneofWrappers = []any{}
-	file_tarn_raft_v1_command_proto_msgTypes[71].OneofWrappers = []any{
+	file_tarn_raft_v1_command_proto_msgTypes[29].OneofWrappers = []any{}
+	file_tarn_raft_v1_command_proto_msgTypes[37].OneofWrappers = []any{}
+	file_tarn_raft_v1_command_proto_msgTypes[54].OneofWrappers = []any{}
+	file_tarn_raft_v1_command_proto_msgTypes[72].OneofWrappers = []any{
 		(*SnapshotRecord_ShareType)(nil),
 		(*SnapshotRecord_Share)(nil),
 		(*SnapshotRecord_Replica)(nil),
@@ -7322,7 +7428,7 @@ func file_tarn_raft_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_raft_v1_command_proto_rawDesc), len(file_tarn_raft_v1_command_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   80,
+			NumMessages:   81,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -135,6 +135,9 @@ const (
 	// ShareServiceGetShareRetentionProcedure is the fully-qualified name of the ShareService's
 	// GetShareRetention RPC.
 	ShareServiceGetShareRetentionProcedure = "/tarn.v1.ShareService/GetShareRetention"
+	// ShareServiceGetShareHistoryProcedure is the fully-qualified name of the ShareService's
+	// GetShareHistory RPC.
+	ShareServiceGetShareHistoryProcedure = "/tarn.v1.ShareService/GetShareHistory"
 	// ReplicaServiceCreateReplicaProcedure is the fully-qualified name of the ReplicaService's
 	// CreateReplica RPC.
 	ReplicaServiceCreateReplicaProcedure = "/tarn.v1.ReplicaService/CreateReplica"
@@ -174,6 +177,9 @@ const (
 	// ReplicaServiceUnsetReplicaMetadataProcedure is the fully-qualified name of the ReplicaService's
 	// UnsetReplicaMetadata RPC.
 	ReplicaServiceUnsetReplicaMetadataProcedure = "/tarn.v1.ReplicaService/UnsetReplicaMetadata"
+	// ReplicaServiceSetReplicaKeepProcedure is the fully-qualified name of the ReplicaService's
+	// SetReplicaKeep RPC.
+	ReplicaServiceSetReplicaKeepProcedure = "/tarn.v1.ReplicaService/SetReplicaKeep"
 	// ReplicaServiceListReplicaExportLocationsProcedure is the fully-qualified name of the
 	// ReplicaService's ListReplicaExportLocations RPC.
 	ReplicaServiceListReplicaExportLocationsProcedure = "/tarn.v1.ReplicaService/ListReplicaExportLocations"
@@ -644,8 +650,8 @@ type ShareServiceClient interface {
 	SoftDeleteShare(context.Context, *v1.SoftDeleteShareRequest) (*v1.Share, error)
 	// Takes SoftDeleteShare back.
 	RestoreShare(context.Context, *v1.GetRequest) (*v1.Share, error)
-	// Takes the share back to its latest snapshot: status reverting, then available. Clients have
-	// to mount it again. What was written since is kept aside on each replica (ListDivergentCopies).
+	// Takes the share back to its latest snapshot, or to a time: status reverting, then available.
+	// Clients have to mount it again. Newer data are kept aside on each replica (ListDivergentCopies).
 	RevertShare(context.Context, *v1.RevertShareRequest) (*v1.Share, error)
 	ExtendShare(context.Context, *v1.ResizeShareRequest) (*v1.Share, error)
 	// Refused by the agent where the data would no longer fit; then status
@@ -671,6 +677,8 @@ type ShareServiceClient interface {
 	// Asks the hosts of all replicas which replication snapshots their retention keeps
 	// and why, under the share's policy or another one. Nothing is changed.
 	GetShareRetention(context.Context, *v1.GetShareRetentionRequest) (*v1.ShareRetention, error)
+	// Asks the hosts of all replicas which states of the share they have.
+	GetShareHistory(context.Context, *v1.GetShareHistoryRequest) (*v1.ShareHistory, error)
 }
 
 // NewShareServiceClient constructs a client for the tarn.v1.ShareService service. By default, it
@@ -804,6 +812,12 @@ func NewShareServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithSchema(shareServiceMethods.ByName("GetShareRetention")),
 			connect.WithClientOptions(opts...),
 		),
+		getShareHistory: connect.NewClient[v1.GetShareHistoryRequest, v1.ShareHistory](
+			httpClient,
+			baseURL+ShareServiceGetShareHistoryProcedure,
+			connect.WithSchema(shareServiceMethods.ByName("GetShareHistory")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -829,6 +843,7 @@ type shareServiceClient struct {
 	acknowledgeLoss          *connect.Client[v1.AcknowledgeLossRequest, v1.Share]
 	listShareExportLocations *connect.Client[v1.GetRequest, v1.ListExportLocationsResponse]
 	getShareRetention        *connect.Client[v1.GetShareRetentionRequest, v1.ShareRetention]
+	getShareHistory          *connect.Client[v1.GetShareHistoryRequest, v1.ShareHistory]
 }
 
 // CreateShare calls tarn.v1.ShareService.CreateShare.
@@ -1011,6 +1026,15 @@ func (c *shareServiceClient) GetShareRetention(ctx context.Context, req *v1.GetS
 	return nil, err
 }
 
+// GetShareHistory calls tarn.v1.ShareService.GetShareHistory.
+func (c *shareServiceClient) GetShareHistory(ctx context.Context, req *v1.GetShareHistoryRequest) (*v1.ShareHistory, error) {
+	response, err := c.getShareHistory.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // ShareServiceHandler is an implementation of the tarn.v1.ShareService service.
 type ShareServiceHandler interface {
 	// Places the first replica at once; FAILED_PRECONDITION with PlacementFailure when no pool fits.
@@ -1027,8 +1051,8 @@ type ShareServiceHandler interface {
 	SoftDeleteShare(context.Context, *v1.SoftDeleteShareRequest) (*v1.Share, error)
 	// Takes SoftDeleteShare back.
 	RestoreShare(context.Context, *v1.GetRequest) (*v1.Share, error)
-	// Takes the share back to its latest snapshot: status reverting, then available. Clients have
-	// to mount it again. What was written since is kept aside on each replica (ListDivergentCopies).
+	// Takes the share back to its latest snapshot, or to a time: status reverting, then available.
+	// Clients have to mount it again. Newer data are kept aside on each replica (ListDivergentCopies).
 	RevertShare(context.Context, *v1.RevertShareRequest) (*v1.Share, error)
 	ExtendShare(context.Context, *v1.ResizeShareRequest) (*v1.Share, error)
 	// Refused by the agent where the data would no longer fit; then status
@@ -1054,6 +1078,8 @@ type ShareServiceHandler interface {
 	// Asks the hosts of all replicas which replication snapshots their retention keeps
 	// and why, under the share's policy or another one. Nothing is changed.
 	GetShareRetention(context.Context, *v1.GetShareRetentionRequest) (*v1.ShareRetention, error)
+	// Asks the hosts of all replicas which states of the share they have.
+	GetShareHistory(context.Context, *v1.GetShareHistoryRequest) (*v1.ShareHistory, error)
 }
 
 // NewShareServiceHandler builds an HTTP handler from the service implementation. It returns the
@@ -1183,6 +1209,12 @@ func NewShareServiceHandler(svc ShareServiceHandler, opts ...connect.HandlerOpti
 		connect.WithSchema(shareServiceMethods.ByName("GetShareRetention")),
 		connect.WithHandlerOptions(opts...),
 	)
+	shareServiceGetShareHistoryHandler := connect.NewUnaryHandlerSimple(
+		ShareServiceGetShareHistoryProcedure,
+		svc.GetShareHistory,
+		connect.WithSchema(shareServiceMethods.ByName("GetShareHistory")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/tarn.v1.ShareService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case ShareServiceCreateShareProcedure:
@@ -1225,6 +1257,8 @@ func NewShareServiceHandler(svc ShareServiceHandler, opts ...connect.HandlerOpti
 			shareServiceListShareExportLocationsHandler.ServeHTTP(w, r)
 		case ShareServiceGetShareRetentionProcedure:
 			shareServiceGetShareRetentionHandler.ServeHTTP(w, r)
+		case ShareServiceGetShareHistoryProcedure:
+			shareServiceGetShareHistoryHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -1314,6 +1348,10 @@ func (UnimplementedShareServiceHandler) GetShareRetention(context.Context, *v1.G
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ShareService.GetShareRetention is not implemented"))
 }
 
+func (UnimplementedShareServiceHandler) GetShareHistory(context.Context, *v1.GetShareHistoryRequest) (*v1.ShareHistory, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ShareService.GetShareHistory is not implemented"))
+}
+
 // ReplicaServiceClient is a client for the tarn.v1.ReplicaService service.
 type ReplicaServiceClient interface {
 	CreateReplica(context.Context, *v1.CreateReplicaRequest) (*v1.Replica, error)
@@ -1339,6 +1377,8 @@ type ReplicaServiceClient interface {
 	UnmanageReplica(context.Context, *v1.UnmanageReplicaRequest) (*v1.Replica, error)
 	SetReplicaMetadata(context.Context, *v1.SetMetadataRequest) (*v1.Replica, error)
 	UnsetReplicaMetadata(context.Context, *v1.UnsetMetadataRequest) (*v1.Replica, error)
+	// Gives a replica a retention policy of its own, which stays with it through promotions.
+	SetReplicaKeep(context.Context, *v1.SetReplicaKeepRequest) (*v1.Replica, error)
 	ListReplicaExportLocations(context.Context, *v1.GetRequest) (*v1.ListExportLocationsResponse, error)
 	// Data that were put aside when histories parted. For operators with all_projects
 	// also those of replicas that are gone, as their hosts tell.
@@ -1446,6 +1486,12 @@ func NewReplicaServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			connect.WithSchema(replicaServiceMethods.ByName("UnsetReplicaMetadata")),
 			connect.WithClientOptions(opts...),
 		),
+		setReplicaKeep: connect.NewClient[v1.SetReplicaKeepRequest, v1.Replica](
+			httpClient,
+			baseURL+ReplicaServiceSetReplicaKeepProcedure,
+			connect.WithSchema(replicaServiceMethods.ByName("SetReplicaKeep")),
+			connect.WithClientOptions(opts...),
+		),
 		listReplicaExportLocations: connect.NewClient[v1.GetRequest, v1.ListExportLocationsResponse](
 			httpClient,
 			baseURL+ReplicaServiceListReplicaExportLocationsProcedure,
@@ -1512,6 +1558,7 @@ type replicaServiceClient struct {
 	unmanageReplica            *connect.Client[v1.UnmanageReplicaRequest, v1.Replica]
 	setReplicaMetadata         *connect.Client[v1.SetMetadataRequest, v1.Replica]
 	unsetReplicaMetadata       *connect.Client[v1.UnsetMetadataRequest, v1.Replica]
+	setReplicaKeep             *connect.Client[v1.SetReplicaKeepRequest, v1.Replica]
 	listReplicaExportLocations *connect.Client[v1.GetRequest, v1.ListExportLocationsResponse]
 	listDivergentCopies        *connect.Client[v1.ListDivergentCopiesRequest, v1.ListDivergentCopiesResponse]
 	getDivergentCopy           *connect.Client[v1.GetDivergentCopyRequest, v1.DivergentDetail]
@@ -1639,6 +1686,15 @@ func (c *replicaServiceClient) UnsetReplicaMetadata(ctx context.Context, req *v1
 	return nil, err
 }
 
+// SetReplicaKeep calls tarn.v1.ReplicaService.SetReplicaKeep.
+func (c *replicaServiceClient) SetReplicaKeep(ctx context.Context, req *v1.SetReplicaKeepRequest) (*v1.Replica, error) {
+	response, err := c.setReplicaKeep.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // ListReplicaExportLocations calls tarn.v1.ReplicaService.ListReplicaExportLocations.
 func (c *replicaServiceClient) ListReplicaExportLocations(ctx context.Context, req *v1.GetRequest) (*v1.ListExportLocationsResponse, error) {
 	response, err := c.listReplicaExportLocations.CallUnary(ctx, connect.NewRequest(req))
@@ -1736,6 +1792,8 @@ type ReplicaServiceHandler interface {
 	UnmanageReplica(context.Context, *v1.UnmanageReplicaRequest) (*v1.Replica, error)
 	SetReplicaMetadata(context.Context, *v1.SetMetadataRequest) (*v1.Replica, error)
 	UnsetReplicaMetadata(context.Context, *v1.UnsetMetadataRequest) (*v1.Replica, error)
+	// Gives a replica a retention policy of its own, which stays with it through promotions.
+	SetReplicaKeep(context.Context, *v1.SetReplicaKeepRequest) (*v1.Replica, error)
 	ListReplicaExportLocations(context.Context, *v1.GetRequest) (*v1.ListExportLocationsResponse, error)
 	// Data that were put aside when histories parted. For operators with all_projects
 	// also those of replicas that are gone, as their hosts tell.
@@ -1839,6 +1897,12 @@ func NewReplicaServiceHandler(svc ReplicaServiceHandler, opts ...connect.Handler
 		connect.WithSchema(replicaServiceMethods.ByName("UnsetReplicaMetadata")),
 		connect.WithHandlerOptions(opts...),
 	)
+	replicaServiceSetReplicaKeepHandler := connect.NewUnaryHandlerSimple(
+		ReplicaServiceSetReplicaKeepProcedure,
+		svc.SetReplicaKeep,
+		connect.WithSchema(replicaServiceMethods.ByName("SetReplicaKeep")),
+		connect.WithHandlerOptions(opts...),
+	)
 	replicaServiceListReplicaExportLocationsHandler := connect.NewUnaryHandlerSimple(
 		ReplicaServiceListReplicaExportLocationsProcedure,
 		svc.ListReplicaExportLocations,
@@ -1915,6 +1979,8 @@ func NewReplicaServiceHandler(svc ReplicaServiceHandler, opts ...connect.Handler
 			replicaServiceSetReplicaMetadataHandler.ServeHTTP(w, r)
 		case ReplicaServiceUnsetReplicaMetadataProcedure:
 			replicaServiceUnsetReplicaMetadataHandler.ServeHTTP(w, r)
+		case ReplicaServiceSetReplicaKeepProcedure:
+			replicaServiceSetReplicaKeepHandler.ServeHTTP(w, r)
 		case ReplicaServiceListReplicaExportLocationsProcedure:
 			replicaServiceListReplicaExportLocationsHandler.ServeHTTP(w, r)
 		case ReplicaServiceListDivergentCopiesProcedure:
@@ -1990,6 +2056,10 @@ func (UnimplementedReplicaServiceHandler) SetReplicaMetadata(context.Context, *v
 
 func (UnimplementedReplicaServiceHandler) UnsetReplicaMetadata(context.Context, *v1.UnsetMetadataRequest) (*v1.Replica, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.UnsetReplicaMetadata is not implemented"))
+}
+
+func (UnimplementedReplicaServiceHandler) SetReplicaKeep(context.Context, *v1.SetReplicaKeepRequest) (*v1.Replica, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.SetReplicaKeep is not implemented"))
 }
 
 func (UnimplementedReplicaServiceHandler) ListReplicaExportLocations(context.Context, *v1.GetRequest) (*v1.ListExportLocationsResponse, error) {

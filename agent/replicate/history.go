@@ -1,0 +1,120 @@
+package replicate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"tarn/agent/naming"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
+)
+
+// maxStates bounds the states in one answer.
+const maxStates = 4096
+
+// isState reports whether users may go back to a snapshot. A deleted snapshot that stays as a base is none.
+func isState(v zfs.Version) bool {
+	return v.Kind == zfs.KindSnapshot && !strings.HasPrefix(v.Name, naming.RetiredPrefix) && !strings.HasPrefix(v.Name, naming.DivergentPrefix)
+}
+
+// History answers which states the replica has. It is safe beside Run.
+func (w *Worker) History(ctx context.Context, q *tarnv1.HistoryQuestion) (*tarnv1.HistoryAnswer, error) {
+	versions, err := w.cfg.Engine.Versions(ctx, w.l.dataset())
+	if errors.Is(err, zfs.ErrNotExist) {
+		return &tarnv1.HistoryAnswer{}, nil
+	}
+	written, unread := w.cfg.Engine.Written(ctx, w.l.dataset())
+	if err = cmp.Or(err, unread); err != nil {
+		return nil, fmt.Errorf("list snapshots: %w", err)
+	}
+	states := slices.DeleteFunc(slices.Clone(versions), func(v zfs.Version) bool { return !isState(v) })
+	answer := &tarnv1.HistoryAnswer{Total: int32(len(states))}
+	if q.GetAt() != nil && len(states) > 0 {
+		i := len(states) - 1
+		for i > 0 && states[i].Creation.After(q.GetAt().AsTime()) {
+			i--
+		}
+		states = states[i : i+1]
+		w.pruner.Spare(states[0].GUID)
+	}
+	for _, v := range states[max(0, len(states)-maxStates):] {
+		state := &tarnv1.HistoryState{Guid: uint64(v.GUID), Name: v.Name, TakenAt: timestamppb.New(v.Creation), ChangedBytes: -1, Maker: makerOf(v.Name)}
+		if n, counted := written[v.GUID]; counted {
+			state.ChangedBytes = n
+		}
+		answer.States = append(answer.States, state)
+	}
+	return answer, nil
+}
+
+func makerOf(name string) tarnv1.StateMaker {
+	switch {
+	case naming.IsForeign(name):
+		return tarnv1.StateMaker_STATE_MAKER_OTHER_TOOL
+	case strings.HasPrefix(name, naming.UserPrefix):
+		return tarnv1.StateMaker_STATE_MAKER_USER
+	}
+	return tarnv1.StateMaker_STATE_MAKER_TARN
+}
+
+// extent sums up the dataset's history.
+func (f *facts) extent() *tarnv1.HistoryExtent {
+	e := &tarnv1.HistoryExtent{Bytes: f.ds.SnapshotsUsed}
+	for _, v := range f.versions {
+		if !isState(v) {
+			continue
+		}
+		if e.States++; e.Since == nil {
+			e.Since = timestamppb.New(v.Creation)
+		}
+	}
+	return e
+}
+
+// unkept returns the states that users keep as snapshots, and that do not have such a name yet, by that name.
+func (s *state) unkept() map[string]zfs.Version {
+	var states map[string]zfs.Version
+	for _, x := range s.a.GetSnapshots() {
+		if x.GetManagedFrom() == "" {
+			continue
+		}
+		if v, here := s.f.versions.Find(zfs.GUID(x.GetGuid())); here && !strings.HasPrefix(v.Name, naming.UserPrefix) {
+			if states == nil {
+				states = map[string]zfs.Version{}
+			}
+			states[naming.UserPrefix+x.GetSnapshotId()] = v
+		}
+	}
+	return states
+}
+
+// keepStates gives those states the names of users' snapshots, which every copy is sent and no other
+// tool removes.
+func (w *Worker) keepStates(ctx context.Context) error {
+	var errs []error
+	for name, v := range w.s.unkept() {
+		errs = append(errs, w.cfg.Engine.RenameSnapshot(ctx, v.Dataset, v.Name, name))
+	}
+	return errors.Join(errs...)
+}
+
+// evict takes snapshots that retention removes away from the clients that have files of them open.
+func (w *Worker) evict(ctx context.Context, names []string) {
+	a, readOnly := w.s.a, w.s.following()
+	if !w.s.exported(readOnly) || !readOnly && !w.cfg.Lease.Held(a.GetShareId(), a.GetReplicaId(), a.GetEpoch()) {
+		return
+	}
+	want := cmp.Or(proto.CloneOf(a.GetExports()), &tarnv1.Exports{})
+	want.ExpiredSnapshots = names
+	if _, _, err := w.cfg.Exports.Apply(ctx, w.s.f.ds.Mountpoint, want, readOnly); err != nil {
+		w.log.Warn("snapshots could not be taken away from clients", "snapshots", names, "err", err)
+		w.Reexport()
+	}
+}

@@ -1,0 +1,79 @@
+package replicate
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"tarn/zfs"
+)
+
+// pausePatience is how long the worker of a clone may be busy with something else.
+const pausePatience = 30 * time.Second
+
+// between runs a job in the worker's goroutine, between two rounds. It does not wait for its end.
+func (w *Worker) between(ctx context.Context, job func(run context.Context)) error {
+	select {
+	case w.jobs <- job:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// Pause unexports and unmounts the replica, and keeps it so until ctx ends.
+func (w *Worker) Pause(ctx context.Context) error {
+	done := make(chan error, 1)
+	waiting, cancel := context.WithTimeout(ctx, pausePatience)
+	defer cancel()
+	err := w.between(waiting, func(run context.Context) {
+		var err error
+		if w.s.a != nil && w.s.mounted() {
+			if err = w.execute(run, do(doUnexport)); err == nil {
+				err = w.execute(run, do(doUnmount))
+			}
+		}
+		done <- err
+		w.stale = true
+		select {
+		case <-ctx.Done():
+		case <-run.Done():
+		}
+	})
+	if err != nil {
+		return err
+	}
+	return <-done
+}
+
+// rename gives the replica's dataset another name. zfs-fuse cannot do that while a clone of one of
+// its snapshots is in use, so the shares that are such clones pause.
+func (w *Worker) rename(ctx context.Context, to string) error {
+	if w.cfg.Lacks.RenameBesideClones && w.cfg.Pause != nil {
+		paused, resume := context.WithCancel(ctx)
+		defer resume()
+		all, err := w.cfg.Engine.Datasets(ctx, w.l.root())
+		if err != nil {
+			return fmt.Errorf("list clones: %w", err)
+		}
+		for _, clone := range clonesOf(all, w.l.dataset()) {
+			if err := w.cfg.Pause(paused, path.Base(clone)); err != nil {
+				return fmt.Errorf("pause the clone %s: %w", clone, err)
+			}
+		}
+	}
+	return w.cfg.Engine.Rename(ctx, w.l.dataset(), to)
+}
+
+// clonesOf returns the clones of a dataset's snapshots, and their clones.
+func clonesOf(all []zfs.Dataset, dataset string) (clones []string) {
+	for _, d := range all {
+		if strings.HasPrefix(d.Origin, dataset+"@") {
+			clones = slices.Concat(clones, []string{d.Name}, clonesOf(all, d.Name))
+		}
+	}
+	return clones
+}

@@ -1,0 +1,103 @@
+package replicate
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"tarn/zfs"
+	"tarn/zfs/memzfs"
+)
+
+// set changes properties as an administrator does, and lets the worker see a listing of the pool.
+func (h *testHost) set(props map[string]string) {
+	h.c.t.Helper()
+	h.c.must(h.fs.Set(h.c.t.Context(), h.dataset(), props))
+	h.list()
+}
+
+func (h *testHost) list() {
+	h.c.t.Helper()
+	begun := time.Now()
+	all, err := h.fs.AllProperties(h.c.t.Context(), h.root(), true)
+	h.c.must(err)
+	h.worker.SeeProperties(all[h.dataset()], all[h.root()], begun)
+}
+
+// has reports whether the dataset has these values; "" stands for a property that it lacks.
+func (h *testHost) has(want map[string]string) func() bool {
+	return func() bool {
+		own, err := allProperties(h.c.t.Context(), h.fs, h.dataset())
+		return err == nil && !slices.ContainsFunc(slices.Collect(maps.Keys(want)), func(name string) bool { return own[name].Value != want[name] })
+	}
+}
+
+func TestPropertiesTravel(t *testing.T)      { plainly(t, propertiesTravel) }
+func TestPropertiesTravelOnZFS(t *testing.T) { onReal(t, propertiesTravel) }
+
+func propertiesTravel(t *testing.T, on maker) {
+	c := newClusterOn(t, on, 2)
+	a, b := c.hosts[0], c.hosts[1]
+	a.lease.set(1)
+	a.assign(a.active(1))
+	a.start()
+	c.until("active is writable", func() bool { return a.report().GetWritable() })
+	a.set(a.administered())
+	a.set(map[string]string{"com.sun:auto-snapshot": "true", "org.openzfs.systemd:requires": "other.service"})
+	b.assign(b.secondary(1, a))
+	b.start()
+	c.until("the copy is exported", func() bool { _, exported := b.exported(); return exported })
+	if !b.has(a.administered())() || !b.has(map[string]string{"com.sun:auto-snapshot": "", "org.openzfs.systemd:requires": ""})() {
+		t.Error("the first stream did not bring the share's properties, or brought those that steer tools")
+	}
+
+	b.set(map[string]string{"com.example:rack": "7"})
+	c.must(a.fs.Inherit(t.Context(), a.dataset(), "com.example:owner"))
+	a.set(map[string]string{zfs.PropATime: "on"})
+	c.until("changes arrive without a write", b.has(map[string]string{zfs.PropATime: "on", "com.example:owner": "", "com.example:rack": "7"}))
+	b.set(map[string]string{zfs.PropATime: "off"})
+	c.until("a change on the copy is undone", b.has(map[string]string{zfs.PropATime: "on"}))
+}
+
+// withoutACLs is a host that cannot set acltype until it is mended.
+type withoutACLs struct {
+	*memzfs.Host
+	mended atomic.Bool
+}
+
+func (h *withoutACLs) Set(ctx context.Context, name string, props map[string]string) error {
+	if _, asked := props[zfs.PropACLType]; asked && !h.mended.Load() {
+		return errors.Join(zfs.ErrUnsupported, errors.New("no ACLs here"))
+	}
+	return h.Host.Set(ctx, name, props)
+}
+
+// A copy that would let the wrong people in is not exported, and says why: also after a restart while
+// its source is away.
+func TestCopyWithOtherACLsIsNotExported(t *testing.T) {
+	lacking := &withoutACLs{Host: memzfs.New(2, testPool)}
+	c, a, b := pairOn(t, func(t *testing.T, i int) testStorage { return []testStorage{inMemory(t, i), lacking}[i] })
+	exported := func() bool { _, is := b.exported(); return is }
+	c.until("the copy is exported", exported)
+	withheld := func() bool {
+		r := b.report()
+		return !exported() && slices.Equal(r.GetDifferingProperties(), []string{zfs.PropACLType}) && strings.Contains(r.GetError().GetMessage(), "acltype")
+	}
+	a.set(map[string]string{zfs.PropACLType: "posix"})
+	c.until("it is withheld", withheld)
+	a.write("more\n")
+	c.until("it still receives", func() bool { return a.equal(b) })
+	a.kill()
+	b.kill()
+	b.start()
+	c.until("it is withheld after a restart", withheld)
+	lacking.mended.Store(true)
+	b.kill()
+	b.start()
+	c.until("it is exported again", func() bool { return exported() && len(b.report().GetDifferingProperties()) == 0 })
+}

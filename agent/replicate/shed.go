@@ -1,0 +1,109 @@
+package replicate
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"tarn/agent/retention"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
+)
+
+// A replica that gave up snapshots reports that for tellFor, and not again within tellEvery: each
+// report becomes a message in the log of the control plane.
+const (
+	tellFor   = 2 * time.Minute
+	tellEvery = 10 * time.Minute
+)
+
+// earlyPruning has the snapshots that were given up: those that are being reported, and later ones.
+type earlyPruning struct{ told, untold *tarnv1.EarlyPruning }
+
+func (w *Worker) Shed(ctx context.Context, rank retention.Rank) int {
+	done := make(chan int, 1)
+	_ = w.between(ctx, func(run context.Context) { done <- w.shed(run, rank) }) // it fails only with ctx
+	select {
+	case n := <-done:
+		return n
+	case <-ctx.Done():
+		return 0
+	}
+}
+
+func (w *Worker) shed(ctx context.Context, rank retention.Rank) int {
+	w.askCatalog()
+	if w.s.a == nil || w.stale || !w.retains() || w.s.following() && rank != retention.RankRecent {
+		return 0
+	}
+	short := retention.Shortage{Rank: rank, Copied: w.copied()}
+	gone, err := w.pruner.Sheddable(ctx, w.s.a, w.s.f.versions, short)
+	if err == nil && len(gone) > 0 {
+		if gone, err = nil, w.settle(ctx); err == nil {
+			gone, err = w.pruner.Shed(ctx, w.s.a, w.s.f.versions, short)
+		}
+		w.stale = true
+	}
+	if err != nil {
+		w.failed(doPrune, err)
+		return 0
+	}
+	if len(gone) > 0 {
+		w.early.add(rank, gone)
+		w.tell(retention.Outcome{Destroyed: len(gone)})
+		w.log.Warn("the pool is short of space: snapshots were removed early", "count", len(gone), "oldest", gone[0].Name, "newest", gone[len(gone)-1].Name)
+	}
+	return len(gone)
+}
+
+func (e *earlyPruning) add(rank retention.Rank, gone []zfs.Version) {
+	if e.untold == nil {
+		e.untold = &tarnv1.EarlyPruning{}
+	}
+	u := e.untold
+	counts := map[retention.Rank]*int32{retention.RankRecent: &u.Recent, retention.RankCopied: &u.Copied, retention.RankAwaited: &u.Awaited}
+	*counts[rank] += int32(len(gone))
+	for _, v := range gone {
+		if u.Oldest == nil || v.Creation.Before(u.GetOldest().AsTime()) {
+			u.Oldest = timestamppb.New(v.Creation)
+		}
+		if v.Creation.After(u.GetNewest().AsTime()) {
+			u.Newest = timestamppb.New(v.Creation)
+		}
+	}
+}
+
+// current returns the report of this moment; nil if there is none. States of the history that go after a
+// report without any are reported at once.
+func (e *earlyPruning) current(now time.Time) *tarnv1.EarlyPruning {
+	age := now.Sub(e.told.GetAt().AsTime())
+	worse := e.told.GetCopied() == 0 && e.untold.GetCopied() > 0 || e.told.GetAwaited() == 0 && e.untold.GetAwaited() > 0
+	if e.untold != nil && (age >= tellEvery || worse && age >= 10*time.Second) {
+		e.told, e.untold, age = e.untold, nil, 0
+		e.told.At = timestamppb.New(now)
+	}
+	if age >= tellFor {
+		return nil
+	}
+	return e.told
+}
+
+// errCrowding keeps a copy's history from taking the last space of a pool that serves other shares.
+var errCrowding = fmt.Errorf("the pool's last space is left to the shares that are written there: %w", zfs.ErrNoSpace)
+
+// crowding reports that the copy has to stop receiving for that reason. A promotion is not held up.
+func (w *Worker) crowding() bool {
+	a := w.s.a
+	return w.cfg.Crowded != nil && w.cfg.Crowded() && a.GetKeep() != nil && a.GetOpId() == "" && w.s.f.ds != nil && w.s.f.ds.SnapshotsUsed > 0
+}
+
+// historyAdvice is added to the error of a replica whose pool is full.
+func (w *Worker) historyAdvice() string {
+	if w.s.a.GetKeep() == nil || w.s.f.ds == nil || w.s.f.ds.SnapshotsUsed == 0 {
+		return ""
+	}
+	return fmt.Sprintf("; its history takes %d MiB, and is not given up while it may be the only good state: check the share, then keep less with `tarn replica set %s --keep POLICY`",
+		(w.s.f.ds.SnapshotsUsed+1<<20-1)>>20, w.cfg.ReplicaID)
+}

@@ -1,0 +1,78 @@
+package retention
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Periods are the times during which a dataset followed another replica, as ranges of its pool's
+// transaction groups, oldest first. A foreign snapshot that arose in one was brought by tarn.
+type Periods []Period
+
+// Period includes both ends. To is math.MaxUint64 while it lasts.
+type Period struct{ From, To uint64 }
+
+// Always is the period of a dataset that has only ever been a copy.
+var Always = Periods{{0, math.MaxUint64}}
+
+// maxPeriods keeps the text within the 1 KiB that old versions of ZFS take. The snapshots of older
+// periods are left to the administrator.
+const maxPeriods = 20
+
+// ParsePeriods reads the text of String, and skips parts that it does not understand.
+func ParsePeriods(text string) (p Periods) {
+	for part := range strings.SplitSeq(text, ",") {
+		first, second, isRange := strings.Cut(part, "-")
+		from, badFrom := strconv.ParseUint(first, 10, 64)
+		to, badTo := strconv.ParseUint(second, 10, 64)
+		if second == "" {
+			to, badTo = math.MaxUint64, nil
+		}
+		if isRange && badFrom == nil && badTo == nil {
+			p = append(p, Period{from, to})
+		}
+	}
+	return p
+}
+
+// String is "12-90,140-", or "none".
+func (p Periods) String() string {
+	var parts []string
+	for _, period := range p {
+		text := strconv.FormatUint(period.From, 10) + "-"
+		if period.To != math.MaxUint64 {
+			text += strconv.FormatUint(period.To, 10)
+		}
+		parts = append(parts, text)
+	}
+	return cmp.Or(strings.Join(parts, ","), "none")
+}
+
+// Has reports whether a transaction group lies in one of the periods.
+func (p Periods) Has(txg uint64) bool {
+	return slices.ContainsFunc(p, func(period Period) bool { return period.From <= txg && txg <= period.To })
+}
+
+// Lasting reports whether the last period has not ended.
+func (p Periods) Lasting() bool { return p.Has(math.MaxUint64) }
+
+// Begin returns the periods with one that begins after a transaction group, unless one lasts.
+func (p Periods) Begin(after uint64) Periods {
+	if p.Lasting() {
+		return p
+	}
+	return append(slices.Clone(p[max(0, len(p)-maxPeriods+1):]), Period{after + 1, math.MaxUint64})
+}
+
+// End returns the periods without the transaction groups after last.
+func (p Periods) End(last uint64) (ended Periods) {
+	for _, period := range p {
+		if period.From <= last {
+			ended = append(ended, Period{period.From, min(period.To, last)})
+		}
+	}
+	return ended
+}

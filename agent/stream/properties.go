@@ -1,0 +1,86 @@
+package stream
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+)
+
+// maxPropertiesBody bounds the answer: a hundred user properties of 8 KiB, escaped.
+const maxPropertiesBody = 8 << 20
+
+// Properties are the ZFS properties that a source's copies shall have.
+type Properties struct {
+	// Serial changes with Values. The source's heads carry it, so that followers know when to ask.
+	Serial uint64 `json:"serial"`
+	// Values are untrusted. They are nil if the source is of a build that tells none.
+	Values map[string]string `json:"values"`
+}
+
+// SetProperties records the properties of a replica that others follow, and returns them with their
+// serial. The board keeps values.
+func (b *Board) SetProperties(replicaID string, values map[string]string) Properties {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if old, ok := b.properties[replicaID]; ok && maps.Equal(old.Values, values) {
+		return old
+	}
+	b.generation++
+	next := Properties{Serial: b.boot + b.generation, Values: values}
+	b.properties[replicaID] = next
+	if p := b.entries[replicaID]; p != nil {
+		p.head.properties, p.generation = next.Serial, b.generation
+		b.wakeLocked()
+	}
+	return next
+}
+
+func (s *Server) properties(w http.ResponseWriter, r *http.Request) {
+	var g Grant
+	var answer Properties
+	req, err := decodePull(r.Body)
+	if err == nil {
+		g, err = s.grant(r, req)
+	}
+	if err == nil && g.Properties != nil {
+		answer, err = g.Properties(r.Context())
+	}
+	if err != nil {
+		s.fail(w, err)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	if _, err := w.Write(encode(answer)); err != nil {
+		s.cfg.Logger.Debug("answer with properties", "replica", req.Replica, "err", err)
+	}
+}
+
+// Properties asks a source for the share's properties as they are now.
+func (c *Client) Properties(ctx context.Context, req Request) (answer Properties, err error) {
+	ctx, stop := context.WithTimeoutCause(ctx, answerTimeout, ErrStalled)
+	defer stop()
+	h := c.host(req.Source.GetHostId())
+	ctx, cancel := h.begin(ctx)
+	defer cancel(nil)
+	req.Have, req.Token = nil, ""
+	resp, err := c.post(ctx, h.bulk, req.Source, pathProperties, req.body())
+	if err != nil {
+		return answer, err
+	}
+	defer drop(resp.Body)
+	switch {
+	case resp.StatusCode == http.StatusOK:
+		err = json.NewDecoder(io.LimitReader(resp.Body, maxPropertiesBody)).Decode(&answer)
+		if err != nil {
+			err = fmt.Errorf("read the share's properties: %v: %w", err, ErrUnreachable)
+		}
+	case resp.StatusCode == http.StatusNotFound && resp.Header.Get("Content-Type") != "application/json":
+		// A released build does not know the path.
+	default:
+		_, err = stepOf(resp)
+	}
+	return answer, err
+}

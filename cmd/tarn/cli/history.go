@@ -1,0 +1,174 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"tarn/controlplane/client"
+	"tarn/controlplane/schedule"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+type shareHistory struct {
+	Share string `arg:"" help:"Name or id."`
+	At    moment `help:"Only the newest state at or before this time: RFC 3339, '2026-12-26 14:00' or '3h ago'." placeholder:"TIME"`
+	maxWaitFlags
+}
+
+func (c *shareHistory) Run(ctx context.Context, a *app, api *client.Client) error {
+	id, err := a.shareID(ctx, c.Share)
+	if err != nil {
+		return err
+	}
+	h, err := api.Shares.GetShareHistory(ctx, &tarnv1.GetShareHistoryRequest{Id: id, At: c.At.Timestamp, MaxWait: c.wait()})
+	if err != nil {
+		return err
+	}
+	if a.Output != "table" {
+		err = printMachine(a, a.stdout, h)
+	} else {
+		err = historyView(h).printList(a, a.stdout, h.GetStates())
+	}
+	return cmp.Or(err, a.tellGaps(h))
+}
+
+func historyView(h *tarnv1.ShareHistory) view[*tarnv1.HistoryState] {
+	taken := func(s *tarnv1.HistoryState) string { return localText(s.GetTakenAt()) }
+	holders := func(s *tarnv1.HistoryState) string {
+		var places []string
+		for _, r := range h.GetReplicas() {
+			if slices.Contains(s.GetReplicaIds(), r.GetReplicaId()) {
+				places = append(places, placeText(r))
+			}
+		}
+		return strings.Join(places, ", ")
+	}
+	return view[*tarnv1.HistoryState]{id: taken, list: []column[*tarnv1.HistoryState]{
+		{"TIME", taken},
+		{"CHANGED", func(s *tarnv1.HistoryState) string { return bytesText(s.GetChangedBytes()) }},
+		{"MADE BY", short(makerText)},
+		{"REPLICAS", holders},
+		{"IN .zfs/snapshot", (*tarnv1.HistoryState).GetName},
+	}}
+}
+
+func makerText(s *tarnv1.HistoryState) string {
+	if s.GetSnapshotId() != "" {
+		return "user: " + cmp.Or(s.GetSnapshotName(), s.GetSnapshotId())
+	}
+	return strings.ReplaceAll(enumText(s.GetMaker()), "_", " ")
+}
+
+// placeText names a replica as SHARE/HOST and SHARE/ZONE do.
+func placeText(r interface {
+	GetHost() string
+	GetAvailabilityZone() string
+}) string {
+	host, _, _ := strings.Cut(r.GetHost(), "@")
+	return cmp.Or(host, r.GetAvailabilityZone())
+}
+
+// tellGaps says which states are not listed, and fails when no host has answered.
+func (a *app) tellGaps(h *tarnv1.ShareHistory) error {
+	answered := false
+	for _, r := range h.GetReplicas() {
+		answered = answered || r.GetError() == ""
+		if r.GetError() != "" {
+			fmt.Fprintf(a.stderr, "the states on %s are unknown: %s\n", placeText(r), printable(r.GetError()))
+		} else if r.GetOmitted() > 0 {
+			fmt.Fprintf(a.stderr, "the %d oldest states on %s are not listed; --at TIME finds them\n", r.GetOmitted(), placeText(r))
+		}
+	}
+	if !answered {
+		return fail(exitUnavailable, "no host has answered").next("`tarn replica list --share %s` shows which hosts are up", h.GetShareId())
+	}
+	return nil
+}
+
+// tellState says which state a command took for a TIME.
+func (a *app) tellState(asked moment, taken *timestamppb.Timestamp) {
+	if asked.Timestamp != nil {
+		fmt.Fprintf(a.stderr, "the newest state at or before %s is the one of %s\n", localText(asked.Timestamp), localText(taken))
+	}
+}
+
+// historiesText says how far back each replica of a share reaches.
+func historiesText(s *tarnv1.Share) string {
+	var lines []string
+	for _, h := range s.GetHistories() {
+		line := placeText(h) + ": keeps " + h.GetKeep()
+		if h.GetKeep() == "" || strings.EqualFold(h.GetKeep(), schedule.KeepNone) {
+			line = placeText(h) + ": no policy"
+		}
+		if text := extentText(h.GetExtent()); text != "" {
+			line += "; " + text
+		}
+		lines = append(lines, line)
+	}
+	return strings.Join(lines, "\n")
+}
+
+func extentText(e *tarnv1.HistoryExtent) string {
+	if e.GetStates() == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%s back to %s, in %s", counted(int(e.GetStates()), "state"), localText(e.GetSince()), bytesText(e.GetBytes()))
+}
+
+func originText(s *tarnv1.Share) string {
+	if s.GetOrigin() == nil {
+		return ""
+	}
+	return s.GetOrigin().GetShareId() + " at " + localText(s.GetOrigin().GetTakenAt())
+}
+
+// checkKeep refuses a retention policy that cannot be read; "" is none.
+func checkKeep(flag, policy string) error {
+	if _, err := schedule.ParseKeep(policy); err != nil && policy != "" {
+		return usage("%s %w", flag, err)
+	}
+	return nil
+}
+
+// shareKeep is the value of --keep that gives a replica its share's policy again.
+const shareKeep = "share"
+
+// setKeep gives a replica a retention policy. A person is asked before states are removed by it.
+func (a *app) setKeep(ctx context.Context, r *tarnv1.Replica, policy string, yes bool) (*tarnv1.Replica, error) {
+	if strings.EqualFold(policy, shareKeep) {
+		policy = ""
+	}
+	if err := checkKeep("--keep", policy); err != nil {
+		return nil, err
+	}
+	if a.asks(yes) {
+		if err := a.confirmKeep(ctx, r, policy); err != nil {
+			return nil, err
+		}
+	}
+	return a.api.Replicas.SetReplicaKeep(ctx, &tarnv1.SetReplicaKeepRequest{Id: r.GetId(), Keep: policy})
+}
+
+func (a *app) confirmKeep(ctx context.Context, r *tarnv1.Replica, policy string) error {
+	s, err := a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: r.GetShareId()})
+	if err != nil {
+		return err
+	}
+	policy = cmp.Or(policy, schedule.KeepText(s, nil))
+	tried, err := a.api.Shares.GetShareRetention(ctx, &tarnv1.GetShareRetentionRequest{Id: s.GetId(), Keep: &policy})
+	for _, on := range tried.GetReplicas() {
+		switch p := on.GetPreview(); {
+		case on.GetReplicaId() != r.GetId():
+		case p == nil:
+			return a.confirm(ctx, false, "The replica's host does not say which snapshots this policy removes: %s.", printable(on.GetError()))
+		case p.GetGoing() > 0:
+			return a.confirm(ctx, false, "This policy removes %d of the replica's %d snapshots for good.", p.GetGoing(), p.GetTotal())
+		}
+	}
+	return err
+}

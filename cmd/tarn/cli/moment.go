@@ -1,0 +1,119 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+)
+
+// moment is a TIME on the command line.
+type moment struct{ *timestamppb.Timestamp }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (m *moment) UnmarshalText(text []byte) error {
+	t, err := parseMoment(string(text), time.Now())
+	if err != nil {
+		return fmt.Errorf("%q %w", text, err)
+	}
+	m.Timestamp = timestamppb.New(t)
+	return nil
+}
+
+var errMoment = errors.New("is not a time such as '2026-12-26 14:00' (local time), 2026-12-26T14:00:00Z or '3h ago'")
+
+// parseMoment reads RFC 3339, a date and a time in the zone of now, or a span before now.
+func parseMoment(text string, now time.Time) (time.Time, error) {
+	text = strings.Join(strings.Fields(text), " ")
+	if strings.EqualFold(text, "now") {
+		return now, nil
+	}
+	if i := len(text) - len("ago"); i > 0 && strings.EqualFold(text[i:], "ago") {
+		span, err := parseSpan(text[:i])
+		return now.Add(-span), err
+	}
+	if _, err := time.Parse(time.DateOnly, text); err == nil {
+		return time.Time{}, fmt.Errorf("is a whole day; add a time, as in '%s 23:59'", text)
+	}
+	date, clock, _ := strings.Cut(strings.NewReplacer("UTC", "Z", "T", " ").Replace(strings.ToUpper(text)), " ")
+	plain := date + " " + strings.ReplaceAll(clock, " ", "")
+	for _, layout := range []string{time.DateTime, "2006-01-02 15:04"} {
+		for _, zone := range []string{"Z07:00", "Z0700"} {
+			if t, err := time.Parse(layout+zone, plain); err == nil {
+				return t, nil
+			}
+		}
+		if wall, err := time.Parse(layout, plain); err == nil {
+			return inZone(wall, now.Location())
+		}
+	}
+	return time.Time{}, errMoment
+}
+
+// inZone returns the one moment at which the clocks of a zone show wall, which is given as UTC.
+func inZone(wall time.Time, zone *time.Location) (time.Time, error) {
+	var found []time.Time
+	for _, near := range []time.Time{wall.AddDate(0, 0, -1), wall.AddDate(0, 0, 1)} {
+		_, offset := near.In(zone).Zone()
+		t := wall.Add(-time.Duration(offset) * time.Second).In(zone)
+		if _, there := t.Zone(); there == offset && !slices.ContainsFunc(found, t.Equal) {
+			found = append(found, t)
+		}
+	}
+	switch len(found) {
+	case 0:
+		return time.Time{}, errors.New("does not exist in local time: the clocks were put forward")
+	case 1:
+		return found[0], nil
+	}
+	return time.Time{}, fmt.Errorf("came twice in local time, because the clocks were put back: write %s or %s",
+		found[0].Format(time.RFC3339), found[1].Format(time.RFC3339))
+}
+
+var spanPart = regexp.MustCompile(`^ ?(\d{1,6}(?:\.\d+)?) ?([A-Za-z]+) ?`)
+
+var spanUnits = map[time.Duration][]string{
+	time.Second:        {"s", "sec", "secs", "second", "seconds"},
+	time.Minute:        {"m", "min", "mins", "minute", "minutes"},
+	time.Hour:          {"h", "hr", "hrs", "hour", "hours"},
+	24 * time.Hour:     {"d", "day", "days"},
+	7 * 24 * time.Hour: {"w", "week", "weeks"},
+}
+
+// parseSpan reads spans such as "3h", "1h30m" and "2 days".
+func parseSpan(text string) (time.Duration, error) {
+	var hours float64
+	for text != "" {
+		part := spanPart.FindStringSubmatch(text)
+		if part == nil {
+			return 0, errMoment
+		}
+		unit := unitOf(part[2])
+		if unit == 0 {
+			return 0, fmt.Errorf("has the unit %q, which is unknown or ambiguous; write s, m for minutes, h, d or w", part[2])
+		}
+		n, _ := strconv.ParseFloat(part[1], 64) // the pattern has checked it
+		hours, text = hours+n*unit.Hours(), text[len(part[0]):]
+	}
+	if hours > 100*366*24 {
+		return 0, errors.New("is more than a hundred years ago")
+	}
+	return time.Duration(hours * float64(time.Hour)).Round(time.Millisecond), nil
+}
+
+func unitOf(word string) time.Duration {
+	for unit, words := range spanUnits {
+		if word != "M" && slices.Contains(words, strings.ToLower(word)) { // M may mean months
+			return unit
+		}
+	}
+	return 0
+}
+
+// localText prints a time so that it can be compared with the clock on the wall, and given back as a TIME.
+func localText(t *timestamppb.Timestamp) string { return t.AsTime().Local().Format(time.RFC3339) }

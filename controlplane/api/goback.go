@@ -1,0 +1,129 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"tarn/controlplane/gate"
+	"tarn/controlplane/schedule"
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// finder asks the hosts for the states of a share at a time, when a command is first built. A request
+// that is repeated needs no answer of theirs.
+type finder func() (*history, error)
+
+func (c *core) finder(ctx context.Context, shareID string, at *timestamppb.Timestamp) finder {
+	return sync.OnceValues(func() (*history, error) { return c.askHistory(ctx, shareID, at, nil) })
+}
+
+func (find finder) state() (*history, *tarnv1.HistoryState, error) {
+	h, err := find()
+	if err != nil {
+		return nil, nil, err
+	}
+	state, err := h.newest()
+	return h, state, err
+}
+
+// reading says how the files of a state can be had without changing the share.
+func reading(share *tarnv1.Share, state *tarnv1.HistoryState) string {
+	if schedule.Encrypted(share.GetExtraSpecs()) {
+		return fmt.Sprintf("read its files in .zfs/snapshot/%s of replica %s", state.GetName(), state.GetReplicaIds()[0])
+	}
+	return fmt.Sprintf("make a share of it: tarn share create NAME --from %s --at %s", share.GetId(), stamp(state.GetTakenAt()))
+}
+
+// planClone plans a share that starts as a clone of a state, on the pool of a replica that has it.
+func planClone(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest, find finder) (*raftv1.Command, *schedule.Request, error) {
+	h, err := find()
+	if err != nil {
+		return nil, nil, err
+	}
+	h = h.only(func(r replicaStates) bool {
+		return matches(req.GetAvailabilityZone(), r.GetAvailabilityZone()) && onHost(r.GetHost(), r.GetHostId(), req.GetOnlyHost())
+	})
+	if len(h.replicas) == 0 {
+		return nil, nil, gate.Refused("availability_zone", "the share has no replica there, and a clone is made beside a replica; `tarn replica list --share %s` shows where they are", h.share.GetId())
+	}
+	state, err := h.newest()
+	if err != nil {
+		return nil, nil, err
+	}
+	if schedule.Encrypted(h.share.GetExtraSpecs()) {
+		return nil, nil, gate.Refused("from_share_id", "the share is encrypted, and a clone could not have a key of its own; the state is of %s: %s",
+			stamp(state.GetTakenAt()), reading(h.share, state))
+	}
+	req = proto.CloneOf(req)
+	req.SizeGib = cmp.Or(req.GetSizeGib(), h.share.GetSizeGib())
+	cmd, place, err := planShare(v, who, req)
+	if err != nil {
+		return nil, nil, err
+	}
+	share := cmd.GetCreateShare().GetShare()
+	if schedule.Encrypted(share.GetExtraSpecs()) {
+		return nil, nil, gate.Refused("share_type", "is for encrypted shares, and a clone is as unencrypted as its source; choose another type")
+	}
+	share.Origin.Guid, share.Origin.TakenAt = state.GetGuid(), state.GetTakenAt()
+	holder := holderFor(v, h, state)
+	place.OnlyHost, place.InPlace = holder.GetHost(), true
+	place.SnapshotPools = []schedule.PoolRef{{HostID: holder.GetHostId(), Pool: holder.GetPool()}}
+	return cmd, place, nil
+}
+
+// holderFor returns the first replica with a state whose host takes new shares, or else the first one.
+func holderFor(v *raftfsm.View, h *history, state *tarnv1.HistoryState) *tarnv1.Replica {
+	holders := h.only(func(r replicaStates) bool { return slices.Contains(state.GetReplicaIds(), r.GetId()) }).replicas
+	return holders[max(0, slices.IndexFunc(holders, func(r replicaStates) bool {
+		host, _ := v.Host(r.GetHostId())
+		return host.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED
+	}))].Replica
+}
+
+// planKeeping makes asked a snapshot of a state. A stream cannot add a state to the past of a replica.
+func planKeeping(asked *tarnv1.Snapshot, find finder) error {
+	h, state, err := find.state()
+	if err != nil {
+		return err
+	}
+	for _, r := range h.replicas {
+		if r.failure != "" {
+			return gate.Refused("at", "a snapshot has to be on every replica, and the states of replica %s are unknown: %s. Try again later, or %s",
+				r.GetId(), r.failure, reading(h.share, state))
+		}
+		if !slices.Contains(state.GetReplicaIds(), r.GetId()) {
+			return gate.Refused("at", "a snapshot has to be on every replica, and replica %s does not have the state of %s; %s",
+				r.GetId(), stamp(state.GetTakenAt()), reading(h.share, state))
+		}
+	}
+	asked.Guid, asked.TakenAt, asked.ManagedFrom = state.GetGuid(), state.GetTakenAt(), state.GetName()
+	return nil
+}
+
+// planRevert takes a share back to a state that its active replica has.
+func planRevert(req *tarnv1.RevertShareRequest, find finder) (*raftv1.RevertShare, error) {
+	h, state, err := find.state()
+	if err != nil {
+		return nil, err
+	}
+	fencing := h.share.GetFencing()
+	switch active := h.replicas[0]; {
+	case req.GetExpectedGuid() != 0 && req.GetExpectedGuid() != state.GetGuid():
+		return nil, &raftfsm.Error{Code: raftfsm.Aborted, Field: "expected_guid", Message: "the history has changed, and the newest state at that time is now the one of " +
+			stamp(state.GetTakenAt()) + "; look at it and try again"}
+	case active.failure != "":
+		return nil, gate.Refused("at", "the states of the active replica are unknown: %s", active.failure)
+	case !slices.Contains(state.GetReplicaIds(), fencing.GetOwnerReplicaId()):
+		return nil, gate.Refused("at", "only a copy still has the state of %s; promote it first: `tarn replica promote %s`. Or %s",
+			stamp(state.GetTakenAt()), state.GetReplicaIds()[0], reading(h.share, state))
+	}
+	return &raftv1.RevertShare{Id: req.GetId(), Guid: state.GetGuid(), TakenAt: state.GetTakenAt(), ExpectedEpoch: fencing.GetEpoch()}, nil
+}

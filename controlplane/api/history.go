@@ -1,0 +1,200 @@
+package api
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"tarn/controlplane/gate"
+	"tarn/controlplane/schedule"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// noAnswer stands for a host's error where the caller may not know of hosts.
+const noAnswer = "the replica's host gave no answer; ask the operator"
+
+// clockSlack is how far a caller's "now" may be ahead of this node's clock.
+const clockSlack = time.Minute
+
+// history is what the hosts of a share's replicas said of its states.
+type history struct {
+	share *tarnv1.Share
+	// replicas begin with the active one.
+	replicas []replicaStates
+	// at is the time that the hosts were asked for; nil for all states.
+	at *timestamppb.Timestamp
+}
+
+type replicaStates struct {
+	*tarnv1.Replica
+	answer *tarnv1.HistoryAnswer
+	// failure says why there is no answer.
+	failure string
+}
+
+// activeFirst lists the replicas of a share.
+func activeFirst(v *raftfsm.View, share *tarnv1.Share) []*tarnv1.Replica {
+	all := v.ReplicasOfShare(share.GetId())
+	if i := slices.IndexFunc(all, func(r *tarnv1.Replica) bool { return r.GetId() == share.GetFencing().GetOwnerReplicaId() }); i > 0 {
+		return slices.Concat(all[i:i+1], all[:i], all[i+1:])
+	}
+	return all
+}
+
+// askHistory asks the hosts of all replicas at once.
+func (c *core) askHistory(ctx context.Context, shareID string, at *timestamppb.Timestamp, wait *durationpb.Duration) (*history, error) {
+	if now := time.Now(); at != nil && at.AsTime().After(now.Add(clockSlack)) {
+		return nil, gate.Invalid("at", "is %s, in the future: it is %s now", stamp(at), stamp(timestamppb.New(now)))
+	}
+	v, err := c.read(ctx, tarnv1.Consistency_CONSISTENCY_LINEARIZABLE)
+	if err != nil {
+		return nil, err
+	}
+	h := &history{at: at}
+	if h.share, err = gate.From(ctx).Share(v, shareID); err != nil {
+		return nil, err
+	}
+	for _, r := range activeFirst(v, h.share) {
+		if r.GetStatus() != tarnv1.Status_STATUS_DELETING && !raftfsm.Unmanaging(r.GetStatus()) {
+			h.replicas = append(h.replicas, replicaStates{Replica: r})
+		}
+	}
+	var asking sync.WaitGroup
+	for i := range h.replicas {
+		asking.Go(func() { c.askStates(ctx, v, &h.replicas[i], at, wait) })
+	}
+	asking.Wait()
+	return h, nil
+}
+
+func (c *core) askStates(ctx context.Context, v *raftfsm.View, r *replicaStates, at *timestamppb.Timestamp, wait *durationpb.Duration) {
+	answer, err := c.inquire(ctx, v, r.GetHostId(), &tarnv1.Inquiry{Question: &tarnv1.Inquiry_History{
+		History: &tarnv1.HistoryQuestion{ReplicaId: r.GetId(), At: at},
+	}}, wait)
+	switch r.answer = proto.CloneOf(answer.GetHistory()); {
+	case r.answer != nil:
+	case !gate.From(ctx).IsOperator():
+		r.failure = noAnswer
+	case err != nil:
+		r.failure = err.Error()
+	default:
+		r.failure = "the host does not know this question; upgrade its agent"
+	}
+	for _, state := range r.answer.GetStates() {
+		state.ReplicaIds, state.SnapshotId, state.SnapshotName = nil, "", ""
+	}
+}
+
+// states merges the answers, oldest first.
+func (h *history) states() []*tarnv1.HistoryState {
+	var all []*tarnv1.HistoryState
+	byGUID := map[uint64]*tarnv1.HistoryState{}
+	for _, r := range h.replicas {
+		for _, s := range r.answer.GetStates() {
+			if byGUID[s.GetGuid()] == nil {
+				byGUID[s.GetGuid()] = proto.CloneOf(s)
+				all = append(all, byGUID[s.GetGuid()])
+			}
+			byGUID[s.GetGuid()].ReplicaIds = append(byGUID[s.GetGuid()].ReplicaIds, r.GetId())
+		}
+	}
+	slices.SortStableFunc(all, byTakenAt)
+	return all
+}
+
+func byTakenAt(a, b *tarnv1.HistoryState) int {
+	return a.GetTakenAt().AsTime().Compare(b.GetTakenAt().AsTime())
+}
+
+// only returns the answers of some replicas.
+func (h *history) only(keep func(replicaStates) bool) *history {
+	return &history{h.share, slices.DeleteFunc(slices.Clone(h.replicas), func(r replicaStates) bool { return !keep(r) }), h.at}
+}
+
+// newest returns the newest state at or before the time that was asked for. Among states of one second
+// it prefers the active replica's.
+func (h *history) newest() (*tarnv1.HistoryState, error) {
+	all := h.states()
+	early := slices.DeleteFunc(slices.Clone(all), func(s *tarnv1.HistoryState) bool { return s.GetTakenAt().AsTime().After(h.at.AsTime()) })
+	if len(early) > 0 {
+		return slices.MaxFunc(early, byTakenAt), nil
+	}
+	var unknown string
+	for _, r := range h.replicas {
+		if r.failure != "" {
+			unknown += "; the states of replica " + r.GetId() + " are unknown: " + r.failure
+		}
+	}
+	if len(all) == 0 {
+		return nil, gate.Refused("at", "no state of the share was found%s", unknown)
+	}
+	return nil, gate.Refused("at", "%s is before the oldest state, which is of %s%s; `tarn share history %s` lists the states",
+		stamp(h.at), stamp(all[0].GetTakenAt()), unknown, h.share.GetId())
+}
+
+func stamp(t *timestamppb.Timestamp) string { return t.AsTime().Format(time.RFC3339) }
+
+// GetShareHistory implements tarnv1connect.ShareServiceHandler.
+func (s *shares) GetShareHistory(ctx context.Context, req *tarnv1.GetShareHistoryRequest) (*tarnv1.ShareHistory, error) {
+	h, err := s.askHistory(ctx, req.GetId(), req.GetAt(), req.GetMaxWait())
+	if err != nil {
+		return nil, err
+	}
+	out := &tarnv1.ShareHistory{ShareId: req.GetId(), States: h.states()}
+	if h.at != nil {
+		state, err := h.newest()
+		if err != nil {
+			return nil, err
+		}
+		out.States = []*tarnv1.HistoryState{state}
+	}
+	nameSnapshots(s.State.View(), out)
+	for _, r := range h.replicas {
+		source := &tarnv1.HistorySource{ReplicaId: r.GetId(), AvailabilityZone: r.GetAvailabilityZone(), Error: r.failure}
+		if gate.From(ctx).IsOperator() {
+			source.Host = r.GetHost()
+		}
+		if h.at == nil {
+			source.Omitted = r.answer.GetTotal() - int32(len(r.answer.GetStates()))
+		}
+		out.Replicas = append(out.Replicas, source)
+	}
+	return out, nil
+}
+
+// nameSnapshots marks the states that are users' snapshots.
+func nameSnapshots(v *raftfsm.View, h *tarnv1.ShareHistory) {
+	byGUID := map[uint64]*tarnv1.Snapshot{}
+	for snap := range v.SnapshotsOfShare(h.GetShareId()) {
+		byGUID[snap.GetGuid()] = snap
+	}
+	for _, state := range h.GetStates() {
+		if snap, ok := byGUID[state.GetGuid()]; ok && !snap.GetDeleting() {
+			state.Maker, state.SnapshotId, state.SnapshotName = tarnv1.StateMaker_STATE_MAKER_USER, snap.GetId(), snap.GetName()
+		}
+	}
+}
+
+// histories says how far back each replica of a share reaches, by the last reports.
+func (c *core) histories(v *raftfsm.View, who gate.Caller, share *tarnv1.Share) (all []*tarnv1.ReplicaHistory) {
+	if !who.MayWrite(share.GetProjectId()) {
+		return nil
+	}
+	for _, r := range activeFirst(v, share) {
+		h := &tarnv1.ReplicaHistory{ReplicaId: r.GetId(), AvailabilityZone: r.GetAvailabilityZone(), Keep: schedule.KeepText(share, r)}
+		if c.leading() == nil {
+			h.Extent = c.Soft.Observation(r.GetId(), time.Now()).GetHistory()
+		}
+		if who.IsOperator() {
+			h.Host = r.GetHost()
+		}
+		all = append(all, h)
+	}
+	return all
+}

@@ -1,0 +1,97 @@
+package raftfsm
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// The log does not list the states of a share's history. The proposer of a command asks the hosts
+// for one, and names it by its GUID.
+
+// Cloned reports whether a share started from a snapshot or a state of another share.
+func Cloned(s *tarnv1.Share) bool { return s.GetSnapshotId() != "" || s.GetOrigin() != nil }
+
+func (tx *txn) setReplicaKeep(c *raftv1.SetReplicaKeep) (*tarnv1.Replica, *Error) {
+	old, ok := tx.s.Replica(c.GetId())
+	if !ok {
+		return nil, missing("id", "replica", c.GetId())
+	}
+	next := proto.CloneOf(old)
+	next.Keep = c.GetKeep()
+	return tx.saveReplica(old, next), nil
+}
+
+// checkOrigin requires that a share made from a state lands on a pool where that can be cloned.
+func (tx *txn) checkOrigin(s *tarnv1.Share, r *tarnv1.Replica) *Error {
+	if s.GetOrigin() == nil {
+		return nil
+	}
+	source, ok := tx.s.Share(s.GetOrigin().GetShareId())
+	if !ok || source.GetProjectId() != s.GetProjectId() {
+		return missing("from_share_id", "share", s.GetOrigin().GetShareId())
+	}
+	samePool := func(o *tarnv1.Replica) bool {
+		return o.GetHostId() == r.GetHostId() && o.GetPool() == r.GetPool() && !leaving(o.GetStatus())
+	}
+	switch {
+	case s.GetSnapshotId() != "" || s.GetOrigin().GetGuid() == 0:
+		return refuse(InvalidArgument, "from_share_id", "a share starts from one snapshot or from one state")
+	case !source.GetCreateShareFromSnapshotSupport():
+		return refuse(FailedPrecondition, "from_share_id", "the share has no create_share_from_snapshot_support; an operator can give it that: "+
+			"tarn share set %s --spec snapshot_support=true --spec create_share_from_snapshot_support=true", source.GetId())
+	case reverting(source):
+		return refuse(FailedPrecondition, "from_share_id", "share %s is being reverted; wait until it is available", source.GetId())
+	case s.GetSizeGib() < source.GetSizeGib():
+		return refuse(InvalidArgument, "size_gib", "is %d, must be at least the source's %d", s.GetSizeGib(), source.GetSizeGib())
+	case !slices.ContainsFunc(tx.s.ReplicasOfShare(source.GetId()), samePool):
+		return refuse(Aborted, "from_share_id", "the replica that has the state is being removed; retry")
+	}
+	return nil
+}
+
+// checkSnapshotSource checks a snapshot that is not taken now, but exists already.
+func (tx *txn) checkSnapshotSource(s *tarnv1.Share, asked *tarnv1.Snapshot) *Error {
+	if !asked.GetFromHistory() {
+		return tx.checkManagedSnapshot(s, asked.GetManagedFrom())
+	}
+	if asked.GetGuid() == 0 || asked.GetManagedFrom() == "" {
+		return refuse(InvalidArgument, "at", "names no state")
+	}
+	for snap := range tx.s.SnapshotsOfShare(s.GetId()) {
+		if snap.GetGuid() == asked.GetGuid() {
+			return refuse(AlreadyExists, "at", "that state is snapshot %s already", cmp.Or(snap.GetName(), snap.GetId()))
+		}
+	}
+	return nil
+}
+
+func (tx *txn) revertToState(s *tarnv1.Share, c *raftv1.RevertShare) (*tarnv1.Share, *Error) {
+	if revertsTo(s, c.GetGuid()) {
+		return s, nil
+	}
+	if err := tx.checkRevert(s); err != nil {
+		return nil, err
+	}
+	if s.GetFencing().GetEpoch() != c.GetExpectedEpoch() {
+		return nil, refuse(Aborted, "id", "the share was promoted or reverted meanwhile; look at its history again")
+	}
+	for snap := range tx.s.SnapshotsOfShare(s.GetId()) {
+		if err := tx.checkNotCloning("at", snap); err != nil {
+			return nil, err
+		}
+		// Times are whole seconds: a snapshot of the same second may be the later one.
+		earlier := snap.GetGuid() != 0 && compareTime(snap.GetTakenAt(), c.GetTakenAt()) < 0
+		if !snap.GetDeleting() && !earlier && snap.GetGuid() != c.GetGuid() {
+			return nil, refuse(FailedPrecondition, "at", "snapshot %s is later than that state, and a revert would lose it; delete it first, "+
+				"or make a new share of the state: tarn share create NAME --from %s --at %s",
+				cmp.Or(snap.GetName(), snap.GetId()), s.GetId(), c.GetTakenAt().AsTime().Format(time.RFC3339))
+		}
+	}
+	return tx.beginRevert(s, c.GetGuid(), c.GetTakenAt()), nil
+}
