@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/agent/naming"
+	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -162,4 +163,29 @@ func TestStateIsKeptAsASnapshot(t *testing.T) {
 		})
 		c.until("it is a state again", called(wanted.GetManagedFrom()))
 	}
+}
+
+// In a pool that is short of space the active replica gives up the states that its copy has. The copy
+// gives up none, and the report says what went.
+func TestOnlyTheActiveReplicaGivesUpHistory(t *testing.T) {
+	c, a, b := pair(t)
+	keepOnCopy(a, b, everyState)
+	a.change(func(as *tarnv1.Assignment) { as.Keep = everyState })
+	copied := a.states(6)[:3]
+	c.until("in sync", inSync(a, b))
+	for rank := retention.RankRecent; rank <= retention.RankAwaited; rank++ {
+		if n := b.worker.Shed(t.Context(), rank); n > 0 {
+			t.Errorf("the copy gave up %d snapshots of rank %d", n, rank)
+		}
+	}
+	b.kill()
+	alone := a.states(3)
+	for rank := retention.RankRecent; rank <= retention.RankAwaited; rank++ {
+		for a.worker.Shed(t.Context(), rank) > 0 {
+		}
+	}
+	if slices.ContainsFunc(copied, a.holds) || slices.ContainsFunc(alone, a.lacks) {
+		t.Errorf("the active replica has %v", a.snapshots(a.dataset()))
+	}
+	c.until("it is reported", func() bool { return a.report().GetEarlyPruning().GetCopied() > 0 })
 }

@@ -42,7 +42,8 @@ func mayBeEmpty() map[string]string {
 		"CreateLock.id": minted, "CreateLock.access_rule_id": "the share itself", "ListLocks.share_id": all,
 		"PromoteReplica.op_id": minted, "ReadBackup.id": minted,
 
-		"CreateShare.snapshot_id": "an empty share", "CreateUser.project_id": "an operator", "TestPolicy.project_id": "in no project", "CreateJoinToken.project_id": "a machine", "CreateJoinToken.node_id": "a new identity",
+		"CreateShare.snapshot_id": "an empty share", "CreateShare.from_share_id": "an empty share",
+		"CreateUser.project_id": "an operator", "TestPolicy.project_id": "in no project", "CreateJoinToken.project_id": "a machine", "CreateJoinToken.node_id": "a new identity",
 		"CancelPromotion.op_id": any, "GetDivergentCopy.host_id": any, "PurgeDivergentCopy.host_id": any,
 
 		"ListShares.share_type_id": all, "ListShares.snapshot_id": all, "ListReplicas.share_id": all,

@@ -154,6 +154,12 @@ func idCalls(ctx context.Context, c *client.Client) map[idCall]func(string) erro
 		{"instance", "GetSnapshotInstance"}: func(id string) error { return second(c.Snapshots.GetSnapshotInstance(ctx, get(id))) },
 		{"message", "GetMessage"}:           func(id string) error { return second(c.Messages.GetMessage(ctx, get(id))) },
 		{"message", "DeleteMessage"}:        func(id string) error { return second(c.Messages.DeleteMessage(ctx, get(id))) },
+		{"share", "GetShareHistory"}: func(id string) error {
+			return second(c.Shares.GetShareHistory(ctx, &tarnv1.GetShareHistoryRequest{Id: id}))
+		},
+		{"share", "CreateShare"}: func(id string) error {
+			return second(c.Shares.CreateShare(ctx, &tarnv1.CreateShareRequest{FromShareId: id, At: timestamppb.New(time.Unix(1, 0))}))
+		},
 		{"share", "GetShareRetention"}: func(id string) error {
 			return second(c.Shares.GetShareRetention(ctx, &tarnv1.GetShareRetentionRequest{Id: id}))
 		},
@@ -185,6 +191,9 @@ func operatorCalls(ctx context.Context, c *client.Client) map[idCall]func(string
 		},
 		{"share", "DeleteShare by force"}: func(id string) error {
 			return second(c.Shares.DeleteShare(ctx, &tarnv1.DeleteShareRequest{Id: id, Force: true}))
+		},
+		{"replica", "SetReplicaKeep"}: func(id string) error {
+			return second(c.Replicas.SetReplicaKeep(ctx, &tarnv1.SetReplicaKeepRequest{Id: id, Keep: "none"}))
 		},
 		{"replica", "ResyncReplica"}: func(id string) error {
 			return second(c.Replicas.ResyncReplica(ctx, &tarnv1.GetRequest{Id: id}))

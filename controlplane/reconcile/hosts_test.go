@@ -42,6 +42,8 @@ type simHost struct {
 	unexported bool
 	// failing is reported for every replica.
 	failing *tarnv1.ReplicaError
+	// adds are further fields of every replica's report.
+	adds *tarnv1.ReplicaReport
 	// obstacle keeps it from purging divergent copies; "" for none.
 	obstacle string
 	// lease is when it was last asked for with success.
@@ -163,6 +165,7 @@ func (h *simHost) follow(a *tarnv1.Assignment) *tarnv1.ReplicaReport {
 	}
 	r.revision, r.gen = a.GetExports().GetRevision(), a.GetResyncGeneration()
 	h.describe(a, r, out)
+	proto.Merge(out, h.adds)
 	return out
 }
 

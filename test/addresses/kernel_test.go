@@ -24,7 +24,7 @@ func TestKernel(t *testing.T) {
 	for _, part := range []struct {
 		name string
 		run  func(*site)
-	}{{"tenants", tenants}, {"locks", locks}, {"clients", clientsStayMounted}} {
+	}{{"tenants", tenants}, {"locks", locks}, {"history", history}, {"clients", clientsStayMounted}} {
 		t.Run(part.name, func(t *testing.T) {
 			s := *whole
 			s.t = t

@@ -54,7 +54,7 @@ func portrait(t *testing.T, name string) string {
 		switch {
 		case never:
 			lines = append(lines, f[0]+" "+f[1])
-		case f[2] == "local" || f[2] == "received" || slices.Contains([]string{"readonly", "mountpoint", "mounted"}, f[0]):
+		case f[2] == "local" || f[2] == "received" || slices.Contains([]string{"readonly", "mountpoint", "mounted", "setuid", "devices"}, f[0]):
 			lines = append(lines, strings.Join(f, " "))
 		}
 	}
@@ -98,7 +98,7 @@ func newPair(t *testing.T, replicate func(p *pair)) *pair {
 	share := uuid.NewString()
 	p := &pair{home: one.Name + "/home", backup: two.Name + "/backup", path: filepath.Join(one.Dir, "home"), copy: filepath.Join(two.Dir, "backup")}
 	p.a, p.b = newHost(t, ca, share, one.Name), newHost(t, ca, share, two.Name)
-	output(t, "zfs", "create", "-o", "compression=on", "-o", "quota=2G", "-o", "com.example:owner=web", p.home)
+	output(t, "zfs", "create", "-o", "compression=on", "-o", "quota=2G", "-o", "com.example:owner=web", "-o", "setuid=on", p.home)
 	write(t, p.path, "bulk", bulk)
 	output(t, "zfs", "snapshot", p.home+"@monday")
 	write(t, p.path, "tuesday", 1000)
@@ -249,6 +249,8 @@ func (p *pair) thereAndBack(t *testing.T) {
 	if got := portrait(t, p.home); got != home {
 		t.Errorf("was\n%s\nis\n%s", home, got)
 	}
+	// The copy keeps the share's properties.
+	backup = strings.Replace(backup, "canmount on\n", "canmount on\ncom.example:owner web local\ncompression on local\n", 1)
 	if got := portrait(t, p.backup); got != backup {
 		t.Errorf("copy was\n%s\nis\n%s", backup, got)
 	}

@@ -104,9 +104,12 @@ func (r *run) createShares() {
 		Name: "gold",
 		ExtraSpecs: map[string]string{
 			"driver_handles_share_servers": "false", "replication_type": "readable", "tarn:rpo": "10s", "tarn:squash": "none",
-			"snapshot_support": "true", "tarn:address_pool": "front",
+			"snapshot_support": "true", "tarn:address_pool": "front", "create_share_from_snapshot_support": "true", "tarn:keep": sharePolicy,
 		},
 	})
+	if err == nil {
+		_, err = r.api.ShareTypes.CreateShareType(ctx, &tarnv1.CreateShareTypeRequest{Name: cloneType, ExtraSpecs: map[string]string{"driver_handles_share_servers": "false"}})
+	}
 	if err == nil {
 		err = eventually(ctx, patience, func(ctx context.Context) error { // the log has to reach its version
 			_, err := r.api.Addresses.CreateAddressPool(ctx, &tarnv1.AddressPool{Name: "front", Prefix: fabric.Services.String(), Mode: tarnv1.AddressMode_ADDRESS_MODE_L3})

@@ -76,6 +76,7 @@ func (r *run) check(n int) {
 	for _, s := range r.shares {
 		errs = append(errs, r.checkShare(s))
 	}
+	errs = append(errs, r.checkHistory(n))
 	errs = append(errs, r.seen.failures()...)
 	r.countMu.Lock()
 	errs = append(errs, r.broken...)

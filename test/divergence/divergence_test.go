@@ -213,10 +213,11 @@ func TestRetentionOnAPool(t *testing.T) {
 	if before.GetTotal() != 16 || before.GetGoing() != 12 {
 		t.Errorf("preview without a policy: %d of %d go", before.GetGoing(), before.GetTotal())
 	}
-	// All of them are of this century, whenever the test runs, and the first of it stays.
+	// All of them are of this century, whenever the test runs, and the first of it stays by its old name. The last
+	// is the present state.
 	first := &tarnv1.KeepPolicy{Rules: []*tarnv1.KeepRule{{UpTo: durationpb.New(48 * time.Hour), Every: durationpb.New(100 * 365 * 24 * time.Hour)}}}
 	h.run(w, first)
-	const want = "tarn.00 tarn.03 tarn.05 foreign tarn-user-x"
+	const want = "tarn.00 tarn.03 tarn.05 tarn.13 foreign tarn-user-x"
 	h.until("retention has run", func() bool { return h.count("destroy") > 0 && h.names(h.dataset()) == want })
 	if n := h.count("destroy"); n != 1 {
 		t.Errorf("%d calls destroyed, want one for all", n)

@@ -307,6 +307,8 @@ func TestEncryptedShare(t *testing.T) {
 		}
 	}
 	r.scrub()
+	r.readsThePast(b)
+	r.changeKey(a, b)
 }
 
 // scrub reads everything on the pools; none may have an error.

@@ -91,7 +91,7 @@ type shareCreate struct {
 	clientSpecs
 	nameFlag
 	Name             string   `arg:"" optional:"" help:"Name; need not be unique."`
-	Size             gib      `help:"Size, as in 10 (GiB), 500G or 2T; with --snapshot at least the snapshot's. Required without --from." placeholder:"GIB"`
+	Size             *gib     `help:"Size, as in 10 (GiB), 500G or 2T; with --snapshot at least the snapshot's. Required without --from." placeholder:"GIB"`
 	Type             string   `aliases:"share-type,share_type" help:"Share type; the default type if left out." placeholder:"TYPE"`
 	Protocol         string   `help:"Share protocol." default:"NFS"`
 	Description      string   `help:"Free text."`
@@ -109,7 +109,7 @@ type shareCreate struct {
 
 // Validate is called by the parser.
 func (c *shareCreate) Validate() error {
-	if c.Size == 0 && c.From == "" {
+	if c.Size == nil && c.From == "" {
 		return errors.New("missing flags: --size=GIB")
 	}
 	return nil
@@ -124,7 +124,7 @@ func (c *shareCreate) request(ctx context.Context, a *app) (*tarnv1.CreateShareR
 		return nil, err
 	}
 	req := &tarnv1.CreateShareRequest{
-		Id: c.ID, Name: c.Name, Description: c.Description, SizeGib: int64(c.Size), ShareProto: c.Protocol, ShareType: c.Type,
+		Id: c.ID, Name: c.Name, Description: c.Description, SizeGib: int64(*cmp.Or(c.Size, new(gib))), ShareProto: c.Protocol, ShareType: c.Type,
 		AvailabilityZone: c.AvailabilityZone, Metadata: metadata, IsPublic: c.Public, OnlyHost: c.OnlyHost, ShareNetwork: c.ShareNetwork,
 		At: c.At.Timestamp,
 	}

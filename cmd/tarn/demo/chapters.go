@@ -41,7 +41,7 @@ func (s *story) createShare(ctx context.Context) error {
 	rpo := s.cluster.Paced(10 * time.Second)
 	s.title(fmt.Sprintf("A share type that promises a readable copy, at most %.0f s behind, and a share in zone 1", rpo.Seconds()))
 	for _, args := range [][]string{
-		{"share-type", "create", typeName, "--replication-type", "readable", "--rpo", rpo.String()},
+		{"share-type", "create", typeName, "--replication-type", "readable", "--rpo", rpo.String(), "-e", "tarn:keep=15m:all,2h:5m"},
 		{"share", "create", shareName, "--type", typeName, "--size", "1", "--zone", firstZone, "--wait"},
 		{"access", "allow", shareName, "127.0.0.0/8", "--wait"},
 	} {

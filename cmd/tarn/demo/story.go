@@ -84,7 +84,7 @@ func (s *story) open(ctx context.Context) error {
 
 func (s *story) tell(ctx context.Context) error {
 	for _, chapter := range []func(context.Context) error{
-		s.lookAround, s.createShare, s.writeFiles, s.addReplica, s.takeSnapshot, s.useNFS, s.watchLag,
+		s.lookAround, s.createShare, s.writeFiles, s.addReplica, s.goBack, s.takeSnapshot, s.useNFS, s.watchLag,
 		s.promote, s.loseLeader, s.loseAgent, s.failOver, s.scrape, s.deleteAll,
 	} {
 		if err := chapter(ctx); err != nil {
