@@ -14,7 +14,7 @@ import (
 )
 
 // faultRows of the matrix.
-const faultRows = 108
+const faultRows = 114
 
 var namedTest = regexp.MustCompile("`([a-z0-9/]+)\\.((?:Test|Fuzz)[A-Za-z0-9]+)(?:/([a-z0-9-]+))?`")
 

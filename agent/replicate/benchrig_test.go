@@ -34,7 +34,9 @@ type rig struct {
 	news chan struct{} // something was reported
 	// verified is when a received snapshot was last read back, Unix nanoseconds.
 	verified atomic.Int64
-	replica  [][2]string // of each share: on a, on z
+	// keep is the retention policy of all replicas.
+	keep    *tarnv1.KeepPolicy
+	replica [][2]string // of each share: on a, on z
 }
 
 type rigHost struct {
@@ -139,7 +141,7 @@ func (r *rig) run(cadence time.Duration) {
 	for _, ids := range r.replica {
 		share := uuid.NewString()
 		as := r.a.assignment(share, ids[0], tarnv1.Role_ROLE_ACTIVE, cadence)
-		as.Peers = []*tarnv1.Peer{{ReplicaId: ids[1], HostId: r.z.id}}
+		as.Peers = []*tarnv1.Peer{{ReplicaId: ids[1], HostId: r.z.id, Keep: r.keep}}
 		r.worker(ctx, g, r.a, as)
 		as = r.z.assignment(share, ids[1], tarnv1.Role_ROLE_SECONDARY, cadence)
 		as.Source = &tarnv1.Source{ReplicaId: ids[0], HostId: r.a.id, Address: r.a.addr}
@@ -169,7 +171,7 @@ func (r *rig) worker(ctx context.Context, g *errgroup.Group, h *rigHost, as *tar
 		Publish: func(*tarnv1.ReplicaReport) { r.poke() }, Hooks: Hooks{Phase: r.phase}, Logger: slog.New(slog.DiscardHandler),
 	})
 	bench(r.b, err)
-	h.workers[as.GetReplicaId()] = w
+	h.workers[as.GetReplicaId()], as.Keep = w, r.keep
 	w.Assign(as)
 	g.Go(func() error { return w.Run(ctx) })
 }

@@ -16,7 +16,9 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/protobuf/types/known/durationpb"
 
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 	"tarn/zfs/zfstest/realzfs"
 )
@@ -209,6 +211,40 @@ func BenchmarkZFSRound(b *testing.B) {
 	}
 	b.ReportMetric(float64(used)/float64(n*shares), "tarn-spawns/share")
 	b.ReportMetric(0, "ns/op")
+}
+
+// BenchmarkZFSHistory is the round of BenchmarkZFSRound without a retention policy, and with 150
+// snapshots in each share. The mean includes the rounds in which retention runs.
+func BenchmarkZFSHistory(b *testing.B) {
+	for _, snapshots := range []int{16, 150} {
+		b.Run(strconv.Itoa(snapshots), func(b *testing.B) {
+			var count spawns
+			r := newRig(b, count.onPools, benchShares(b))
+			if snapshots > 16 {
+				r.keep = &tarnv1.KeepPolicy{Rules: []*tarnv1.KeepRule{{UpTo: durationpb.New(24 * time.Hour)}}}
+			}
+			r.run(time.Hour)
+			r.await(nil)
+			round := func() time.Duration {
+				r.fill(r.shares())
+				before := r.heads()
+				return timed(func() { r.round(before) })
+			}
+			for range snapshots {
+				round()
+			}
+			var took []time.Duration
+			var all time.Duration
+			for b.Loop() {
+				took = append(took, round())
+				all += took[len(took)-1]
+			}
+			b.Logf("rounds: %v; processes: %v", took, count.reset())
+			b.ReportMetric(median(took).Seconds()*1000, "median-ms")
+			b.ReportMetric(all.Seconds()*1000/float64(len(took)), "mean-ms")
+			b.ReportMetric(0, "ns/op")
+		})
+	}
 }
 
 func timed(f func()) time.Duration {

@@ -2,7 +2,10 @@ package addresses
 
 import (
 	"encoding/binary"
+	"fmt"
 	"os"
+	"os/exec"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -32,8 +35,8 @@ func history(s *site) {
 	s.promote("past", "agent2")
 	_ = open.Close() // the file handle of a snapshot may not outlive the move
 	s.must(os.Chmod(s.dir, 0o755))
-	s.sh("", "setpriv --reuid 1000 --regid 1000 --clear-groups cat "+client+"/file")
-	if s.try("", "setpriv --reuid 1001 --regid 2000 --clear-groups cat "+client+"/file") == nil {
+	s.must(readAs(1000, 1000, client+"/file"))
+	if readAs(1001, 2000, client+"/file") == nil {
 		s.t.Error("after the promotion the file's group reads it, against its ACL")
 	}
 	s.eventually(func() error { return s.try("", "grep good "+yesterday) })
@@ -45,6 +48,15 @@ func history(s *site) {
 		s.sh("", "grep good "+s.replica(share, "agent2").GetObserved().GetMountpoint()+"/file")
 	}
 	s.sh("", "umount -f -l "+client)
+}
+
+func readAs(uid, gid uint32, file string) error {
+	cat := exec.Command("cat", file)
+	cat.Dir, cat.SysProcAttr = "/", &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uid, Gid: gid}}
+	if out, err := cat.CombinedOutput(); err != nil {
+		return fmt.Errorf("user %d of group %d: %w: %s", uid, gid, err, out)
+	}
+	return nil
 }
 
 // onlyUser is a POSIX ACL in the kernel's encoding. The owner and one user may read and write.

@@ -229,7 +229,7 @@ func (c *replicateCmd) tell(w io.Writer, req *tarnv1.ManageShareRequest, p *tarn
 		fmt.Fprintf(w, "  their root becomes nobody; `tarn share set %s --squash none` changes that\n", req.GetName())
 	}
 	if names := found.GetSuspendedProperties(); len(names) > 0 {
-		fmt.Fprintf(w, "  it loses %s until `tarn share unmanage` gives it back\n", strings.Join(names, " and "))
+		fmt.Fprintf(w, "  it loses %s until `tarn share unmanage`\n", strings.Join(names, " and "))
 	}
 }
 
