@@ -57,6 +57,7 @@ const (
 	doGiveBack      kind = "give back dataset"
 	doRestore       kind = "restore properties"
 	doRestoreFormer kind = "restore what was given back"
+	doAskProperties kind = "ask for the share's properties"
 	doProperties    kind = "copy properties"
 	doExamineTail   kind = "examine another tool's snapshots"
 	doClearTail     kind = "remove another tool's snapshots"

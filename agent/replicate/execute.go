@@ -23,6 +23,8 @@ func (w *Worker) execute(ctx context.Context, a action) error {
 		return w.expose(ctx, a)
 	case doRoot:
 		return w.setRoot(ctx)
+	case doAskProperties:
+		return w.renewProperties(ctx)
 	case doProperties:
 		return w.copyProperties(ctx)
 	case doExamineTail:

@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/agent/naming"
+	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -24,6 +26,24 @@ func isState(v zfs.Version) bool {
 	return v.Kind == zfs.KindSnapshot && !strings.HasPrefix(v.Name, naming.RetiredPrefix) && !strings.HasPrefix(v.Name, naming.DivergentPrefix)
 }
 
+// statesOf returns the states among versions. The snapshots of other tools after a copy's head are none:
+// they have the head's files under a later time.
+func statesOf(versions zfs.History, head zfs.GUID, role tarnv1.Role) zfs.History {
+	states := slices.DeleteFunc(slices.Clone(versions), func(v zfs.Version) bool { return !isState(v) })
+	for role != tarnv1.Role_ROLE_ACTIVE && len(states) > 1 && states.Newest().GUID != head && naming.IsForeign(states.Newest().Name) {
+		states = states[:len(states)-1]
+	}
+	return states
+}
+
+// lastState is the head, as far as it is known to be no other tool's snapshot of a copy.
+func (s *state) lastState() zfs.GUID {
+	if s.mayBeTail() {
+		return s.tail.shared
+	}
+	return s.head().GUID
+}
+
 // History answers which states the replica has. It is safe beside Run.
 func (w *Worker) History(ctx context.Context, q *tarnv1.HistoryQuestion) (*tarnv1.HistoryAnswer, error) {
 	versions, err := w.cfg.Engine.Versions(ctx, w.l.dataset())
@@ -34,7 +54,9 @@ func (w *Worker) History(ctx context.Context, q *tarnv1.HistoryQuestion) (*tarnv
 	if err = cmp.Or(err, unread); err != nil {
 		return nil, fmt.Errorf("list snapshots: %w", err)
 	}
-	states := slices.DeleteFunc(slices.Clone(versions), func(v zfs.Version) bool { return !isState(v) })
+	w.mu.Lock()
+	states := statesOf(versions, w.view.lastState, w.assigned.GetRole())
+	w.mu.Unlock()
 	answer := &tarnv1.HistoryAnswer{Total: int32(len(states))}
 	if q.GetAt() != nil && len(states) > 0 {
 		i := len(states) - 1
@@ -65,14 +87,20 @@ func makerOf(name string) tarnv1.StateMaker {
 }
 
 // extent sums up the dataset's history.
-func (f *facts) extent() *tarnv1.HistoryExtent {
-	e := &tarnv1.HistoryExtent{Bytes: f.ds.SnapshotsUsed}
-	for _, v := range f.versions {
-		if !isState(v) {
-			continue
-		}
-		if e.States++; e.Since == nil {
-			e.Since = timestamppb.New(v.Creation)
+func (s *state) extent(now time.Time) *tarnv1.HistoryExtent {
+	states := statesOf(s.f.versions, s.lastState(), s.a.GetRole())
+	e := &tarnv1.HistoryExtent{Bytes: s.f.ds.SnapshotsUsed, States: int32(len(states))}
+	if len(states) == 0 {
+		return e
+	}
+	e.Since = timestamppb.New(states[0].Creation)
+	if now.Sub(states[0].Creation) <= time.Hour || s.a.GetKeep() == nil {
+		return e
+	}
+	kept := retention.Kept(s.a.GetKeep(), states, now, false)
+	for _, v := range states {
+		if kept[v.GUID] && !naming.IsForeign(v.Name) && now.Sub(v.Creation) > time.Hour {
+			e.KeptStates++
 		}
 	}
 	return e

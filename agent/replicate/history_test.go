@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -188,4 +189,22 @@ func TestOnlyTheActiveReplicaGivesUpHistory(t *testing.T) {
 		t.Errorf("the active replica has %v", a.snapshots(a.dataset()))
 	}
 	c.until("it is reported", func() bool { return a.report().GetEarlyPruning().GetCopied() > 0 })
+}
+
+// A tool takes a snapshot of a quiet copy. It is no state of the share, and retention does not hold it.
+func TestToolsSnapshotOfACopyIsNoState(t *testing.T) {
+	c, a, b := pairOn(t, encrypted)
+	keepOnCopy(a, b, everyState)
+	a.states(1)
+	c.until("in sync", func() bool { return inSync(a, b)() && b.report().GetHeadGuid() == a.head() })
+	c.must(b.worker.between(t.Context(), func(ctx context.Context) {
+		if err := errors.Join(b.fs.Snapshot(ctx, b.dataset()+"@hourly"), b.worker.prune(ctx)); err != nil {
+			t.Error(err)
+		}
+	}))
+	c.must(b.worker.between(t.Context(), func(context.Context) {})) // the job before it has ended
+	answer, err := b.worker.History(t.Context(), &tarnv1.HistoryQuestion{At: timestamppb.Now()})
+	if tool := zfs.History(b.snapshots(b.dataset())).Newest(); err != nil || answer.GetStates()[0].GetGuid() != a.head() || tool.Name != "hourly" || tool.UserRefs > 0 {
+		t.Errorf("the newest state is %v, %v; the newest snapshot %v", answer, err, tool)
+	}
 }

@@ -168,7 +168,7 @@ func (w *Worker) settle(ctx context.Context) error {
 // had anything to do.
 func (w *Worker) settleReceipts(ctx context.Context) (bool, error) {
 	switch {
-	case w.s.a.GetRole() == tarnv1.Role_ROLE_SECONDARY && w.s.unheld():
+	case w.s.a.GetRole() == tarnv1.Role_ROLE_SECONDARY && w.s.unheld() && !w.s.mayBeTail():
 		return true, w.holdLast(ctx)
 	case w.s.heldOlder:
 		return true, w.releaseReceipts(ctx)

@@ -122,9 +122,7 @@ func (w *Worker) followSource() {
 	if seen.Resynced[w.cfg.ReplicaID] >= w.resync.wanted {
 		w.resync.servedBy(seen.GUID)
 	}
-	if w.s.props.hear(seen.Properties) {
-		w.s.wantPull = true
-	}
+	w.s.props.hear(seen.Properties)
 	if seen.GUID != w.s.news {
 		w.s.news = seen.GUID
 		if f := w.failures[doPullStaging]; f != nil && quiet(f.err) {

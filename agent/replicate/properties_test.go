@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 	"tarn/zfs/memzfs"
 )
@@ -61,7 +62,10 @@ func propertiesTravel(t *testing.T, on maker) {
 	a.set(map[string]string{zfs.PropATime: "on"})
 	c.until("changes arrive without a write", b.has(map[string]string{zfs.PropATime: "on", "com.example:owner": "", "com.example:rack": "7"}))
 	b.set(map[string]string{zfs.PropATime: "off"})
-	c.until("a change on the copy is undone", b.has(map[string]string{zfs.PropATime: "on"}))
+	c.until("a change on the copy is undone", func() bool {
+		b.list() // as the agent does twice a minute
+		return b.has(map[string]string{zfs.PropATime: "on"})()
+	})
 }
 
 // withoutACLs is a host that cannot set acltype until it is mended.
@@ -100,4 +104,15 @@ func TestCopyWithOtherACLsIsNotExported(t *testing.T) {
 	b.kill()
 	b.start()
 	c.until("it is exported again", func() bool { return exported() && len(b.report().GetDifferingProperties()) == 0 })
+}
+
+func TestPropertiesArriveDuringAStream(t *testing.T) {
+	c, a, b := pair(t)
+	c.until("in sync", inSync(a, b))
+	b.change(func(as *tarnv1.Assignment) { as.Options = &tarnv1.ReplicationOptions{RateLimit: 1 << 10} })
+	before := b.heard("bytes")
+	a.write(noise(4 << 20))
+	c.until("a stream of an hour runs", func() bool { return b.heard("bytes") > before })
+	a.set(map[string]string{"exec": "off"})
+	c.until("the copy has the change", b.has(map[string]string{"exec": "off"}))
 }

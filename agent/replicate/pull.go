@@ -107,6 +107,7 @@ func (w *Worker) transfer(ctx context.Context, job pullJob) (r pullResult) {
 	}
 	// The promotion may end as soon as the final snapshot is here.
 	if naming.IsFinal(p.Step.ToName, job.req.Epoch) && r.properties == nil {
+		r.askedAgain = time.Now()
 		if r.properties, r.err = w.askProperties(ctx, job.req); r.err != nil {
 			p.Close()
 			return r

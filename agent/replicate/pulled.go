@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -15,8 +16,7 @@ func (w *Worker) pulled(r pullResult) {
 	w.pull, w.s.pulling, w.s.changedAt = nil, false, time.Now()
 	w.count(r)
 	if p := &w.s.props; r.properties != nil {
-		p.share, p.source = *r.properties, r.source
-		p.plan()
+		p.take(*r.properties, r.source, cmp.Or(r.askedAgain, r.begun))
 	} else if r.err != nil {
 		p.ask = true
 	}

@@ -21,7 +21,7 @@ func (w *Worker) report() {
 	r := w.observation()
 	w.mu.Lock()
 	w.view.report, w.view.head, w.view.flags = r, zfs.GUID(r.GetHeadGuid()), w.s.f.flags()
-	w.view.received = w.s.f.received
+	w.view.received, w.view.lastState = w.s.f.received, w.s.lastState()
 	w.mu.Unlock()
 	if proto.Equal(r, w.last) {
 		return
@@ -54,7 +54,7 @@ func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 	f, n := &w.s.f, w.s.head()
 	r.Writable = r.GetReady() && r.GetObservedRole() == tarnv1.Role_ROLE_ACTIVE && w.s.lease && f.ds.Mounted &&
 		!f.ds.ReadOnly && w.s.exported(false)
-	r.UsedBytes, r.HeadGuid, r.History = f.ds.Used, uint64(n.GUID), f.extent()
+	r.UsedBytes, r.HeadGuid, r.History = f.ds.Used, uint64(n.GUID), w.s.extent(time.Now())
 	if n.GUID != 0 && !n.Creation.IsZero() {
 		r.HeadCreatedAt = timestamppb.New(n.Creation)
 	}

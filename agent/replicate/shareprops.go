@@ -26,9 +26,12 @@ type shareProperties struct {
 	// share is the source's last answer, from the replica source. Its Values are nil while none is known.
 	share  stream.Properties
 	source string
-	// heard is the serial that the feed told last; ask says that the source has to be asked again.
-	heard uint64
-	ask   bool
+	// asked is when the request for that answer began.
+	asked time.Time
+	// heard is the serial that the feed told last, and outdated says that it is a new one. ask says that the
+	// next pull has to ask.
+	heard         uint64
+	outdated, ask bool
 	// own are the properties of the dataset with the GUID of, as of read; base those of the dataset above.
 	own, base zfs.Properties
 	of        zfs.GUID
@@ -41,11 +44,35 @@ func (p *shareProperties) plan() {
 	p.change = properties.Plan(p.share.Values, p.own, p.base, p.aliases)
 }
 
-// hear takes in the serial of the source's head, and reports whether the source has to be asked.
-func (p *shareProperties) hear(serial uint64) bool {
-	news := serial != 0 && serial != p.heard && serial != p.share.Serial
-	p.heard, p.ask = serial, p.ask || news
-	return news
+// hear takes in the serial of the source's head.
+func (p *shareProperties) hear(serial uint64) {
+	p.outdated = serial != 0 && serial != p.share.Serial && (p.outdated || serial != p.heard)
+	p.heard = serial
+}
+
+// take notes a source's answer, unless it has a later one.
+func (p *shareProperties) take(answer stream.Properties, source string, asked time.Time) {
+	if asked.After(p.asked) {
+		p.share, p.source, p.asked = answer, source, asked
+		p.outdated = p.outdated && answer.Serial != p.heard
+		p.plan()
+	}
+}
+
+// askPatience bounds the wait for a source that has just told a new serial.
+const askPatience = 10 * time.Second
+
+// renewProperties asks the source beside its streams, one of which may take hours.
+func (w *Worker) renewProperties(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	defer cancel()
+	asked := time.Now()
+	answer, err := w.askProperties(ctx, w.request(do(doPull)))
+	if err == nil {
+		w.s.props.take(*answer, w.s.a.GetSource().GetReplicaId(), asked)
+		w.s.props.outdated = false
+	}
+	return err
 }
 
 // propertiesRead reports whether the dataset's own properties are known.

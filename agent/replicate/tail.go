@@ -39,11 +39,13 @@ func (s *state) head() zfs.Version {
 	return newest
 }
 
-// unexamined reports a foreign newest snapshot of which it is not known whether it is a tail.
-func (s *state) unexamined() bool {
+// mayBeTail reports a foreign newest snapshot of which it is not known whether it is a tail.
+func (s *state) mayBeTail() bool {
 	n := s.f.versions.Newest()
-	return n.GUID != 0 && naming.IsForeign(n.Name) && n.GUID != s.tail.newest && n.GUID != s.tail.shared && !s.pulling
+	return n.GUID != 0 && naming.IsForeign(n.Name) && n.GUID != s.tail.newest && n.GUID != s.tail.shared
 }
+
+func (s *state) unexamined() bool { return s.mayBeTail() && !s.pulling }
 
 func (w *Worker) examineTail(ctx context.Context) error {
 	t, empty := &w.s.tail, map[zfs.GUID]bool{}
@@ -88,6 +90,9 @@ const busyTries = 6
 func (w *Worker) clearTail(ctx context.Context) error {
 	t, base := &w.s.tail, cmp.Or(w.s.f.base, w.s.tail.above)
 	for _, v := range slices.Backward(w.s.f.versions.After(base)) {
+		if v.UserRefs > 0 { // a released build took the tail for received; if this fails, the snapshot counts as held
+			_ = w.cfg.Engine.Release(ctx, naming.HoldLast+w.cfg.ReplicaID, v.FullName())
+		}
 		err := ignore(w.cfg.Engine.DestroySnapshots(ctx, v.Dataset, v.Name), zfs.ErrNotExist)
 		f := w.failures[doClearTail]
 		if errors.Is(err, zfs.ErrHeld) || errors.Is(err, zfs.ErrHasClones) || errors.Is(err, zfs.ErrBusy) && f != nil && f.count >= busyTries {

@@ -16,14 +16,15 @@ const knownHeads = 128
 
 // view is what other goroutines may see of a worker.
 type view struct {
-	report   *tarnv1.ReplicaReport // everything but lag and progress
-	head     zfs.GUID
-	clock    lagClock
-	behind   int
-	follow   *stream.Following
-	pull     *stream.Pull
-	received retention.Periods
-	flags    string // of the streams by which the dataset came to be
+	report    *tarnv1.ReplicaReport // everything but lag and progress
+	head      zfs.GUID
+	clock     lagClock
+	behind    int
+	follow    *stream.Following
+	pull      *stream.Pull
+	received  retention.Periods
+	lastState zfs.GUID
+	flags     string // of the streams by which the dataset came to be
 }
 
 // measure tells the clock what the source said last, which it gives, too.

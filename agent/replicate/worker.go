@@ -180,6 +180,7 @@ type pullResult struct {
 	staging  bool
 	// properties are the share's, if the replica source was asked for them.
 	properties *stream.Properties
+	askedAgain time.Time // when the request for them began, if that was after begun
 	source     string
 }
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"tarn/agent/naming"
 	"tarn/zfs"
 )
 
@@ -48,11 +49,12 @@ func withLastWrite(err error, header string) error {
 type searched struct {
 	head  zfs.GUID
 	found zfs.Version
+	held  zfs.GUID
 }
 
 // tellLastWrite adds the last write to the answer that histories have forked. It returns forked, or
 // why the search failed: the receiver must not decide without it.
-func (s *Server) tellLastWrite(ctx context.Context, answer http.Header, g Grant, forked error) error {
+func (s *Server) tellLastWrite(ctx context.Context, answer http.Header, g Grant, receiver string, forked error) error {
 	versions, err := s.cfg.Engine.Versions(ctx, g.Dataset)
 	if err != nil {
 		return fmt.Errorf("list versions: %w", err)
@@ -65,8 +67,17 @@ func (s *Server) tellLastWrite(ctx context.Context, answer http.Header, g Grant,
 	if err != nil {
 		return fmt.Errorf("look for the last write: %w", err)
 	}
+	held := before.held
+	if found.GUID != held && found.GUID != snaps.Newest().GUID {
+		held = found.GUID
+		// Without this snapshot its changes would count as a later one's, after a restart. The receiver's
+		// next step releases the hold.
+		if err := s.cfg.Engine.Hold(ctx, naming.HoldStep+receiver, found.FullName()); err != nil {
+			s.cfg.Logger.Warn("the snapshot with the last write is not held", "snapshot", found.FullName(), "err", err)
+		}
+	}
 	s.mu.Lock()
-	s.writes[g.Dataset] = searched{snaps.Newest().GUID, found}
+	s.writes[g.Dataset] = searched{snaps.Newest().GUID, found, held}
 	s.mu.Unlock()
 	last := LastWrite{GUID: found.GUID, Created: found.Creation}
 	if diverged, ok := errors.AsType[*DivergedError](forked); ok {

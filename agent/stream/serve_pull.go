@@ -36,7 +36,7 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 	}
 	p, src, err := s.prepare(r.Context(), g, req)
 	if errors.Is(err, zfs.ErrDiverged) || errors.Is(err, ErrNoCommon) {
-		err = s.tellLastWrite(r.Context(), w.Header(), g, err)
+		err = s.tellLastWrite(r.Context(), w.Header(), g, req.Replica, err)
 	}
 	if err != nil {
 		s.fail(w, err)

@@ -109,7 +109,7 @@ func planKeeping(asked *tarnv1.Snapshot, find finder) error {
 }
 
 // planRevert takes a share back to a state that its active replica has.
-func planRevert(req *tarnv1.RevertShareRequest, find finder) (*raftv1.RevertShare, error) {
+func planRevert(req *tarnv1.RevertShareRequest, find, whole finder) (*raftv1.RevertShare, error) {
 	h, state, err := find.state()
 	if err != nil {
 		return nil, err
@@ -125,5 +125,36 @@ func planRevert(req *tarnv1.RevertShareRequest, find finder) (*raftv1.RevertShar
 		return nil, gate.Refused("at", "only a copy still has the state of %s; promote it first: `tarn replica promote %s`. Or %s",
 			stamp(state.GetTakenAt()), state.GetReplicaIds()[0], reading(h.share, state))
 	}
-	return &raftv1.RevertShare{Id: req.GetId(), Guid: state.GetGuid(), TakenAt: state.GetTakenAt(), ExpectedEpoch: fencing.GetEpoch()}, nil
+	if len(state.GetReplicaIds()) < len(h.replicas) {
+		err = sparesCopies(whole, state)
+	}
+	return &raftv1.RevertShare{Id: req.GetId(), Guid: state.GetGuid(), TakenAt: state.GetTakenAt(), ExpectedEpoch: fencing.GetEpoch()}, err
+}
+
+// sparesCopies refuses a revert that would take older states out of a copy's history. A copy that lacks the
+// target goes on from the newest state that the active replica has too, and puts aside all after that.
+func sparesCopies(whole finder, target *tarnv1.HistoryState) error {
+	h, err := whole()
+	if err != nil {
+		return err
+	}
+	earlier := slices.DeleteFunc(h.states(), func(s *tarnv1.HistoryState) bool {
+		return s.GetGuid() != target.GetGuid() && byTakenAt(s, target) >= 0
+	})
+	for _, r := range h.replicas[1:] {
+		var alone []*tarnv1.HistoryState
+		for _, s := range earlier {
+			switch has := slices.Contains(s.GetReplicaIds(), r.GetId()); {
+			case has && s.GetReplicaIds()[0] == h.replicas[0].GetId():
+				alone = nil
+			case has && s.GetMaker() == tarnv1.StateMaker_STATE_MAKER_TARN:
+				alone = append(alone, s)
+			}
+		}
+		if len(alone) > 0 {
+			return gate.Refused("at", "replica %s lacks the state of %s, and would have to put %d older states aside that only it has. Promote it and go back to its state of %s, or %s",
+				r.GetId(), stamp(target.GetTakenAt()), len(alone), stamp(alone[len(alone)-1].GetTakenAt()), reading(h.share, target))
+		}
+	}
+	return nil
 }

@@ -268,12 +268,12 @@ func (s *shares) RestoreShare(ctx context.Context, req *tarnv1.GetRequest) (*tar
 
 // RevertShare implements tarnv1connect.ShareServiceHandler.
 func (s *shares) RevertShare(ctx context.Context, req *tarnv1.RevertShareRequest) (*tarnv1.Share, error) {
-	who, past := gate.From(ctx), s.finder(ctx, req.GetId(), req.GetAt())
+	who, past, whole := gate.From(ctx), s.finder(ctx, req.GetId(), req.GetAt()), s.finder(ctx, req.GetId(), nil)
 	share, err := record[*tarnv1.Share](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		verb := &raftv1.RevertShare{Id: req.GetId(), SnapshotId: req.GetSnapshotId()}
 		_, err := who.Share(v, req.GetId())
 		if err == nil && req.GetAt() != nil {
-			verb, err = planRevert(req, past)
+			verb, err = planRevert(req, past, whole)
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_RevertShare{RevertShare: verb}}, err
 	}))

@@ -111,10 +111,10 @@ func (r *round) drainPlan(shareID string) []schedule.DrainStep {
 	for i := range steps {
 		if steps[i].Action == schedule.DrainDelete {
 			rep, _ := r.view.Replica(steps[i].ReplicaID)
-			if since, sole := r.soleHistory(rep); sole {
+			if why := r.losesHistory(share, rep); why != "" {
 				steps[i] = schedule.DrainStep{Leaving: steps[i].Leaving, Reason: fmt.Sprintf(
-					"share %s (%s) waits: only replica %s has its history back to %s; `tarn replica delete %[3]s` gives that up, `tarn replica unmanage %[3]s` keeps it as a dataset",
-					share.GetName(), shareID, rep.GetId(), stamp(since))}
+					"share %s (%s) waits: replica %s %s; `tarn replica delete %[3]s` gives them up, `tarn replica unmanage %[3]s` keeps them in a dataset",
+					share.GetName(), shareID, rep.GetId(), why)}
 			}
 		}
 		if steps[i].Action == schedule.DrainPromote && share.GetResizeStatus() == tarnv1.Status_STATUS_REVERTING {

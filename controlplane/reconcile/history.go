@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"tarn/controlplane/observe"
 	"tarn/controlplane/schedule"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -53,24 +54,27 @@ func RollbackAdvice(replicaID string) string {
 		" --force --reason 'mistaken rollback'`. To keep the rollback, write to the share, and promote when the copy is in sync"
 }
 
-// soleHistory returns the start of the history that a replica's own policy keeps, if no other replica
-// reaches as far back. A new copy is sent only the history of the active replica.
-func (r *round) soleHistory(rep *tarnv1.Replica) (since time.Time, sole bool) {
-	start := func(rep *tarnv1.Replica) (time.Time, bool) {
-		seen := r.obs.Replica(rep)
-		if seen == nil || seen.Report.GetHistory().GetSince() == nil {
-			return time.Time{}, false
-		}
-		return seen.Report.GetHistory().GetSince().AsTime(), true
+// losesHistory says why a replica that was replaced may have states that its successor lacks; "" if it has
+// none. A successor has the same policy, but is sent only the history of the active replica.
+func (r *round) losesHistory(share *tarnv1.Share, rep *tarnv1.Replica) string {
+	if schedule.Keep(share, rep) == nil {
+		return ""
 	}
-	since, known := start(rep)
-	if !known || rep.GetKeep() == "" || strings.EqualFold(rep.GetKeep(), schedule.KeepNone) {
-		return since, false
-	}
-	for _, other := range r.view.ReplicasOfShare(rep.GetShareId()) {
-		if theirs, known := start(other); known && other.GetId() != rep.GetId() && !deleting(other) && !theirs.After(since) {
-			return since, false
+	var successor *observe.ReplicaSeen
+	for _, other := range r.view.ReplicasOfShare(share.GetId()) {
+		if other.GetMetadata()[schedule.ReplacesKey] == rep.GetId() && !deleting(other) {
+			successor = r.obs.Replica(other)
 		}
 	}
-	return since, true
+	seen := r.obs.Replica(rep)
+	_, silent := r.quiet(rep.GetHostId())
+	switch {
+	case seen != nil && successor != nil && seen.Report.GetHistory() != nil && successor.Report.GetHistory() != nil:
+		if more := seen.Report.GetHistory().GetKeptStates() - successor.Report.GetHistory().GetKeptStates(); more > 0 {
+			return fmt.Sprintf("has %d more states of the share's history than its successor", more)
+		}
+	case rep.GetKeep() != "", seen == nil && !silent, successor == nil:
+		return "may have states of the share's history that its successor lacks: their hosts have not said"
+	}
+	return "" // of the share's policy, on a host that is lost or too old to say
 }

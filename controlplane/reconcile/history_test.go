@@ -83,19 +83,25 @@ func TestEarlyPruningIsToldOnce(t *testing.T) {
 func TestDrainKeepsTheOnlyLongHistory(t *testing.T) {
 	w := copiedWorld(t)
 	for name, h := range w.hosts {
-		since := w.now
-		if name == "b" {
-			since = since.AddDate(-1, 0, 0)
-		}
-		h.adds = &tarnv1.ReplicaReport{History: &tarnv1.HistoryExtent{Since: timestamppb.New(since)}}
+		h.adds = &tarnv1.ReplicaReport{History: &tarnv1.HistoryExtent{KeptStates: map[string]int32{"a": 30, "b": 42, "c": 2}[name]}}
 	}
 	w.must(&raftv1.Command{Verb: &raftv1.Command_SetReplicaKeep{SetReplicaKeep: &raftv1.SetReplicaKeep{Id: w.replicaOn("s", "b").GetId(), Keep: "1825d:30d"}}})
 	w.must(&raftv1.Command{Verb: &raftv1.Command_SetHostAdminState{SetHostAdminState: &raftv1.SetHostAdminState{
 		Id: "b", AdminState: tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING,
 	}}})
 	w.run(5 * time.Minute)
+	w.lead() // the new leader has heard nothing yet
+	w.hosts["b"].cut = true
+	w.run(5 * time.Second)
+	w.hosts["b"].cut = false
+	w.run(time.Minute)
 	blockers := DrainBlockers(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), "b")
-	if w.replicaOn("s", "c").GetKeep() != "1825d:30d" || w.replicaOn("s", "b") == nil || len(blockers) != 1 || !strings.Contains(blockers[0], "has its history back to") {
+	if w.replicaOn("s", "c").GetKeep() != "1825d:30d" || w.replicaOn("s", "b") == nil || len(blockers) != 1 || !strings.Contains(blockers[0], "has 40 more states") {
 		t.Errorf("its successor is %v; the drain waits for %q", w.replicaOn("s", "c"), blockers)
+	}
+	w.hosts["c"].adds = w.hosts["b"].adds
+	w.run(time.Minute)
+	if left := w.replicaOn("s", "b"); left != nil {
+		t.Errorf("its successor has as many states, and it is still %v", left)
 	}
 }

@@ -4,13 +4,11 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/google/uuid"
 
 	"tarn/controlplane/client"
-	"tarn/controlplane/schedule"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -89,7 +87,11 @@ func (c *hostReplace) moveAll(ctx context.Context, a *app, old, by *tarnv1.Host,
 
 func (c *hostReplace) move(ctx context.Context, a *app, old, next *tarnv1.Replica, lost bool) error {
 	flags := waitFlags{Timeout: c.Timeout}
-	if _, err := a.awaitInSync(ctx, flags, next.GetId()); err != nil {
+	next, err := a.awaitInSync(ctx, flags, next.GetId())
+	if err == nil {
+		old, err = a.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: old.GetId()})
+	}
+	if err != nil {
 		return err
 	}
 	if old.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE {
@@ -101,20 +103,23 @@ func (c *hostReplace) move(ctx context.Context, a *app, old, next *tarnv1.Replic
 			return err
 		}
 	}
-	if why := olderSnapshots(old); why != "" && !lost {
+	if why := olderSnapshots(old, next); why != "" && !lost {
 		return fail(exitRefused, "replica %s %s, and may have older snapshots that no other replica has", old.GetId(), why).
 			next("`tarn replica unmanage %s --wait` keeps them, `tarn replica delete %[1]s --wait` destroys them; then repeat the command", old.GetId())
 	}
-	_, err := a.api.Replicas.DeleteReplica(ctx, &tarnv1.DeleteReplicaRequest{Id: old.GetId(), Force: lost})
+	_, err = a.api.Replicas.DeleteReplica(ctx, &tarnv1.DeleteReplicaRequest{Id: old.GetId(), Force: lost})
 	return err
 }
 
-// olderSnapshots says why a replica may have snapshots that its successor was not sent; "" if it has none.
-func olderSnapshots(r *tarnv1.Replica) string {
+func olderSnapshots(r, successor *tarnv1.Replica) string {
+	has, gets := r.GetObserved().GetHistory(), successor.GetObserved().GetHistory()
 	switch {
 	case r.GetManagedFrom() != "":
 		return "was the dataset " + r.GetManagedFrom()
-	case r.GetKeep() != "" && !strings.EqualFold(r.GetKeep(), schedule.KeepNone) && r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_ACTIVE:
+	case r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE:
+	case has != nil && gets != nil && has.GetKeptStates() > gets.GetKeptStates():
+		return "has a longer history than its successor"
+	case (has == nil || gets == nil) && r.GetKeep() != "":
 		return "keeps " + r.GetKeep()
 	}
 	return ""

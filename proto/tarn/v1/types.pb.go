@@ -2160,7 +2160,9 @@ type HistoryExtent struct {
 	Since  *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"`
 	States int32                  `protobuf:"varint,2,opt,name=states,proto3" json:"states,omitempty"`
 	// Space that only snapshots use.
-	Bytes         int64 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Bytes int64 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// How many of tarn's snapshots that are older than an hour the replica's policy keeps.
+	KeptStates    int32 `protobuf:"varint,4,opt,name=kept_states,json=keptStates,proto3" json:"kept_states,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2212,6 +2214,13 @@ func (x *HistoryExtent) GetStates() int32 {
 func (x *HistoryExtent) GetBytes() int64 {
 	if x != nil {
 		return x.Bytes
+	}
+	return 0
+}
+
+func (x *HistoryExtent) GetKeptStates() int32 {
+	if x != nil {
+		return x.KeptStates
 	}
 	return 0
 }
@@ -7988,11 +7997,13 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x11availability_zone\x18\x02 \x01(\tR\x10availabilityZone\x12\x12\n" +
 	"\x04host\x18\x03 \x01(\tR\x04host\x12\x12\n" +
 	"\x04keep\x18\x04 \x01(\tR\x04keep\x12.\n" +
-	"\x06extent\x18\x05 \x01(\v2\x16.tarn.v1.HistoryExtentR\x06extent\"o\n" +
+	"\x06extent\x18\x05 \x01(\v2\x16.tarn.v1.HistoryExtentR\x06extent\"\x90\x01\n" +
 	"\rHistoryExtent\x120\n" +
 	"\x05since\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12\x16\n" +
 	"\x06states\x18\x02 \x01(\x05R\x06states\x12\x14\n" +
-	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\"\xa4\x02\n" +
+	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12\x1f\n" +
+	"\vkept_states\x18\x04 \x01(\x05R\n" +
+	"keptStates\"\xa4\x02\n" +
 	"\fHistoryState\x12\x12\n" +
 	"\x04guid\x18\x01 \x01(\x06R\x04guid\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x125\n" +
