@@ -60,8 +60,12 @@ func (w *Worker) History(ctx context.Context, q *tarnv1.HistoryQuestion) (*tarnv
 	answer := &tarnv1.HistoryAnswer{Total: int32(len(states))}
 	if q.GetAt() != nil && len(states) > 0 {
 		i := len(states) - 1
-		for i > 0 && states[i].Creation.After(q.GetAt().AsTime()) {
-			i--
+		// Another tool's empty snapshot may be of a copy that lagged. The one before it has the true time.
+		for ; i > 0; i-- {
+			n, counted := written[states[i].GUID]
+			if empty := counted && n == 0 && naming.IsForeign(states[i].Name); !empty && !states[i].Creation.After(q.GetAt().AsTime()) {
+				break
+			}
 		}
 		states = states[i : i+1]
 		w.pruner.Spare(states[0].GUID)

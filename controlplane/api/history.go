@@ -105,7 +105,9 @@ func (h *history) states() []*tarnv1.HistoryState {
 		}
 	}
 	slices.SortStableFunc(all, byTakenAt)
-	return all
+	return slices.DeleteFunc(all, func(s *tarnv1.HistoryState) bool { // another tool's snapshots of a copy repeat a state
+		return s.GetMaker() == tarnv1.StateMaker_STATE_MAKER_OTHER_TOOL && s.GetChangedBytes() == 0 && s.GetReplicaIds()[0] != h.share.GetFencing().GetOwnerReplicaId()
+	})
 }
 
 func byTakenAt(a, b *tarnv1.HistoryState) int {
