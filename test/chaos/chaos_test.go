@@ -182,7 +182,7 @@ func (r *run) schedule(n int) {
 		return
 	}
 	whole := time.Since(healed)
-	r.check(n)
+	r.check(n, func() error { return r.checkHistory(n) })
 	r.t.Logf("schedule %d: faults for %.1fs, whole %.1fs later, checked in %.1fs", n, broke.Seconds(), whole.Seconds(), (time.Since(healed) - whole).Seconds())
 	r.count("schedules", 1)
 }

@@ -66,7 +66,7 @@ func (r *run) shareIsWell(id string) error {
 }
 
 // check holds what happened against what may happen. Clients rest meanwhile.
-func (r *run) check(n int) {
+func (r *run) check(n int, more ...func() error) {
 	if err := r.checkAddresses(); err != nil {
 		r.report(err)
 	}
@@ -76,7 +76,9 @@ func (r *run) check(n int) {
 	for _, s := range r.shares {
 		errs = append(errs, r.checkShare(s))
 	}
-	errs = append(errs, r.checkHistory(n))
+	for _, check := range more {
+		errs = append(errs, check())
+	}
 	errs = append(errs, r.seen.failures()...)
 	r.countMu.Lock()
 	errs = append(errs, r.broken...)

@@ -24,8 +24,12 @@ const (
 	cloneType   = "plain"
 )
 
-// checkHistory picks one state of one share, and looks at its files on each replica that lists it.
+// checkHistory picks one state of one share, and looks at its files on each replica that lists it. That
+// takes as long as a schedule, so it follows every other one.
 func (r *run) checkHistory(n int) error {
+	if n%2 == 1 {
+		return nil
+	}
 	share, chance := r.shares[n%len(r.shares)], rand.New(rand.NewPCG(suite.seed, uint64(n)))
 	var h *tarnv1.ShareHistory
 	err := eventually(r.t.Context(), patience, func(ctx context.Context) (err error) {
