@@ -73,10 +73,9 @@ func TestTakesAllDueInOneCall(t *testing.T) {
 		if calls["snapshot"] != 1 || len(taken) != 1 {
 			t.Errorf("snapshot calls: %v", taken)
 		}
-		// One listing of datasets, one of the snapshots of the one that seems unchanged;
-		// what was taken is read back by name.
-		if calls["list"] != 2 || calls["get"] != 1 {
-			t.Errorf("%v for 10 datasets, want 2 lists and 1 get", calls)
+		// One listing of datasets, which names their newest snapshots; the new ones are read back by name.
+		if calls["list"] != 1 || calls["get"] != 1 {
+			t.Errorf("%v for 10 datasets, want 1 list and 1 get", calls)
 		}
 		tr, _ := c.Tracking(names[9])
 		if _, list, _ := fs.Peek(names[9]); len(list) != 1 || tr.Dirty != 0 || time.Since(tr.AsOf) > time.Second {

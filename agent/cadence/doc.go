@@ -6,7 +6,7 @@
 // followers read.
 //
 // A round lists the datasets, and then snapshots only where they decide something: where
-// nothing seems written, where another tool has taken one, where a user's snapshot is wanted, and
+// the newest one may have changed, where a user's snapshot is wanted, and
 // after five minutes. A snapshot that is taken by others in between is then younger than the claim
 // "equal as of", never older. A new snapshot is looked up by name, so that a round costs the same
 // however long snapshots are kept. Every listing goes into the replica's catalog.

@@ -124,22 +124,33 @@ func byName(list []zfs.Dataset) map[string]*zfs.Dataset {
 	return there
 }
 
-// unsure picks those whose snapshots have to be listed before anything is decided:
-// where nothing was written the head is what counts, and a user's snapshot may be there.
-// A dataset that was written to gets a new head, unless another tool has taken a snapshot that
-// copies have to hear of.
+// unsure picks those whose snapshots have to be listed before anything is decided: where a user's
+// snapshot may be there, and where the newest snapshot may be another one than the last time.
 func (c *Cadence) unsure(due []*entry, there map[string]*zfs.Dataset, now time.Time) []*entry {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	versions := 0
+	for _, e := range due {
+		versions += len(e.Catalog.Versions())
+	}
 	return slices.DeleteFunc(slices.Clone(due), func(e *entry) bool {
 		d := there[e.Dataset]
 		_, wanted := e.missing()
-		if d == nil || wanted || now.Sub(e.listedAt) >= relist {
+		switch {
+		case d == nil || wanted || now.Sub(e.listedAt) >= relist:
 			return false
+		case !e.changed.IsZero() && e.changed.Equal(d.SnapshotsChanged):
+			return true
+		case d.Newest == "": // zfs-fuse does not name it
+			return d.Written > 0 && e.snapshotted() && versions > fewVersions && !slices.ContainsFunc(e.Catalog.Versions(), naming.ToolRuns)
 		}
-		return d.Written > 0 && e.snapshotted() && d.Newest == e.seen.Head.Name || !e.changed.IsZero() && e.changed.Equal(d.SnapshotsChanged)
+		unchanged := d.SnapshotsChanged.IsZero() && naming.IsReplication(d.Newest)
+		return d.Newest == e.seen.Head.Name && (d.Written > 0 && e.snapshotted() || unchanged)
 	})
 }
+
+// fewVersions is how many snapshots may be listed in every round only to find those of another tool.
+const fewVersions = 100
 
 // tellable is how much older than a look the change of a snapshot has to be, so that a
 // later one has another time: those are whole seconds.

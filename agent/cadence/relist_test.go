@@ -48,7 +48,7 @@ func TestListsOnlyWhereThatDecides(t *testing.T) {
 		tick("first", true, 1)
 		tick("written to", true, 0)
 		tick("written to again", true, 0)
-		tick("unchanged: its head decides", false, 1)
+		tick("unchanged, and its head is the same", false, 0)
 		tracked.Wanted = []string{naming.UserPrefix + "1"}
 		tick("a user's snapshot", true, 1)
 		tick("which is there", true, 0)

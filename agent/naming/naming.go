@@ -78,6 +78,11 @@ func IsForeign(name string) bool {
 	return !strings.HasPrefix(name, replicationPrefix) && !strings.HasPrefix(name, "tarn-")
 }
 
+// ToolRuns reports a snapshot that another tool took in the last two days: more may follow.
+func ToolRuns(v zfs.Version) bool {
+	return v.Kind == zfs.KindSnapshot && IsForeign(v.Name) && time.Since(v.Creation) < 48*time.Hour
+}
+
 // IsFinal reports that a snapshot is the last one of an epoch's owner.
 func IsFinal(name string, epoch uint64) bool {
 	rest, ok := strings.CutPrefix(name, FinalPrefix+strconv.FormatUint(epoch, 10))

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"tarn/agent/catalog"
 	"tarn/agent/retention"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -25,8 +27,8 @@ func (w *Worker) maintain(ctx context.Context) bool {
 	if !w.retains() || w.backingOff(doPrune) {
 		return false
 	}
-	pile := len(f.versions)-w.pruned.count >= pruneAfter || w.s.heldOlder
-	if !pile && now.Sub(w.pruned.at) < maintainEvery {
+	pile := len(f.versions)-w.pruned.count >= pruneAfter*w.leisure() || w.s.heldOlder
+	if !pile && now.Sub(w.pruned.at) < w.maintainPause() {
 		return false
 	}
 	if err := w.keepUp(ctx, pile); err != nil {
@@ -35,10 +37,20 @@ func (w *Worker) maintain(ctx context.Context) bool {
 		return true
 	}
 	delete(w.failures, doPrune)
-	w.pruned = pruned{at: now, count: len(w.s.f.versions)}
+	w.pruned = pruned{at: now, count: len(w.s.f.versions), keep: w.s.a.GetKeep()}
 	w.measureHistory(ctx)
 	return true
 }
+
+// leisure is retention.Leisure, until the policy changes.
+func (w *Worker) leisure() int {
+	if !proto.Equal(w.s.a.GetKeep(), w.pruned.keep) {
+		return 1
+	}
+	return retention.Leisure(w.s.a, w.pruned.count)
+}
+
+func (w *Worker) maintainPause() time.Duration { return time.Duration(w.leisure()) * maintainEvery }
 
 // retains reports whether the replica is in a state in which snapshots may be removed.
 func (w *Worker) retains() bool {
@@ -52,7 +64,7 @@ func (w *Worker) measureHistory(ctx context.Context) {
 	if w.cfg.Survey == nil {
 		return
 	}
-	seen, _ := w.cfg.Survey.Since(ctx, time.Now().Add(-maintainEvery)) // retention has reported its failure
+	seen, _ := w.cfg.Survey.Since(ctx, time.Now().Add(-w.maintainPause())) // retention has reported its failure
 	if d, listed := seen.Datasets[w.l.dataset()]; listed {
 		w.s.f.ds.SnapshotsUsed = d.SnapshotsUsed
 	}
@@ -64,7 +76,7 @@ func (w *Worker) keepUp(ctx context.Context, pile bool) error {
 	if w.cfg.Survey == nil || pile {
 		return w.prune(ctx)
 	}
-	seen, err := w.cfg.Survey.Since(ctx, time.Now().Add(-maintainEvery/2))
+	seen, err := w.cfg.Survey.Since(ctx, time.Now().Add(-w.maintainPause()/2))
 	if err != nil {
 		return err
 	}

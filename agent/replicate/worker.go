@@ -188,6 +188,7 @@ type pullResult struct {
 type pruned struct {
 	at    time.Time
 	count int // of versions
+	keep  *tarnv1.KeepPolicy
 }
 
 // NewWorker returns a worker that does nothing before Run and Assign. The error is

@@ -238,7 +238,7 @@ func (p *Pruner) assigned(a *tarnv1.Assignment, versions zfs.History, clones map
 	}
 	in := input{
 		versions: versions, self: p.cfg.Replica, protected: p.protect(Protected(a)), fixed: fixed(a), users: users(a),
-		following: a.GetRole() == tarnv1.Role_ROLE_SECONDARY, recent: p.cfg.Recent,
+		following: a.GetRole() == tarnv1.Role_ROLE_SECONDARY, recent: p.cfg.Recent * Leisure(a, len(versions)),
 		policy: rules, now: p.now(versions.Newest().Creation), clones: clones,
 	}
 	in.awaited = awaited(a.GetPeers(), versions, in.now)
@@ -246,6 +246,15 @@ func (p *Pruner) assigned(a *tarnv1.Assignment, versions zfs.History, clones map
 		in.peers = append(in.peers, peer.GetReplicaId())
 	}
 	return in
+}
+
+// Leisure says how many times as long retention may wait between two runs, since each run lists a long
+// history several times. As many times as many recent snapshots stay.
+func Leisure(a *tarnv1.Assignment, versions int) int {
+	if a.GetKeep() == nil {
+		return 1
+	}
+	return min(1+versions/64, 4)
 }
 
 // now is the time to which the ages of snapshots are counted.

@@ -58,7 +58,7 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 // snapshots, of which the last list may lack one.
 func (s *Server) prepare(ctx context.Context, g Grant, req pullBody) (plan, zfs.Stream, error) {
 	if s.cfg.Listed != nil && req.Token == "" && req.Want == 0 {
-		if versions := s.cfg.Listed(req.Source); len(versions) > 0 && !slices.ContainsFunc(versions, lately) {
+		if versions := s.cfg.Listed(req.Source); len(versions) > 0 && !slices.ContainsFunc(versions, naming.ToolRuns) {
 			p, src, err := s.begin(ctx, g, versions, req)
 			if err == nil && src != nil {
 				return p, src, nil
@@ -76,11 +76,6 @@ func (s *Server) prepare(ctx context.Context, g Grant, req pullBody) (plan, zfs.
 			return p, src, err
 		}
 	}
-}
-
-// lately reports a snapshot that another tool took in the last two days.
-func lately(v zfs.Version) bool {
-	return v.Kind == zfs.KindSnapshot && naming.IsForeign(v.Name) && time.Since(v.Creation) < 48*time.Hour
 }
 
 // begin chooses the step and starts the sender. From then on the storage itself
