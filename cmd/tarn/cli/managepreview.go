@@ -21,7 +21,7 @@ var previewView = view[*tarnv1.ManagePreview]{
 		{"Mounted now", func(p *tarnv1.ManagePreview) string { return boolText(p.GetFinding().GetMounted()) }},
 		{"Path", func(p *tarnv1.ManagePreview) string { return p.GetFinding().GetMountpoint() }},
 		{"Switched off", func(p *tarnv1.ManagePreview) string { return strings.Join(p.GetFinding().GetSwitchedOff(), ", ") }},
-		{"Off until unmanaged", func(p *tarnv1.ManagePreview) string {
+		{"Off for now", func(p *tarnv1.ManagePreview) string {
 			return strings.Join(p.GetFinding().GetSuspendedProperties(), ", ")
 		}},
 		{"Goes on", goesOnText},
