@@ -26,7 +26,7 @@ func (l *hostLease) end(replicaID string) (time.Duration, bool) {
 // leasedExports tells the exporter how long the addresses of one replica may last, and who waits for them.
 type leasedExports struct {
 	replicate.Exporter
-	slots              endpointSlots
+	slots              slots
 	lease              *hostLease
 	clients            *connections
 	shareID, replicaID string
@@ -44,27 +44,6 @@ func (e leasedExports) Apply(ctx context.Context, mountpoint string, want *tarnv
 		want.LeaseEnd, want.FormerClients = int64(end), e.clients.of(e.shareID)
 	}
 	return e.Exporter.Apply(ctx, mountpoint, want, readOnly)
-}
-
-// endpointSlots limits how many endpoints are made at once. Hundreds would keep the others from being renewed.
-type endpointSlots chan struct{}
-
-const (
-	endpointsAtOnce = 8
-	// slotTime keeps a file system that hangs from holding up the others.
-	slotTime = 5 * time.Second
-)
-
-// take waits for a slot or the end of ctx, and returns what frees the slot.
-func (t endpointSlots) take(ctx context.Context) (end func()) {
-	select {
-	case t <- struct{}{}:
-	case <-ctx.Done():
-		return func() {}
-	}
-	held, end := context.WithTimeout(ctx, slotTime)
-	context.AfterFunc(held, func() { <-t })
-	return end
 }
 
 // renewAddresses passes the ends of leases on, and has workers repair their endpoints, until ctx ends.

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"runtime"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -60,7 +59,7 @@ func New(cfg Config) (*Agent, error) {
 
 // build opens what the host has on its disk, and the way to the control plane.
 func (a *Agent) build(cfg Config) error {
-	a.registry = metrics.NewRegistry(metrics.Build{Version: cfg.Version, Revision: cfg.Revision, GoVersion: runtime.Version()})
+	a.registry = metrics.NewRegistry(metrics.Build{Version: cfg.Version, Revision: cfg.Revision})
 	counters := metrics.NewAgent(a.registry)
 	material, err := loadIdentity(cfg)
 	if err != nil {

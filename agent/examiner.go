@@ -98,6 +98,9 @@ func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 	if err := e.obstacle(pool, q.GetDataset(), found); found.GetObstacle() == "" && err != nil {
 		found.Obstacle = err.Error()
 	}
+	if found.GetMounted() && found.GetMountpoint() != "" {
+		found.OpenBy, _ = users{e.cfg, zfs.NewUsers()}.of(ctx, found.GetMountpoint(), false) // the takeover itself finds out for certain
+	}
 	found.Dataset = q.GetDataset()
 	return found, nil
 }

@@ -24,19 +24,21 @@ type workerFactory struct {
 	nfs      *nfsServer
 	reports  *reports
 	counters *metrics.Agent
-	slots    endpointSlots
+	// New endpoints and deletions take turns.
+	slots, deletions slots
 }
 
 // newWorkerFactory takes what workers need from the other parts.
 func newWorkerFactory(cfg Config, storage *hostStorage, exports Exporter, l *hostLease, p *hostPools, s *streams, nfs *nfsServer, r *reports, counters *metrics.Agent) (f *workerFactory, err error) {
 	f = &workerFactory{storage: storage, pools: p, surveys: map[string]*retention.Survey{}, lease: l, nfs: nfs, reports: r, counters: counters}
-	f.slots = make(endpointSlots, endpointsAtOnce)
+	f.slots, f.deletions = make(slots, endpointsAtOnce), make(slots, deletionsAtOnce)
 	for _, pool := range cfg.Pools {
 		f.surveys[pool.Name] = retention.NewSurvey(storage, cfg.root(pool.Name))
 	}
 	f.common = replicate.Config{
 		Base: cfg.Base, Engine: storage, Source: s.peers.client, Feed: s.feed, Board: p.board,
-		Damage: p.damages.Of, Exports: exports, Publish: f.publish, Pause: f.pause, Settle: s.server.Settle, Users: users{cfg, zfs.NewUsers()}.of, Hooks: f.hooks(), Logger: cfg.Logger,
+		PaceDeletion: f.deletions.take,
+		Damage:       p.damages.Of, Exports: exports, Publish: f.publish, Pause: f.pause, Settle: s.server.Settle, Users: users{cfg, zfs.NewUsers()}.of, Hooks: f.hooks(), Logger: cfg.Logger,
 	}
 	if cfg.Storage != StorageDir { // which cannot encrypt
 		f.common.Keys, err = keys.Open(cfg.Encryption.KeyDir)

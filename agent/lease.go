@@ -7,7 +7,6 @@ import (
 	"path"
 	"path/filepath"
 	"slices"
-	"strings"
 	"time"
 
 	"connectrpc.com/connect"
@@ -82,8 +81,8 @@ func (l *hostLease) heed(ctx context.Context, err error) {
 	if _, follower := client.Detail[*tarnv1.NotLeader](err); follower || !connect.IsWireError(err) {
 		return
 	}
-	code := connect.CodeOf(err)
-	if code == connect.CodeFailedPrecondition || code == connect.CodeNotFound || code == connect.CodeUnauthenticated && strings.Contains(err.Error(), "revoked") {
+	_, revoked := client.Detail[*tarnv1.IdentityRevoked](err)
+	if code := connect.CodeOf(err); code == connect.CodeFailedPrecondition || code == connect.CodeNotFound || revoked {
 		l.EndStanding(ctx)
 		l.saved.changed.send()
 	}

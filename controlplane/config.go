@@ -41,6 +41,8 @@ type Config struct {
 	// SoftDeletedShareRetentionTime is how long shares are kept that were deleted softly. Default
 	// 168 h.
 	SoftDeletedShareRetentionTime time.Duration `toml:"soft_deleted_share_retention_time"`
+	// ReplicaStateUpdateInterval is how long a replica_state stays that was set by hand. Default 300 s.
+	ReplicaStateUpdateInterval time.Duration `toml:"replica_state_update_interval"`
 
 	Gossip config.Gossip `toml:"gossip"`
 	Admin  config.Admin  `toml:"admin"`
@@ -141,6 +143,7 @@ func (c Config) Defaults() Config {
 	c.Hosts.TTL = cmp.Or(c.Hosts.TTL, 10*time.Second)
 	c.Hosts.ReportInterval = cmp.Or(c.Hosts.ReportInterval, 5*time.Second)
 	c.SoftDeletedShareRetentionTime = cmp.Or(c.SoftDeletedShareRetentionTime, 7*24*time.Hour)
+	c.ReplicaStateUpdateInterval = cmp.Or(c.ReplicaStateUpdateInterval, 5*time.Minute)
 	c.Log = c.Log.Defaults()
 	return c
 }

@@ -2,8 +2,9 @@ package controlplane
 
 import (
 	"sort"
-	"tarn/internal/config"
 	"time"
+
+	"tarn/internal/config"
 )
 
 // LoadConfig reads a controlplane.toml, applies Defaults and validates. Every
@@ -32,6 +33,7 @@ func (c Config) Validate() []error {
 	v.Check(c.Hosts.ReportInterval > 0 && c.Hosts.ReportInterval < c.Hosts.TTL,
 		"hosts.report_interval is %s, it must be below hosts.ttl = %s", c.Hosts.ReportInterval, c.Hosts.TTL)
 	v.AtLeast("soft_deleted_share_retention_time", c.SoftDeletedShareRetentionTime, time.Second)
+	v.AtLeast("replica_state_update_interval", c.ReplicaStateUpdateInterval, time.Second)
 	c.Log.Validate(v)
 	sort.SliceStable(v.All, func(i, j int) bool { return v.All[i].Error() < v.All[j].Error() })
 	return v.All

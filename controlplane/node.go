@@ -48,6 +48,7 @@ type Node struct {
 	gate      *versionGate
 	loop      *reconcile.Loop
 	handler   http.Handler
+	services  api.Config
 	registry  *prometheus.Registry
 	counters  *metrics.ControlPlane
 	gossip    *control.Node
@@ -208,7 +209,7 @@ func (n *Node) openAPI() error {
 			return err
 		}
 	}
-	n.handler, err = api.New(api.Config{
+	n.services = api.Config{
 		NodeID:        n.id,
 		ClusterID:     n.material.Identity().Cluster,
 		Version:       n.cfg.Version,
@@ -224,6 +225,7 @@ func (n *Node) openAPI() error {
 		LeaseDuration: n.cfg.Lease.Duration,
 		LeaseGrace:    n.cfg.Lease.Wait - n.cfg.Lease.longest(),
 		KeepDeleted:   n.cfg.SoftDeletedShareRetentionTime,
+		HoldReset:     n.cfg.ReplicaStateUpdateInterval,
 		Behind:        n.gate.Behind,
 		OtherRules:    n.policies.others,
 		Policy:        n.policy(),
@@ -239,7 +241,8 @@ func (n *Node) openAPI() error {
 		Person:        n.material.Person,
 		Keystone:      cloud,
 		KeystoneCache: n.cfg.Keystone.Cache,
-	})
+	}
+	n.handler, err = api.New(n.services)
 	return err
 }
 

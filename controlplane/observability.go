@@ -5,11 +5,13 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 	"time"
 
 	"tarn/controlplane/api"
 	"tarn/controlplane/assignment"
 	"tarn/controlplane/identity"
+	"tarn/controlplane/problem"
 	"tarn/controlplane/reconcile"
 	"tarn/metrics"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -123,7 +125,20 @@ func (n *Node) fleet() metrics.Fleet {
 		n.sampleShare(&f, v, s, now)
 	}
 	n.sampleService(&f, v, now)
+	f.Problems = sampleProblems(api.CountProblems(n.services))
 	return f
+}
+
+// sampleProblems has every kind, so that a count of 0 can be told from a leader that is not scraped.
+func sampleProblems(counts []*tarnv1.ProblemCount) (all []metrics.ProblemSample) {
+	for _, k := range problem.Kinds() {
+		sample := metrics.ProblemSample{Kind: k.Name(), Critical: k.Severity == tarnv1.Severity_SEVERITY_CRITICAL, Alert: k.Alert}
+		if i := slices.IndexFunc(counts, func(c *tarnv1.ProblemCount) bool { return c.GetKind() == k.Kind }); i >= 0 {
+			sample.Count = int(counts[i].GetCount())
+		}
+		all = append(all, sample)
+	}
+	return all
 }
 
 // sampleService adds whether shares are served, and those that ought to fail over by

@@ -13,8 +13,16 @@ type Fleet struct {
 	Replicas []ReplicaSample
 	Hosts    []HostSample
 	Pools    []PoolSample
+	Problems []ProblemSample
 	// Refused are the agents whose registration is refused; NaN on nodes that do not lead.
 	Refused float64
+}
+
+// ProblemSample counts the problems of one kind. Alert is the rule that fires for them.
+type ProblemSample struct {
+	Kind, Alert string
+	Critical    bool
+	Count       int
 }
 
 // ShareSample is one share. Share is its id; the other names are labels of tarn_share_info.
@@ -97,6 +105,9 @@ func RegisterFleet(reg prometheus.Registerer, source FleetSource) {
 	register(reg, func(to scrape) {
 		fleet := source()
 		to.gauge("tarn_hosts_refused", "Agents whose registration the leader refuses.", fleet.Refused)
+		for _, p := range fleet.Problems {
+			p.tell(to)
+		}
 		for _, s := range fleet.Shares {
 			s.tell(to.with("share", s.Share))
 		}
@@ -110,6 +121,15 @@ func RegisterFleet(reg prometheus.Registerer, source FleetSource) {
 			p.tell(to.with("host", p.Host, "pool", p.Pool))
 		}
 	})
+}
+
+func (p ProblemSample) tell(of scrape) {
+	severity := "warning"
+	if p.Critical {
+		severity = "critical"
+	}
+	of.gauge("tarn_problems", "Problems that tarn status lists, by kind; alert is the rule that fires for them.", float64(p.Count),
+		"kind", p.Kind, "severity", severity, "alert", p.Alert)
 }
 
 func (s ShareSample) tell(of scrape) {
@@ -138,7 +158,7 @@ func (s ShareSample) tell(of scrape) {
 }
 
 func (r ReplicaSample) tell(of scrape) {
-	of.gauge("tarn_replica_info", "Always 1; ref is what to call the replica by on the command line.", 1, "ref", r.ShareName+"/"+r.Zone, "host", r.Host)
+	of.gauge("tarn_replica_info", "Always 1; ref is the share's name and the replica's zone.", 1, "ref", r.ShareName+"/"+r.Zone, "host", r.Host)
 	for _, state := range ReplicaStates() {
 		of.gauge("tarn_replica_state", "1 for the state that the replica is in, 0 for the others.", boolValue(state == r.State), "state", state)
 	}

@@ -19,7 +19,7 @@ import (
 // filled returns a registry as a whole cluster would fill it: every name has a sample.
 func filled(t *testing.T) *prometheus.Registry {
 	t.Helper()
-	reg := NewRegistry(Build{Version: "v0", Revision: "abc", GoVersion: "go"})
+	reg := NewRegistry(Build{Version: "v0", Revision: "abc"})
 	fillControlPlane(reg)
 	RegisterFleet(reg, func() Fleet { return sampleFleet() })
 	RegisterRaft(reg, func() Raft { return Raft{Leader: true, LeaderKnown: true, Term: 3, SinceContact: time.Second} })
@@ -81,6 +81,7 @@ func fillAgent(a *Agent) {
 
 func sampleFleet() Fleet {
 	return Fleet{
+		Problems: []ProblemSample{{Kind: "no_copy", Alert: "TarnProblem", Count: 1}},
 		Shares: []ShareSample{
 			{Share: "s", Name: "home", Project: "p", PrimaryHost: "h1", Policy: "readable", Epoch: 4, Writers: []string{"h1"}, LossBound: math.NaN(), Served: 1},
 			{Share: "lost", Name: "b", Project: "p", PrimaryHost: "h2", Policy: "dr", Epoch: 1, LossBound: 12, Losses: 1, FailoverBlocked: true, Unknown: 1},

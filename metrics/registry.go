@@ -2,6 +2,7 @@ package metrics
 
 import (
 	"net/http"
+	"runtime"
 	"slices"
 	"time"
 
@@ -12,9 +13,8 @@ import (
 
 // Build says which program this is: the labels of tarn_build_info.
 type Build struct {
-	Version   string
-	Revision  string
-	GoVersion string
+	Version  string
+	Revision string
 }
 
 // NewRegistry returns a registry with the Go runtime, the process and build.
@@ -25,7 +25,7 @@ func NewRegistry(build Build) *prometheus.Registry {
 		Name: "tarn_build_info",
 		Help: "Always 1; the labels say which build this is.",
 	}, []string{"version", "revision", "goversion"})
-	info.WithLabelValues(build.Version, build.Revision, build.GoVersion).Set(1)
+	info.WithLabelValues(build.Version, build.Revision, runtime.Version()).Set(1)
 	reg.MustRegister(
 		info,
 		collectors.NewGoCollector(),

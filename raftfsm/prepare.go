@@ -137,5 +137,5 @@ func shownReplica(s *tarnv1.Share, r *tarnv1.Replica) tarnv1.Status {
 	if p := preparing(s); p != nil && p.GetTargetReplicaId() == r.GetId() && r.GetStatus() == tarnv1.Status_STATUS_AVAILABLE {
 		return tarnv1.Status_STATUS_REPLICATION_CHANGE
 	}
-	return r.GetStatus()
+	return ShownStatus(r)
 }

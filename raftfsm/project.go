@@ -59,7 +59,7 @@ func (s *state) ShareStatus(share *tarnv1.Share) tarnv1.Status {
 }
 
 func shownStatus(share *tarnv1.Share, r *tarnv1.Replica) tarnv1.Status {
-	st := r.GetStatus()
+	st := ShownStatus(r)
 	if st == tarnv1.Status_STATUS_AVAILABLE && share.GetResizeStatus() != tarnv1.Status_STATUS_UNSPECIFIED {
 		return share.GetResizeStatus()
 	}
@@ -127,7 +127,8 @@ func projectExports(r *tarnv1.Replica) []*tarnv1.ExportLocation {
 	var out []*tarnv1.ExportLocation
 	for _, e := range r.GetExportLocations() {
 		e = proto.CloneOf(e)
-		e.ReplicaState, e.AvailabilityZone = r.GetReplicaState(), r.GetAvailabilityZone()
+		e.ReplicaState, e.AvailabilityZone = ShownState(r), r.GetAvailabilityZone()
+		e.Preferred = e.GetPreferred() && r.GetReplicaState() <= tarnv1.ReplicaState_REPLICA_STATE_ACTIVE // a copy takes no writes
 		out = append(out, e)
 	}
 	return out
@@ -139,6 +140,10 @@ func (s *state) SnapshotStatus(snap *tarnv1.Snapshot) tarnv1.Status {
 	if snap.GetDeleting() {
 		return s.deletingStatus(snap)
 	}
+	return cmp.Or(snap.GetManualStatus(), s.measuredStatus(snap))
+}
+
+func (s *state) measuredStatus(snap *tarnv1.Snapshot) tarnv1.Status {
 	var best, primary tarnv1.Status
 	share, _ := s.Share(snap.GetShareId())
 	for i := range s.InstancesOfSnapshot(snap.GetId()) {

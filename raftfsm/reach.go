@@ -89,6 +89,17 @@ func (s *state) ReplicaUnreachable(share *tarnv1.Share, r *tarnv1.Replica) strin
 	return ""
 }
 
+// EndsAddress reports that the service address of a share would not follow it to a replica, or with a
+// nil replica to a new one in a zone, because that is in another subnet of the share's network.
+func (s *state) EndsAddress(share *tarnv1.Share, r *tarnv1.Replica, zone string) bool {
+	n, ok := s.ShareNetwork(share.GetShareNetworkId())
+	owner, _ := s.Replica(share.GetFencing().GetOwnerReplicaId())
+	if !ok || subnetOf(owner) != addressPoolOf(share) {
+		return false
+	}
+	return cmp.Or(subnetOf(r), s.subnetFor(share, n, zone).GetId()) != addressPoolOf(share)
+}
+
 func lacksForwarding(h *tarnv1.Host, p *tarnv1.AddressPool) string {
 	key := "net.ipv4.ip_forward"
 	if strings.Contains(p.GetPrefix(), ":") {

@@ -1,6 +1,8 @@
 package raftfsm
 
 import (
+	"cmp"
+
 	"google.golang.org/protobuf/proto"
 
 	raftv1 "tarn/proto/tarn/raft/v1"
@@ -90,6 +92,10 @@ func (tx *txn) movedReplica(s *tarnv1.Share, old *tarnv1.Replica, t *raftv1.Repl
 	if t.GetSetExportLocations() {
 		next.ExportLocations = tx.mergeExports(old, t.GetExportLocations())
 	}
+	if t.GetEndManualState() {
+		changeReset(next, endManualState)
+	}
+	next.BehindSince = cmp.Or(next.GetBehindSince(), t.GetBehindSince())
 	applyFacts(next, t)
 	return next
 }
@@ -160,7 +166,7 @@ func (tx *txn) mayBeInSync(r *tarnv1.Replica) bool {
 		return false
 	}
 	for snap := range tx.s.SnapshotsOfShare(r.GetShareId()) {
-		if tx.s.SnapshotStatus(snap) != tarnv1.Status_STATUS_AVAILABLE {
+		if snap.GetDeleting() || tx.s.measuredStatus(snap) != tarnv1.Status_STATUS_AVAILABLE {
 			continue
 		}
 		i, ok := tx.s.InstanceOn(snap.GetId(), r.GetId())

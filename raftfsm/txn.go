@@ -1,6 +1,8 @@
 package raftfsm
 
 import (
+	"cmp"
+
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -81,8 +83,16 @@ func (tx *txn) removeShare(s *tarnv1.Share) {
 }
 
 // putReplica stores a replica of an existing share.
+// behindSince is Replica.behind_since of a replica that is about to be stored.
+func (tx *txn) behindSince(r *tarnv1.Replica) *timestamppb.Timestamp {
+	if tx.s.minVersion < Version8 || r.GetLaunchedAt() == nil || r.GetReplicaState() < tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC {
+		return nil
+	}
+	return cmp.Or(r.GetBehindSince(), tx.now)
+}
+
 func (tx *txn) putReplica(next *tarnv1.Replica) {
-	next.Revision = tx.s.index
+	next.Revision, next.BehindSince = tx.s.index, tx.behindSince(next)
 	tx.storeReplica(next)
 }
 

@@ -34,7 +34,7 @@ func (tx *txn) registerHost(c *raftv1.RegisterHost) (*tarnv1.Host, *Error) {
 	}
 	next.AdminState, next.DisabledReason = old.GetAdminState(), old.GetDisabledReason()
 	next.CreatedAt, next.UpdatedAt, next.Revision = old.GetCreatedAt(), old.GetUpdatedAt(), old.GetRevision()
-	next.Purges = old.GetPurges()
+	next.Purges, next.DrainEndsAddresses = old.GetPurges(), old.GetDrainEndsAddresses()
 	tx.keepUsedPools(old, next)
 	return tx.saveHost(old, next), nil
 }
@@ -154,7 +154,7 @@ func (tx *txn) setHostAdminState(c *raftv1.SetHostAdminState) (*tarnv1.Host, *Er
 		return nil, refuse(InvalidArgument, "admin_state", "must be one of enabled, disabled, draining")
 	}
 	next := proto.CloneOf(old)
-	next.AdminState, next.DisabledReason = c.GetAdminState(), c.GetReason()
+	next.AdminState, next.DisabledReason, next.DrainEndsAddresses = c.GetAdminState(), c.GetReason(), c.GetEndAddresses()
 	return tx.saveHost(old, next), nil
 }
 

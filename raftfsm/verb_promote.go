@@ -81,7 +81,7 @@ func clearProgress(f *tarnv1.Fencing) {
 
 func (tx *txn) setStatus(r *tarnv1.Replica, st tarnv1.Status) *tarnv1.Replica {
 	next := proto.CloneOf(r)
-	next.Status = st
+	next.Status, next.ManualReset = st, nil
 	return tx.saveReplica(r, next)
 }
 
@@ -197,13 +197,13 @@ func (tx *txn) checkPromotable(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.Pro
 }
 
 func checkTarget(r *tarnv1.Replica, allow bool) *Error {
-	st := r.GetStatus()
+	st := ShownStatus(r)
 	if st != tarnv1.Status_STATUS_AVAILABLE && (!allow || st != tarnv1.Status_STATUS_ERROR) {
 		return refuse(FailedPrecondition, "status", "replica %s is %s; promote it when it is available", r.GetId(), statusWord(st))
 	}
-	if r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC && !allow {
+	if ShownState(r) != tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC && !allow {
 		return refuse(FailedPrecondition, "replica_state",
-			"replica %s is %s; wait until it is in_sync, or let an operator promote it", r.GetId(), stateWord(r.GetReplicaState()))
+			"replica %s is %s; wait until it is in_sync, or let an operator promote it", r.GetId(), stateWord(ShownState(r)))
 	}
 	return nil
 }

@@ -104,7 +104,7 @@ func exceeded(key string, limit, used, asked int64) *Error {
 
 func (tx *txn) putQuota(c *raftv1.PutQuota) (*tarnv1.QuotaLimits, *Error) {
 	next := c.GetLimits()
-	if err := tx.checkLimits(next); err != nil {
+	if err := tx.checkLimits(next, c.GetForce()); err != nil {
 		return nil, err
 	}
 	if old, ok := tx.s.QuotaLimits(next.GetProjectId(), next.GetUserId(), next.GetShareTypeId()); ok {
@@ -120,7 +120,7 @@ func (tx *txn) putQuota(c *raftv1.PutQuota) (*tarnv1.QuotaLimits, *Error) {
 	return next, nil
 }
 
-func (tx *txn) checkLimits(q *tarnv1.QuotaLimits) *Error {
+func (tx *txn) checkLimits(q *tarnv1.QuotaLimits, force bool) *Error {
 	narrow := q.GetUserId() != "" || q.GetShareTypeId() != ""
 	switch {
 	case len(q.GetLimits()) == 0:
@@ -144,7 +144,7 @@ func (tx *txn) checkLimits(q *tarnv1.QuotaLimits) *Error {
 		if v < -1 {
 			return refuse(InvalidArgument, "limits["+k+"]", "is %d, must be -1 (unlimited) or more", v)
 		}
-		if narrow && tighter(v, project[k]) != v {
+		if narrow && !force && tighter(v, project[k]) != v {
 			return refuse(InvalidArgument, "limits["+k+"]", "is %d, above the project's %d", v, project[k])
 		}
 	}

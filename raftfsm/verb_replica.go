@@ -90,9 +90,9 @@ func (tx *txn) checkReplicable(s *tarnv1.Share) *Error {
 			"the type of the share has no replication_type; its share cannot be replicated"))
 	}
 	owner, ok := tx.owner(s)
-	if !ok || owner.GetStatus() != tarnv1.Status_STATUS_AVAILABLE {
+	if !ok || ShownStatus(owner) != tarnv1.Status_STATUS_AVAILABLE {
 		return refuse(FailedPrecondition, "share_id", "the share's active replica is %s; add replicas when it is available",
-			statusWord(owner.GetStatus()))
+			statusWord(ShownStatus(owner)))
 	}
 	return nil
 }
@@ -243,7 +243,7 @@ func (tx *txn) condemn(r *tarnv1.Replica, force bool) *tarnv1.Replica {
 		return r
 	}
 	next := tx.changeReplica(r)
-	next.Status = tarnv1.Status_STATUS_DELETING
+	next.Status, next.ManualReset = tarnv1.Status_STATUS_DELETING, nil
 	tx.putReplica(next)
 	return next
 }
@@ -292,7 +292,7 @@ func (tx *txn) resyncReplica(c *raftv1.ResyncReplica) (*tarnv1.Replica, *Error) 
 		return nil, refuse(FailedPrecondition, "id", "the replica is %s", statusWord(r.GetStatus()))
 	}
 	next := tx.changeReplica(r)
-	next.ResyncGeneration++
+	next.ResyncGeneration, next.ManualReset = next.GetResyncGeneration()+1, nil
 	target := fencing(s) && s.GetFencing().GetTargetReplicaId() == r.GetId()
 	if r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC && !target && tx.s.minVersion > baseVersion {
 		// The leader's next round would say so, and whoever waits for the resync could look before.
@@ -300,53 +300,4 @@ func (tx *txn) resyncReplica(c *raftv1.ResyncReplica) (*tarnv1.Replica, *Error) 
 	}
 	tx.putReplica(next)
 	return next, nil
-}
-
-func (tx *txn) resetReplicaStatus(c *raftv1.ResetReplicaStatus) (*tarnv1.Replica, *Error) {
-	r, ok := tx.s.Replica(c.GetId())
-	if !ok {
-		return nil, missing("id", "replica", c.GetId())
-	}
-	s, _ := tx.s.Share(r.GetShareId())
-	if err := tx.checkResetStatus(s, r, c.GetStatus()); err != nil {
-		return nil, err
-	}
-	next := proto.CloneOf(r)
-	next.Status = c.GetStatus()
-	return tx.saveReplica(r, next), nil
-}
-
-func (tx *txn) resetReplicaState(c *raftv1.ResetReplicaState) (*tarnv1.Replica, *Error) {
-	r, ok := tx.s.Replica(c.GetId())
-	if !ok {
-		return nil, missing("id", "replica", c.GetId())
-	}
-	switch c.GetReplicaState() {
-	case tarnv1.ReplicaState_REPLICA_STATE_ACTIVE:
-		return nil, refuse(FailedPrecondition, "replica_state", "cannot be reset to active; promote the replica instead")
-	case tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC, tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC, tarnv1.ReplicaState_REPLICA_STATE_ERROR:
-	default:
-		return nil, refuse(InvalidArgument, "replica_state", "must be one of in_sync, out_of_sync, error")
-	}
-	s, _ := tx.s.Share(r.GetShareId())
-	if err := checkSecondary(s, r); err != nil {
-		return nil, err
-	}
-	next := proto.CloneOf(r)
-	next.ReplicaState = c.GetReplicaState()
-	if next.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC && !tx.mayBeInSync(next) {
-		return nil, refuse(FailedPrecondition, "replica_state",
-			"cannot be in_sync before the replica is available and holds every available snapshot; resync it instead")
-	}
-	return tx.saveReplica(r, next), nil
-}
-
-func checkSecondary(s *tarnv1.Share, r *tarnv1.Replica) *Error {
-	if s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED {
-		return refuse(FailedPrecondition, "id", "the share is not replicated; it has no replica_state")
-	}
-	if r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE || s.GetFencing().GetOwnerReplicaId() == r.GetId() {
-		return refuse(FailedPrecondition, "replica_state", "the state of the active replica cannot be reset; promote another replica first")
-	}
-	return nil
 }

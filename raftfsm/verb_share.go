@@ -171,14 +171,15 @@ func (s *state) domainOf(r *tarnv1.Replica) string {
 func (tx *txn) storeNewShare(s *tarnv1.Share, r *tarnv1.Replica, h *tarnv1.Host) {
 	s.CreatedAt, s.UpdatedAt = tx.now, nil
 	s.PendingSizeGib, s.AccessRevision, s.RootRevision = 0, 0, tx.firstRoot(s, r)
-	s.ResizeStatus, s.FormerAddresses = tarnv1.Status_STATUS_AVAILABLE, nil
+	s.ResizeStatus, s.FormerAddresses, s.HomeZone = tarnv1.Status_STATUS_AVAILABLE, nil, ""
 	clearShareOutput(s)
 	s.Fencing = &tarnv1.Fencing{
 		Epoch: 1, Phase: tarnv1.FencingPhase_FENCING_PHASE_ACTIVE, OwnerReplicaId: r.GetId(),
 		Lineage: []*tarnv1.LineageEntry{{Epoch: 1, OwnerReplicaId: r.GetId(), At: tx.now}},
 	}
-	tx.putShare(s)
 	first := tx.newReplica(r, s, h)
+	s.HomeZone = homeZone(s, first)
+	tx.putShare(s)
 	if s.GetReplicationType() != tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED {
 		first.ReplicaState = tarnv1.ReplicaState_REPLICA_STATE_ACTIVE
 	}
@@ -256,7 +257,8 @@ func (tx *txn) saveShare(old, next *tarnv1.Share) *tarnv1.Share {
 	return next
 }
 
-// deleteShare marks the last replica; the record goes when its host has confirmed.
+// deleteShare marks the last replica, or all that tarn:replicas asks for. The record goes when the
+// active replica's host has confirmed.
 func (tx *txn) deleteShare(c *raftv1.DeleteShare) (*tarnv1.Share, *Error) {
 	s, ok := tx.s.Share(c.GetId())
 	if !ok {
@@ -269,7 +271,12 @@ func (tx *txn) deleteShare(c *raftv1.DeleteShare) (*tarnv1.Share, *Error) {
 		return nil, err
 	}
 	for _, r := range tx.s.ReplicasOfShare(s.GetId()) {
-		tx.condemn(r, c.GetForce())
+		if r.GetId() != s.GetFencing().GetOwnerReplicaId() {
+			tx.condemn(r, c.GetForce())
+		}
+	}
+	if owner, ok := tx.owner(s); ok {
+		tx.condemn(owner, c.GetForce())
 	}
 	return s, nil
 }
@@ -278,7 +285,7 @@ func (tx *txn) checkShareDeletable(s *tarnv1.Share, force bool) *Error {
 	if err := checkUnlocked(tx.s.LocksOfShare(s.GetId())); err != nil {
 		return err
 	}
-	if n := tx.s.countReplicas(s.GetId()); n > 1 {
+	if n := tx.s.countReplicas(s.GetId()); n > 1 && !tx.s.goTogether(s) {
 		return refuse(FailedPrecondition, "id", "share has %d replicas; delete all but the active one first", n)
 	}
 	if snap, has := first(tx.s.SnapshotsOfShare(s.GetId())); has {

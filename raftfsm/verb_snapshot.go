@@ -205,31 +205,3 @@ func (tx *txn) sweepSnapshot(id string) {
 		tx.dropSnapshot(snap)
 	}
 }
-
-// resetSnapshotStatus corrects the instance on the active replica by hand.
-func (tx *txn) resetSnapshotStatus(c *raftv1.ResetSnapshotStatus) (*tarnv1.Snapshot, *Error) {
-	snap, ok := tx.s.Snapshot(c.GetId())
-	if !ok {
-		return nil, missing("id", "snapshot", c.GetId())
-	}
-	to := c.GetStatus()
-	s, _ := tx.s.Share(snap.GetShareId())
-	i, found := tx.s.InstanceOn(snap.GetId(), s.GetFencing().GetOwnerReplicaId())
-	switch {
-	case !resettable(to):
-		return nil, refuse(InvalidArgument, "status", "cannot be reset to %s", statusWord(to))
-	case snap.GetDeleting():
-		return nil, refuse(FailedPrecondition, "id", "the snapshot is being deleted; force the deletion instead")
-	case !found:
-		return nil, refuse(FailedPrecondition, "id", "the snapshot has no instance on the active replica")
-	case to == tarnv1.Status_STATUS_AVAILABLE && snap.GetGuid() == 0:
-		return nil, refuse(FailedPrecondition, "status", "the snapshot was never taken; delete it and take another")
-	}
-	next := proto.CloneOf(i)
-	next.Status, next.UpdatedAt = to, tx.now
-	tx.putInstance(next)
-	changed := proto.CloneOf(snap)
-	changed.UpdatedAt = tx.now
-	tx.putSnapshot(changed)
-	return changed, nil
-}

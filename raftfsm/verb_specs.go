@@ -81,6 +81,8 @@ func (tx *txn) promised(c *raftv1.SetShareSpecs) (old, next *tarnv1.Share, err *
 	if err := tx.readdress(old, next); err != nil {
 		return nil, nil, err
 	}
+	owner, _ := tx.owner(old)
+	next.HomeZone = homeZone(next, owner)
 	n := int64(tx.s.countReplicas(old.GetId()))
 	return old, next, tx.checkQuota(next, replicaUse(next, n).minus(replicaUse(old, n)))
 }

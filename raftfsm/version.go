@@ -28,7 +28,8 @@ const (
 	// It has address pools and share networks. It bounds what one thing of a member's can hold.
 	Version7 = 7
 	// Version8 has retention policies of single replicas, and shares, snapshots and reverts that
-	// start from a state of a share's history.
+	// start from a state of a share's history. It has resets that stay, tarn:replicas, quotas that
+	// are forced, and the time since which a copy is behind.
 	Version8 = 8
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version8
@@ -37,7 +38,8 @@ const (
 // VersionOf returns the version of the cluster that the command needs. A verb that
 // nobody has thought about needs the newest.
 func VersionOf(cmd *raftv1.Command) uint32 {
-	if usesHistory(cmd) {
+	if usesHistory(cmd) || usesWantedReplicas(cmd) || cmd.GetPutQuota().GetForce() || cmd.GetSetHostAdminState().GetEndAddresses() ||
+		cmd.GetResetReplicaState().GetHold() != nil {
 		return Version8
 	}
 	switch v := cmd.GetVerb().(type) {
@@ -45,6 +47,9 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 		return v.SetCommandVersion.GetVersion()
 	case *raftv1.Command_Transitions:
 		t := v.Transitions
+		if slices.ContainsFunc(t.GetReplicas(), func(r *raftv1.ReplicaTransition) bool { return r.GetBehindSince() != nil || r.GetEndManualState() }) {
+			return Version8
+		}
 		seven := slices.ContainsFunc(t.GetShares(), func(s *raftv1.ShareTransition) bool {
 			return s.GetRootRevision() != 0 || s.GetRevertedEpoch() != 0 || s.GetIsolation() != nil || s.GetForeignEpoch() != 0
 		})
@@ -83,6 +88,12 @@ func usesHistory(cmd *raftv1.Command) bool {
 	replica := cmd.GetCreateReplica().GetReplica()
 	return cmd.GetCreateShare().GetShare().GetOrigin() != nil || replica.GetKeep() != "" || replica.GetNoHistory() ||
 		cmd.GetCreateSnapshot().GetSnapshot().GetFromHistory() || cmd.GetRevertShare().GetGuid() != 0
+}
+
+// usesWantedReplicas reports whether a command brings tarn:replicas, which older nodes refuse to read.
+func usesWantedReplicas(cmd *raftv1.Command) bool {
+	return WantedReplicas(cmd.GetCreateShare().GetShare()) > 0 || WantedReplicas(cmd.GetSetShareSpecs().GetPromise()) > 0 ||
+		cmd.GetPutShareType().GetShareType().GetExtraSpecs()[replicasSpec] != ""
 }
 
 // versionWith is what a verb of the first version needs with what came later.

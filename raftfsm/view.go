@@ -107,7 +107,7 @@ func (v *View) ProjectReplica(r *tarnv1.Replica) *tarnv1.Replica {
 	out := proto.CloneOf(r)
 	out.ExportLocations, out.Observed = projectExports(r), nil
 	if s, ok := v.Share(r.GetShareId()); ok {
-		out.Status = shownReplica(s, r)
+		out.Status, out.ReplicaState = shownReplica(s, r), ShownState(r)
 	}
 	return out
 }

@@ -14,21 +14,22 @@ import (
 // covers the packages below it unless they have their own.
 var arrows = map[string][]string{
 	// controlplane/backup, controlplane/audit: saved states and audit files are read without a cluster.
-	"cmd/tarn": {"cmd/tarn", "controlplane", "controlplane/audit", "controlplane/backup", "controlplane/client", "controlplane/identity", "controlplane/schedule",
+	"cmd/tarn": {"cmd/tarn", "controlplane", "controlplane/audit", "controlplane/backup", "controlplane/client", "controlplane/identity", "controlplane/problem", "controlplane/schedule",
 		"agent", "agent/lease", "zfs/dirzfs", "metrics", "docs", "proto/tarn/v1"},
 	"docs":              {},
 	"controlplane/pair": {"controlplane/consensus", "proto/tarn/v1"},
-	"controlplane": {"controlplane/api", "controlplane/pair", "controlplane/keystone", "controlplane/gate", "controlplane/audit", "controlplane/backup", "controlplane/policy", "controlplane/client", "controlplane/consensus", "controlplane/identity", "controlplane/observe",
+	"controlplane": {"controlplane/api", "controlplane/problem", "controlplane/pair", "controlplane/keystone", "controlplane/gate", "controlplane/audit", "controlplane/backup", "controlplane/policy", "controlplane/client", "controlplane/consensus", "controlplane/identity", "controlplane/observe",
 		"controlplane/reconcile", "controlplane/assignment", "controlplane/schedule", "controlplane/stonith",
 		"raftfsm", "controlplane/gossip", "controlplane/gossip/control", "metrics", "proto/tarn/v1", "proto/tarn/raft/v1"},
 	"controlplane/gate": {"controlplane/audit", "controlplane/keystone", "controlplane/client", "controlplane/consensus", "controlplane/identity", "controlplane/policy", "controlplane/schedule",
 		"raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
-	"controlplane/api": {"controlplane/gate", "controlplane/audit", "controlplane/backup", "controlplane/consensus", "controlplane/identity", "controlplane/observe", "controlplane/assignment",
+	"controlplane/api": {"controlplane/gate", "controlplane/problem", "controlplane/audit", "controlplane/backup", "controlplane/consensus", "controlplane/identity", "controlplane/observe", "controlplane/assignment",
 		"controlplane/reconcile", "controlplane/schedule", "controlplane/client", "controlplane/policy", "controlplane/identityv3", "controlplane/manila", "raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
 	"controlplane/identityv3": {"controlplane/policy", "proto/tarn/v1"}, // a client of the services: it has no way to the state
 	"controlplane/manila":     {"controlplane/client", "proto/tarn/v1"}, // a client of the services: it has no way to the state
 	"controlplane/keystone":   {},                                       // it asks another service, and knows nothing of this one
 	"controlplane/policy":     {},
+	"controlplane/problem":    {"proto/tarn/v1"},
 	"controlplane/audit":      {"raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
 	"controlplane/assignment": {"raftfsm", "proto/tarn/v1", "controlplane/schedule"},
 	"controlplane/backup":     {"raftfsm"},

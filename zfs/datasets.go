@@ -135,6 +135,9 @@ func (h *Host) describe(ctx context.Context, root string, below bool) ([]Dataset
 	if err != nil {
 		return nil, unreadable("get", root, err)
 	}
+	if !h.isFuse() {
+		discountBinds(list)
+	}
 	return list, nil
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sort"
 	"strings"
 )
@@ -24,66 +23,51 @@ func (h *Host) allowHold(ctx context.Context, op, tag string, snapshots []string
 	return nil
 }
 
-// Hold puts one tag on all of snapshots, in one process. A snapshot that has the tag
-// already keeps it.
+// Hold puts one tag on snapshots, in one process. A snapshot that has the tag already keeps it. After an
+// error any of the others may have got the tag.
 func (h *Host) Hold(ctx context.Context, tag string, snapshots ...string) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "hold", &err)()
-	if err := h.allowHold(ctx, "hold", tag, snapshots); err != nil {
-		return err
-	}
-	rest := snapshots
-	for len(rest) > 0 {
-		_, err := h.run(ctx, "hold", rest[0], append([]string{"hold", tag}, rest...)...)
-		if !errors.Is(err, ErrExists) {
-			return err
-		}
-		// All or none were held: without those that have the tag the others go through.
-		var e *Error
-		errors.As(err, &e)
-		without := slices.DeleteFunc(slices.Clone(rest), func(s string) bool { return saysOf(e.Text, s, "tag already exists") })
-		if len(without) == len(rest) {
-			return err
-		}
-		rest = without
-	}
-	return nil
+	return h.tagEach(ctx, "hold", tag, snapshots, "tag already exists")
 }
 
-// saysOf tells whether a line of text says so of a quoted name.
-func saysOf(text, name, what string) bool {
-	for line := range strings.Lines(text) {
-		if strings.Contains(line, "'"+name+"'") && strings.Contains(line, what) {
-			return true
-		}
-	}
-	return false
-}
-
-// Release takes a tag off all of snapshots that have it, in one process.
+// Release takes a tag off the snapshots that have it, in one process. After an error any of them may
+// have lost the tag.
 func (h *Host) Release(ctx context.Context, tag string, snapshots ...string) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "release", &err)()
-	if err := h.allowHold(ctx, "release", tag, snapshots); err != nil || len(snapshots) == 0 {
+	return h.tagEach(ctx, "release", tag, snapshots, "no such tag on this dataset")
+}
+
+// tagEach runs zfs hold or zfs release. Both take their arguments one by one, go on after a failure,
+// and print a line for each (zfs_do_hold_rele_impl). harmless is the text of one that is as wanted.
+func (h *Host) tagEach(ctx context.Context, op, tag string, snapshots []string, harmless string) error {
+	if err := h.allowHold(ctx, op, tag, snapshots); err != nil || len(snapshots) == 0 {
 		return err
 	}
-	_, err = h.run(ctx, "release", snapshots[0], append([]string{"release", tag}, snapshots...)...)
-	var e *Error
-	if !errors.As(err, &e) {
+	_, err := h.run(ctx, op, snapshots[0], append([]string{op, tag}, snapshots...)...)
+	return worstLine(err, harmless)
+}
+
+// worstLine is the error of a batch. It is ErrNotExist only if missing snapshots were its only failure,
+// because callers may ignore that.
+func worstLine(err error, harmless string) error {
+	e, ok := errors.AsType[*Error](err)
+	if !ok || strings.TrimSpace(e.Text) == "" || e.Class == ErrPoolUnavailable || e.Class == ErrHung {
 		return err
 	}
-	var other []string
+	var worst error
 	for line := range strings.Lines(e.Text) {
-		if !strings.Contains(line, "no such tag on this dataset") {
-			other = append(other, line)
+		if strings.Contains(line, harmless) || strings.TrimSpace(line) == "" {
+			continue
 		}
+		if worst = classify(e.Op, e.Object, line, ""); errors.Is(worst, ErrNotExist) {
+			continue
+		}
+		if e.Class != ErrNotExist && e.Class != ErrExists && errors.Is(worst, ErrUnclassified) {
+			return err
+		}
+		return worst
 	}
-	if len(other) == 0 {
-		return nil
-	}
-	again := classify("release", snapshots[0], strings.Join(other, ""), "")
-	if again.Class == ErrUnclassified || e.Class == ErrPoolUnavailable {
-		return err
-	}
-	return again
+	return worst
 }
 
 // Holds lists the holds on a snapshot by tag. ErrUnsupported on zfs-fuse, which

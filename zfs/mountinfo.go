@@ -1,6 +1,9 @@
 package zfs
 
 import (
+	"errors"
+	"io/fs"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -37,4 +40,24 @@ func zfsMounts(table mounts.Table, wanted func(*mounts.Mount) bool) []mount {
 		}
 	}
 	return list
+}
+
+// discountBinds corrects Mounted. OpenZFS calls a dataset mounted as long as any line of the mount
+// table names it, also if that is a bind mount and the mountpoint is empty.
+func discountBinds(list []Dataset) {
+	table, _ := mounts.Current() // without it ZFS is believed
+	dirs := map[string][]string{}
+	for _, m := range zfsMounts(table, func(*mounts.Mount) bool { return true }) {
+		dirs[m.dataset] = append(dirs[m.dataset], m.dir)
+	}
+	for i, d := range list {
+		at := dirs[d.Name]
+		if !d.Mounted || d.Mountpoint == "" || len(at) == 0 || slices.Contains(at, d.Mountpoint) {
+			continue
+		}
+		// zfs unmount removes the directory that zfs mount has made.
+		if real, err := filepath.EvalSymlinks(d.Mountpoint); errors.Is(err, fs.ErrNotExist) || err == nil && !slices.Contains(at, real) {
+			list[i].Mounted = false
+		}
+	}
 }

@@ -1,10 +1,11 @@
 package endpoint
 
 import (
+	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
+	"net/netip"
 	"time"
 
 	"tarn/agent/export"
@@ -127,11 +128,12 @@ func (e *endpoint) watch(ctx context.Context) {
 	}
 }
 
-// check asks the neighbours for the address, and the server as a client would.
+// check restores the clients' way to the address, asks the neighbours for the address, and then asks
+// the server there.
 func (e *endpoint) check(ctx context.Context) error {
 	s := e.state()
-	if err := s.Probe(); err != nil {
+	if err := cmp.Or(s.Probe(), s.Mend()); err != nil {
 		return err
 	}
-	return s.Namespace.Do(func() error { return export.Ask(ctx, fmt.Sprint("127.0.0.1:", nfsPort), 4) })
+	return s.Namespace.Do(func() error { return export.Ask(ctx, netip.AddrPortFrom(s.Address.Addr(), nfsPort).String(), 4) })
 }

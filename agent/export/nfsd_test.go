@@ -88,6 +88,15 @@ func TestKernelNFSInANamespace(t *testing.T) {
 	r.allow("b", "127.0.0.1", tarnv1.Squash_SQUASH_NONE, false)
 	r.sh("touch v4/g; [ $(stat -c %u a/g) = 0 ]")
 
+	// A promotion makes the share's own mount writable, after it was offered.
+	r.sh("mkdir c; mount -t tmpfs c c; mount -o remount,bind,ro c")
+	r.allow("c", "127.0.0.1", tarnv1.Squash_SQUASH_NONE, true)
+	r.sh("mount -o remount,bind,rw c")
+	r.allow("c", "127.0.0.1", tarnv1.Squash_SQUASH_NONE, false)
+	r.sh("mount -t nfs -o vers=3,nolock 127.0.0.1:/c sub; touch sub/promoted; umount sub")
+	r.must(r.Remove(t.Context(), r.dir+"/c"))
+	r.sh("umount c")
+
 	r.stop()
 	r.sh("echo served without tarn >v4/h")
 	r.run()

@@ -119,7 +119,35 @@ func (p nfsdPlace) offer(e Export) error {
 	if err := mountOnce(e.Mountpoint, p.root()+e.Name, "", unix.MS_BIND, ""); err != nil {
 		return err
 	}
+	if err := copyFlags(e.Mountpoint, p.root()+e.Name); err != nil {
+		return fmt.Errorf("renew the flags of the bind mount of %s: %w", e.Mountpoint, err)
+	}
 	return os.WriteFile(p.marker(e), nil, 0o600)
+}
+
+// mountFlags are those of statfs(2) that each mount has for itself, and their names in mount(2).
+var mountFlags = map[int64]uintptr{
+	unix.ST_RDONLY: unix.MS_RDONLY, unix.ST_NOSUID: unix.MS_NOSUID, unix.ST_NODEV: unix.MS_NODEV, unix.ST_NOEXEC: unix.MS_NOEXEC,
+}
+
+// copyFlags gives a bind mount the flags that its source has now. It keeps those of its first
+// moment otherwise, such as read-only from before a promotion.
+func copyFlags(source, bind string) error {
+	var want, have unix.Statfs_t
+	if err := errors.Join(unix.Statfs(source, &want), unix.Statfs(bind, &have)); err != nil {
+		return err
+	}
+	flags, differ := uintptr(unix.MS_REMOUNT|unix.MS_BIND), false
+	for seen, set := range mountFlags {
+		differ = differ || int64(want.Flags^have.Flags)&seen != 0
+		if int64(want.Flags)&seen != 0 {
+			flags |= set
+		}
+	}
+	if !differ {
+		return nil
+	}
+	return unix.Mount("", bind, "", flags, "")
 }
 
 func (p nfsdPlace) offered(e Export) bool {

@@ -27,17 +27,33 @@ func (a Attachment) Take(life time.Duration) error {
 	if err != nil {
 		return err
 	}
-	err = a.Namespace.Do(func() error {
-		if err := netlink.AddrReplace(named(a.link()), a.inside(life)); err != nil {
-			return fmt.Errorf("set the address: %w", err)
-		}
-		return a.routeOut(own, cmp.Or(a.Gateway, gateway))
-	})
-	switch {
-	case err != nil || !own.IsValid():
+	if err := a.Namespace.Do(func() error { return netlink.AddrReplace(named(a.link()), a.inside(life)) }); err != nil {
+		return fmt.Errorf("set the address: %w", err)
+	}
+	if err := a.route(own, gateway); err != nil || !a.Routed {
 		return err
-	case a.Routed:
-		return a.routeIn(single(own), life)
+	}
+	return a.routeIn(single(own), life)
+}
+
+// Mend restores the way of clients to an address: the kernel deletes routes with the host's own
+// address, routers change, and a bridge that is configured anew forgets its VLANs.
+func (a Attachment) Mend() error {
+	if err := a.Namespace.Do(func() error { _, err := a.holder(); return err }); err != nil {
+		return err
+	}
+	own, gateway, err := a.hostSide()
+	if err != nil {
+		return err
+	}
+	return errors.Join(a.route(own, gateway), a.Parent.Do(a.joinVLAN))
+}
+
+// route sets the routes that do not expire.
+func (a Attachment) route(own, gateway netip.Addr) error {
+	err := a.Namespace.Do(func() error { return a.routeOut(own, cmp.Or(a.Gateway, gateway)) })
+	if err != nil || !own.IsValid() || a.Routed {
+		return err
 	}
 	return route(a.Namespace.outside(), netlink.Route{Dst: single(a.Address.Addr()), Src: own.AsSlice(), Scope: netlink.SCOPE_LINK})
 }

@@ -32,6 +32,9 @@ func claimant(frame []byte, a netip.Addr) net.HardwareAddr {
 		a.Is6() && (frame[20] != icmp6 || frame[54] != advertisement) {
 		return nil
 	}
+	if a.Is4() {
+		return frame[22:28] // a switch that answers for a machine may send from its own address
+	}
 	return frame[6:12]
 }
 

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 )
 
@@ -75,7 +76,7 @@ func (a Attachment) Connect() error {
 	err = a.Parent.Do(func() error {
 		parent, err := working(a.Interface)
 		if err == nil && !a.Routed {
-			err = a.addUplink(parent, netlink.NsFd(inside.Fd()))
+			err = errors.Join(a.addUplink(parent, netlink.NsFd(inside.Fd())), a.joinVLAN())
 		}
 		if err == nil && !a.Isolated {
 			err = a.addHostLink(parent, netlink.NsFd(inside.Fd()))
@@ -136,6 +137,31 @@ func (a Attachment) addUplink(parent netlink.Link, inside any) (err error) {
 		return fmt.Errorf("VLAN %d is in use on %s: see `ip -d link show type vlan`", a.VLAN, a.Interface)
 	case err != nil:
 		return fmt.Errorf("add a link to %s: %w", a.Interface, err)
+	}
+	return nil
+}
+
+// joinVLAN makes a bridge that filters VLANs a member of the attachment's VLAN. Otherwise it passes
+// no frame between its ports and the VLAN's link.
+func (a Attachment) joinVLAN() error {
+	if a.VLAN == 0 {
+		return nil
+	}
+	link, err := working(a.Interface)
+	bridge, ok := link.(*netlink.Bridge)
+	if !ok || bridge.VlanFiltering == nil || !*bridge.VlanFiltering {
+		return err
+	}
+	members, err := netlink.BridgeVlanList()
+	if errors.Is(err, netlink.ErrDumpInterrupted) { // the next check asks again
+		return nil
+	}
+	// A VLAN that the administrator has added keeps its flags.
+	if err == nil && !slices.ContainsFunc(members[int32(bridge.Index)], func(v *nl.BridgeVlanInfo) bool { return int(v.Vid) == a.VLAN }) {
+		err = netlink.BridgeVlanAdd(bridge, uint16(a.VLAN), false, false, true, false)
+	}
+	if err != nil {
+		return fmt.Errorf("the bridge carries nothing for the VLAN (%w): bridge vlan add vid %d dev %s self", err, a.VLAN, a.Interface)
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/vishvananda/netlink"
@@ -19,6 +20,7 @@ import (
 const (
 	probes    = 3
 	probeWait = 20 * time.Millisecond
+	maxClaims = 4
 )
 
 // Probe returns an error if somebody else has the address. With Routed it looks at this host only.
@@ -59,20 +61,40 @@ func probe(name string, address netip.Addr, self net.HardwareAddr) error {
 		return err
 	}
 	defer release(wire)
+	own := link.Attrs().HardwareAddr
+	claims, err := ask(wire, probeFrame(own, address), address)
+	for _, mac := range claims {
+		if err != nil || bytes.Equal(mac, self) {
+			continue
+		}
+		// Switches with ARP suppression answer from their tables, also for a former owner. They pass
+		// on a request to one MAC address (RFC 9161, 3.3).
+		var confirmed []net.HardwareAddr
+		confirmed, err = ask(wire, slices.Concat(mac, probeFrame(own, address)[len(mac):]), address)
+		if slices.ContainsFunc(confirmed, func(other net.HardwareAddr) bool { return bytes.Equal(other, mac) }) {
+			return fmt.Errorf("the machine with MAC address %s answers for it: take it from there, or give the share another address", mac)
+		}
+	}
+	return err
+}
+
+// ask sends a probe several times, and returns the MAC addresses that claim the address.
+func ask(wire *os.File, probe []byte, address netip.Addr) (claims []net.HardwareAddr, _ error) {
 	frame := make([]byte, 128)
 	for range probes {
 		_ = wire.SetDeadline(time.Now().Add(probeWait)) // of an open socket: never fails
-		_, err := wire.Write(probeFrame(link.Attrs().HardwareAddr, address))
+		_, err := wire.Write(probe)
 		for n := 0; err == nil; n, err = wire.Read(frame) {
-			if mac := claimant(frame[:n], address); mac != nil && !bytes.Equal(mac, self) {
-				return fmt.Errorf("the machine with MAC address %s answers for it: take it from there, or give the share another address", mac)
+			mac := claimant(frame[:n], address)
+			if mac != nil && len(claims) < maxClaims && !slices.ContainsFunc(claims, func(known net.HardwareAddr) bool { return bytes.Equal(known, mac) }) {
+				claims = append(claims, slices.Clone(mac))
 			}
 		}
 		if !errors.Is(err, os.ErrDeadlineExceeded) && !errors.Is(err, unix.ENOBUFS) {
-			return fmt.Errorf("ask who has the address: %w", err)
+			return nil, fmt.Errorf("ask who has the address: %w", err)
 		}
 	}
-	return nil
+	return claims, nil
 }
 
 // Announce tells neighbours and switches once where the address is, if the namespace has it.

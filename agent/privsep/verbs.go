@@ -247,7 +247,8 @@ func (p Policy) checkSet(args []string) error {
 		}
 		dataset := args[len(args)-1]
 		changes := slices.DeleteFunc(slices.Clone(args[:len(args)-1]), func(a string) bool { return slices.Contains(p.Adopted.list()[dataset].Assignments, a) })
-		if len(changes) == 0 {
+		// A replica that tarn made is given back where it is, and is then mounted at boot like any dataset.
+		if len(changes) == 0 || slices.Equal(changes, []string{"canmount=on"}) && p.kind(dataset) == kindReplica {
 			return nil
 		}
 		return errors.Join(each(p.assignment)(changes), p.orAdopted(p.Owned)(dataset), p.placed(dataset, changes))

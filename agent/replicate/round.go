@@ -223,6 +223,9 @@ func (w *Worker) tellNeighbours() {
 
 // act executes one action and remembers how it went.
 func (w *Worker) act(ctx context.Context, a action) {
+	if w.s.a.GetRole() == tarnv1.Role_ROLE_DELETING && a.kind != doUnexport && a.kind != doGone && w.cfg.PaceDeletion != nil {
+		defer w.cfg.PaceDeletion(ctx)()
+	}
 	err := w.execute(ctx, a)
 	w.s.changedAt = time.Now()
 	if ctx.Err() == nil {

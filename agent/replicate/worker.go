@@ -33,9 +33,11 @@ type HeadFeed interface {
 
 // Config of a Worker. All but the fields marked optional are required.
 type Config struct {
-	ReplicaID string
-	ShareID   string
-	Pool      string
+	// PaceDeletion waits until a step of a deletion may begin, and returns the function that ends the step. It may be nil.
+	PaceDeletion func(context.Context) (end func())
+	ReplicaID    string
+	ShareID      string
+	Pool         string
 	// Base is the dataset below the pool that holds all replicas, e.g. "tarn".
 	Base    string
 	Engine  Engine

@@ -2,6 +2,7 @@ package api
 
 import (
 	"slices"
+	"strings"
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/schedule"
@@ -29,9 +30,10 @@ func checkFilters(v *raftfsm.View, who gate.Caller, host, zone string) error {
 }
 
 // onHost tells whether a place, host@backend#pool, is the one asked for by its full name,
-// or by its host's name or id.
+// by host#pool, or by its host's name or id.
 func onHost(place, hostID, asked string) bool {
-	return asked == "" || asked == place || asked == hostPart(place) || asked == hostID
+	_, pool, _ := strings.Cut(place, "#")
+	return asked == "" || asked == place || asked == hostPart(place) || asked == hostID || asked == hostPart(place)+"#"+pool
 }
 
 // zonesOf are the zones in which a host has pools; its own where it has none.

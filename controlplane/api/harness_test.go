@@ -216,7 +216,7 @@ func newServerAt(t testing.TB, version uint32) *server {
 	nobody := func() []string { return nil }
 	handler, err := api.New(api.Config{
 		NodeID: node.id, ClusterID: "test", State: fsm, Log: s.log, Cluster: node, Membership: node, Quorum: threeVotes{},
-		Soft: soft, Leases: s.leases, LeaseDuration: 3 * time.Second, KeepDeleted: time.Hour, Policy: reconcile.DefaultPolicy(), Logger: slog.New(slog.DiscardHandler),
+		Soft: soft, Leases: s.leases, LeaseDuration: 3 * time.Second, KeepDeleted: time.Hour, HoldReset: time.Hour, Policy: reconcile.DefaultPolicy(), Logger: slog.New(slog.DiscardHandler),
 		Authority:  api.Authority{CA: ca, CAHash: ca.Hash(), Addresses: nobody},
 		Gossip:     ringOfTests{},
 		Reflection: true, Audit: s.auditor, Policies: s.policies, Behind: nobody, OtherRules: nobody,
@@ -419,6 +419,13 @@ func (s *server) available(shareID string) {
 	if _, err := s.log.Propose(context.Background(), &raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: batch}}); err != nil {
 		s.t.Fatal(err)
 	}
+}
+
+// inSync records a replica as in sync, as the leader's loop would.
+func (s *server) inSync(id string) {
+	s.t.Helper()
+	batch := &raftv1.Transitions{Replicas: []*raftv1.ReplicaTransition{{Id: id, ReplicaState: tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC}}}
+	s.must(&raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: batch}})
 }
 
 // share creates one that is available.

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/gate"
@@ -125,28 +126,51 @@ func (s *hosts) ListHosts(ctx context.Context, req *tarnv1.ListHostsRequest) (*t
 
 // EnableHost implements tarnv1connect.HostServiceHandler.
 func (s *hosts) EnableHost(ctx context.Context, req *tarnv1.GetRequest) (*tarnv1.Host, error) {
-	return s.setState(ctx, req.GetId(), tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED, "")
+	return s.setState(ctx, req.GetId(), &raftv1.SetHostAdminState{AdminState: tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED})
 }
 
 // DisableHost implements tarnv1connect.HostServiceHandler.
 func (s *hosts) DisableHost(ctx context.Context, req *tarnv1.DisableHostRequest) (*tarnv1.Host, error) {
-	return s.setState(ctx, req.GetId(), tarnv1.HostAdminState_HOST_ADMIN_STATE_DISABLED, req.GetReason())
+	if req.GetDryRun() {
+		return nil, gate.Invalid("dry_run", "is for DrainHost only")
+	}
+	return s.setState(ctx, req.GetId(), &raftv1.SetHostAdminState{AdminState: tarnv1.HostAdminState_HOST_ADMIN_STATE_DISABLED, Reason: req.GetReason()})
 }
 
 // DrainHost implements tarnv1connect.HostServiceHandler.
 func (s *hosts) DrainHost(ctx context.Context, req *tarnv1.DisableHostRequest) (*tarnv1.Host, error) {
-	return s.setState(ctx, req.GetId(), tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING, req.GetReason())
+	if req.GetDryRun() {
+		return s.previewDrain(ctx, req)
+	}
+	return s.setState(ctx, req.GetId(), &raftv1.SetHostAdminState{
+		AdminState: tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING, Reason: req.GetReason(), EndAddresses: req.GetEndAddresses(),
+	})
 }
 
-func (s *hosts) setState(ctx context.Context, ref string, state tarnv1.HostAdminState, reason string) (*tarnv1.Host, error) {
+func (s *hosts) previewDrain(ctx context.Context, req *tarnv1.DisableHostRequest) (*tarnv1.Host, error) {
+	v, err := s.read(ctx, tarnv1.Consistency_CONSISTENCY_LINEARIZABLE)
+	if err != nil {
+		return nil, err
+	}
+	stored, err := hostByRef(v, req.GetId())
+	if err != nil {
+		return nil, err
+	}
+	heard, supposed := s.heard(), proto.CloneOf(stored)
+	supposed.AdminState, supposed.DrainEndsAddresses = tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING, req.GetEndAddresses()
+	out := s.print(v, stored, heard)
+	out.DrainBlockers = reconcile.DrainPreview(s.Policy, v, heard(), supposed)
+	return out, nil
+}
+
+func (s *hosts) setState(ctx context.Context, ref string, verb *raftv1.SetHostAdminState) (*tarnv1.Host, error) {
 	h, err := record[*tarnv1.Host](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		h, err := hostByRef(v, ref)
 		if err != nil {
 			return nil, err
 		}
-		return &raftv1.Command{Verb: &raftv1.Command_SetHostAdminState{SetHostAdminState: &raftv1.SetHostAdminState{
-			Id: h.GetId(), AdminState: state, Reason: reason,
-		}}}, nil
+		verb.Id = h.GetId()
+		return &raftv1.Command{Verb: &raftv1.Command_SetHostAdminState{SetHostAdminState: verb}}, nil
 	}))
 	if err != nil {
 		return nil, err

@@ -25,7 +25,7 @@ func (s *hosts) PreviewFailover(ctx context.Context, req *tarnv1.PreviewFailover
 	lost := reconcile.ForeseeHost(s.Policy, v, s.Soft.Snapshot(time.Now(), s.Leases), h.GetId())
 	out := &tarnv1.PreviewFailoverResponse{
 		HostId: h.GetId(), HostName: h.GetName(), Silent: lost.Silent, SilentFor: durationpb.New(lost.SilentFor),
-		TakeoverIn: durationpb.New(lost.TakeoverIn), MissingProof: lost.Missing,
+		TakeoverIn: durationpb.New(lost.TakeoverIn), MissingProof: lost.Missing, LostPools: lost.Pools,
 	}
 	for _, f := range lost.Shares {
 		out.Shares = append(out.Shares, printFailover(v, f))
@@ -36,7 +36,7 @@ func (s *hosts) PreviewFailover(ctx context.Context, req *tarnv1.PreviewFailover
 func printFailover(v *raftfsm.View, f reconcile.ShareForecast) *tarnv1.ShareFailover {
 	out := &tarnv1.ShareFailover{
 		ShareId: f.Share.GetId(), ShareName: f.Share.GetName(), ProjectId: f.Share.GetProjectId(),
-		Obstacle: f.Obstacle, OpId: f.OpID, WaitingFor: f.WaitingFor,
+		Obstacle: f.Obstacle, Obstacles: f.Obstacles, OpId: f.OpID, WaitingFor: f.Waits.Text, WaitReason: f.Waits.Reason,
 	}
 	if f.Target == nil {
 		return out

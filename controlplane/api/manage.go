@@ -19,7 +19,7 @@ func (s *shares) ManageShare(ctx context.Context, req *tarnv1.ManageShareRequest
 		if old, ok := v.Share(req.GetId()); ok {
 			return nil, nil, again("share", old, v.SameShare(old, askedShare(who, unplaced(req)), req.GetDataset()))
 		}
-		return planManaged(v, who, req)
+		return planManaged(v, who, req, nil)
 	}))
 	return s.answer(who, made, err)
 }
@@ -34,13 +34,16 @@ func unplaced(req *tarnv1.ManageShareRequest) *tarnv1.CreateShareRequest {
 
 // planManaged says what share a dataset becomes. Its place is where it is: the type's
 // filters are asked all the same, but for the room that the data have already.
-func planManaged(v *raftfsm.View, who gate.Caller, req *tarnv1.ManageShareRequest) (*raftv1.Command, *schedule.Request, error) {
+func planManaged(v *raftfsm.View, who gate.Caller, req *tarnv1.ManageShareRequest, typeSpecs map[string]string) (*raftv1.Command, *schedule.Request, error) {
 	create := unplaced(req)
 	place, err := placeOf(v, "host", req.GetHost(), req.GetDataset())
 	if err != nil {
 		return nil, nil, err
 	}
 	kind, err := typeOfShare(v, who, create, nil)
+	if err != nil && len(typeSpecs) > 0 { // a preview with a type that is still to be made
+		kind, err = &tarnv1.ShareType{ExtraSpecs: typeSpecs}, nil
+	}
 	if err != nil {
 		return nil, nil, err
 	}

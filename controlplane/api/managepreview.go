@@ -21,7 +21,7 @@ func (s *shares) ManageSharePreview(ctx context.Context, req *tarnv1.ManageShare
 		return nil, err
 	}
 	m := req.GetShare()
-	cmd, wanted, err := planManaged(v, gate.From(ctx), m)
+	cmd, wanted, err := planManaged(v, gate.From(ctx), m, req.GetTypeSpecs())
 	if err != nil {
 		return nil, err
 	}

@@ -147,7 +147,7 @@ func TestManilaRefusals(t *testing.T) {
 
 		// extend and shrink
 		{member, "POST", ofShare, `{"extend": {"new_size": 2}}`, bad, "larger"},
-		{member, "POST", ofShare, `{"extend": {"new_size": 100000}}`, tooMuch, "gigabytes"},
+		{member, "POST", ofShare, `{"extend": {"new_size": 100000}}`, forbidden, "gigabytes"},
 		{member, "POST", ofShare, `{"shrink": {"new_size": 2}}`, bad, "smaller"},
 
 		// snapshots
@@ -196,6 +196,10 @@ func TestManilaReplicaStates(t *testing.T) {
 		{member, "GET", "/v2/share-replicas/" + owner, "", http.StatusOK, "replica_state:active"},
 		{member, "GET", replica, "", http.StatusOK, "replica_state:out_of_sync"},
 		{admin, "POST", replica + "/action", reset + `in_sync"}}`, http.StatusAccepted, ""},
+		{member, "GET", replica, "", http.StatusOK, "replica_state:out_of_sync"}, // as measured
+	}, "{copy}", r.GetId())
+	s.inSync(r.GetId())
+	s.refuse([]refusalRow{
 		{member, "GET", replica, "", http.StatusOK, "replica_state:in_sync"},
 		{admin, "POST", replica + "/action", reset + `error"}}`, http.StatusAccepted, ""},
 		{member, "GET", replica, "", http.StatusOK, "replica_state:error"},

@@ -142,7 +142,8 @@ func TestManilaReplicaActions(t *testing.T) {
 		{member, "GET", "/v2/share_instances", "", http.StatusForbidden},
 		{admin, "GET", "/v2/share_instances", "", http.StatusOK},
 		{admin, "GET", "/v2/shares/" + share.GetId() + "/instances", "", http.StatusOK},
-		{member, "POST", copyPath + "/action", `{"promote": {}}`, http.StatusAccepted},
+		{member, "POST", copyPath + "/action", `{"promote": {}}`, http.StatusForbidden}, // the reset has measured nothing
+		{admin, "POST", copyPath + "/action", `{"promote": {}}`, http.StatusAccepted},
 		{member, "DELETE", activePath, "", http.StatusBadRequest},
 		{admin, "POST", activePath + "/action", `{"force_delete": null}`, http.StatusBadRequest},
 	} {

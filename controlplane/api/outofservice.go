@@ -7,87 +7,90 @@ import (
 	"slices"
 	"time"
 
+	"tarn/controlplane/reconcile"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
 
-// outage is what shares that are not served for one cause have in common: their host.
+// outage is the shares of one host that are not served, because it is silent or has lost their pool.
 type outage struct {
-	host   string
+	host   *tarnv1.Host // nil for callers who may not know it
 	first  *tarnv1.Share
 	why    *tarnv1.Serving
 	shares int
 }
 
-// unserved gathers the shares that are not served: those of a silent host in one, so that a
-// host with thousands of them is one sentence.
-type unserved struct {
-	hosts map[string]*outage
-}
+// unserved has the outages by host id, so that a host with thousands of shares is one problem.
+type unserved map[string]*outage
 
 // serve counts a share by whether it is served.
-func (t *tally) serve(s *tarnv1.Share) {
-	why := t.serving(s)
+func (t *tally) serve(s *tarnv1.Share, why *tarnv1.Serving) {
 	if why.GetState() != tarnv1.ServingState_SERVING_STATE_NOT_SERVED || s.GetIsSoftDeleted() {
 		return
 	}
 	t.out.SharesNotServed++
+	owner, _ := t.view.Replica(s.GetFencing().GetOwnerReplicaId())
+	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SHARE_NOT_SERVED, about: aboutShare(s), since: why.GetSince(), command: "tarn share show " + s.GetId()}
 	switch why.GetCause() {
 	case tarnv1.ServingCause_SERVING_CAUSE_CONSENT:
 		t.out.ConsentsAwaited++
-		t.problems.add(consentWaits, "share %s (%s) is not served%s: %s", s.GetName(), s.GetId(), ago(why), why.GetReason())
-	case tarnv1.ServingCause_SERVING_CAUSE_HOST_SILENT, tarnv1.ServingCause_SERVING_CAUSE_NO_LEASE:
-		t.unserved.add(t.hostOf(s), s, why)
+		f.kind = tarnv1.ProblemKind_PROBLEM_KIND_CONSENT_AWAITED
+		t.problem(f, "share %s is not served%s: %s", called(s), ago(why), why.GetReason())
+	case tarnv1.ServingCause_SERVING_CAUSE_HOST_SILENT, tarnv1.ServingCause_SERVING_CAUSE_NO_LEASE, tarnv1.ServingCause_SERVING_CAUSE_POOL_LOST:
+		t.addOutage(owner, s, why)
+		if reason := reconcile.FailoverBlocked(t.Policy, t.view, t.heard(), s); reason != "" {
+			f.kind = tarnv1.ProblemKind_PROBLEM_KIND_FAILOVER_BLOCKED
+			t.problem(f, "share %s does not fail over by itself: %s", called(s), reason)
+		}
 	default:
-		t.problems.add(outOfService, "share %s (%s) is not served%s: %s; see `tarn share show %s`", s.GetName(), s.GetId(), ago(why), why.GetReason(), s.GetId())
+		f.code = t.report(owner).GetError().GetCode()
+		t.problem(f, "share %s is not served%s: %s; see `%s`", called(s), ago(why), why.GetReason(), f.command)
 	}
 }
 
-// hostOf names the host of a share's owner, for operators.
-func (t *tally) hostOf(s *tarnv1.Share) string {
-	if !t.operator {
-		return ""
+func (t *tally) addOutage(owner *tarnv1.Replica, s *tarnv1.Share, why *tarnv1.Serving) {
+	var host *tarnv1.Host
+	if t.who.IsOperator() {
+		host, _ = t.view.Host(owner.GetHostId())
 	}
-	r, _ := t.view.Replica(s.GetFencing().GetOwnerReplicaId())
-	h, _ := t.view.Host(r.GetHostId())
-	return h.GetName()
-}
-
-func (u *unserved) add(host string, s *tarnv1.Share, why *tarnv1.Serving) {
-	if u.hosts == nil {
-		u.hosts = map[string]*outage{}
+	if t.unserved[host.GetId()] == nil {
+		t.unserved[host.GetId()] = &outage{host: host, first: s, why: why}
 	}
-	o := u.hosts[host]
-	if o == nil {
-		o = &outage{host: host, first: s, why: why}
-		u.hosts[host] = o
-	}
-	o.shares++
+	t.unserved[host.GetId()].shares++
 }
 
 // outages says which hosts' shares are not served, those with the most first.
 func (t *tally) outages() {
-	all := slices.SortedFunc(maps.Values(t.unserved.hosts), func(a, b *outage) int {
-		return cmp.Or(cmp.Compare(b.shares, a.shares), cmp.Compare(a.host, b.host))
+	all := slices.SortedFunc(maps.Values(t.unserved), func(a, b *outage) int {
+		return cmp.Or(cmp.Compare(b.shares, a.shares), cmp.Compare(a.host.GetName(), b.host.GetName()))
 	})
 	for _, o := range all {
-		what := fmt.Sprintf("share %s (%s) is", o.first.GetName(), o.first.GetId())
+		advice, command := o.wayOut()
+		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SHARE_NOT_SERVED, about: aboutShare(o.first), since: o.why.GetSince(), command: command}
+		subject := fmt.Sprintf("share %s is", called(o.first))
 		if o.shares > 1 {
-			what = fmt.Sprintf("%d shares are", o.shares)
+			subject = fmt.Sprintf("%d shares are", o.shares)
 		}
-		t.problems.add(outOfService, "%s not served%s: %s; %s", what, ago(o.why), o.why.GetReason(), t.wayOut(o))
+		if o.shares > 1 && o.host != nil {
+			f.about = aboutHost(o.host)
+		}
+		t.problem(f, "%s not served%s: %s; %s", subject, ago(o.why), o.why.GetReason(), advice)
 	}
 }
 
-// wayOut is what an operator can do about a host that serves nothing.
-func (t *tally) wayOut(o *outage) string {
-	if o.host == "" {
-		return "ask the operator"
+// wayOut says what an operator can do about an outage.
+func (o *outage) wayOut() (advice, command string) {
+	command = "tarn host failover " + o.host.GetName()
+	switch {
+	case o.host == nil:
+		return "ask the operator", "tarn share show " + o.first.GetId()
+	case o.why.GetCause() == tarnv1.ServingCause_SERVING_CAUSE_POOL_LOST:
+		return "repair or import the pool, or `" + command + "` takes over what has other replicas", command
+	case raftfsm.MayStand(o.first):
+		command = "tarn takeover --" + o.host.GetName() + "-is-off"
+		return "start it, or make sure that it is off and run `" + command + "`", command
 	}
-	if raftfsm.MayStand(o.first) {
-		return "start it, or make sure that it is off and run `tarn takeover --" + o.host + "-is-off`"
-	}
-	return "start its agent, or `tarn host failover " + o.host + "` takes over what has other replicas"
+	return "start its agent, or `" + command + "` takes over what has other replicas", command
 }
 
 // ago says since when a share is not served.
@@ -105,14 +108,17 @@ func (t *tally) awaited(s *tarnv1.Share) {
 		return
 	}
 	t.out.ConsentsAwaited++
-	t.problems.add(consentWaits, "a promotion of share %s (%s) waits for %s", s.GetName(), s.GetId(), t.waitingFor(t.view, t.who, s, time.Now()))
+	t.problem(finding{
+		kind: tarnv1.ProblemKind_PROBLEM_KIND_CONSENT_AWAITED, about: aboutShare(s), since: p.GetSince(),
+		command: reconcile.Repetition(p.GetTargetReplicaId(), p.GetOpId(), p.GetConsent(), p.GetAttestation() != ""),
+	}, "a promotion of share %s waits for %s", called(s), t.waitingFor(t.view, t.who, s, t.now).Text)
 }
 
-// lost tells of what forced promotions lost, until somebody has acknowledged it.
+// lost tells of the writes that forced promotions lost, until an operator has acknowledged it.
 func (t *tally) lost(s *tarnv1.Share) {
-	if n := len(s.GetLosses()); n > 0 {
-		t.out.Losses += int32(n)
-		t.problems.add(dataLost, "share %s (%s) lost writes when it was taken over by force: `tarn share show %s` says which, `tarn share acknowledge-loss %s` that it was seen",
-			s.GetName(), s.GetId(), s.GetId(), s.GetId())
+	if losses := s.GetLosses(); len(losses) > 0 {
+		t.out.Losses += int32(len(losses))
+		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_WRITES_LOST, about: aboutShare(s), since: losses[0].GetAt(), command: "tarn share acknowledge-loss " + s.GetId()}
+		t.problem(f, "share %s lost writes when it was taken over by force: `tarn share show %s` says which, `%s` that it was seen", called(s), s.GetId(), f.command)
 	}
 }

@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -112,14 +113,26 @@ func printRule(v *raftfsm.View, who gate.Caller, r *tarnv1.AccessRule) *tarnv1.A
 	return out
 }
 
-func printInstance(who gate.Caller, i *tarnv1.SnapshotInstance) *tarnv1.SnapshotInstance {
-	if who.IsOperator() || i.GetProviderLocation() == "" {
-		return i
+func printSnapshot(v *raftfsm.View, who gate.Caller, snap *tarnv1.Snapshot) *tarnv1.Snapshot {
+	out := v.ProjectSnapshot(snap)
+	if share, _ := v.Share(snap.GetShareId()); who.IsOperator() {
+		i, _ := v.InstanceOn(snap.GetId(), share.GetFencing().GetOwnerReplicaId())
+		out.ProviderLocation = i.GetProviderLocation()
 	}
-	return &tarnv1.SnapshotInstance{
-		Id: i.GetId(), SnapshotId: i.GetSnapshotId(), ShareId: i.GetShareId(), ReplicaId: i.GetReplicaId(),
-		Status: i.GetStatus(), Progress: i.GetProgress(), CreatedAt: i.GetCreatedAt(), UpdatedAt: i.GetUpdatedAt(),
+	return out
+}
+
+// printInstance shows a status that was set by hand on the active replica's instance.
+func printInstance(v *raftfsm.View, who gate.Caller, i *tarnv1.SnapshotInstance) *tarnv1.SnapshotInstance {
+	out := proto.CloneOf(i)
+	if !who.IsOperator() {
+		out.ProviderLocation = ""
 	}
+	snap, _ := v.Snapshot(i.GetSnapshotId())
+	if share, _ := v.Share(i.GetShareId()); share.GetFencing().GetOwnerReplicaId() == i.GetReplicaId() && !snap.GetDeleting() {
+		out.Status = cmp.Or(snap.GetManualStatus(), i.GetStatus())
+	}
+	return out
 }
 
 // printMessage gives everybody the text that is for them.

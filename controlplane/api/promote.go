@@ -210,6 +210,7 @@ func nothingToCancel(f *tarnv1.Fencing) error {
 
 // hostPart returns the host of host@backend#pool.
 func hostPart(full string) string {
-	host, _, _ := strings.Cut(full, "@")
+	host, _, _ := strings.Cut(full, "#")
+	host, _, _ = strings.Cut(host, "@")
 	return host
 }

@@ -75,10 +75,22 @@ func (c *core) decides(ctx context.Context) error {
 func (t *tally) quorum() {
 	t.out.Node, _ = t.Quorum.Node() // a node that stops says nothing of itself
 	t.out.ThirdVote = t.Quorum.ThirdVote(t.view)
-	switch node := t.out.GetNode(); {
-	case node.GetWaitsFor() != "":
-		t.problems.add(leaderless, "%s", node.GetWaitsFor())
-	case node.GetOther().GetSaidOffAt() != nil:
-		t.problems.add(hostDown, "this server goes on without %s, which joins by itself when it is back. If it is lost for good, `tarn setup --invite --lost %[1]s` adds another", node.GetOther().GetName())
+	if other := t.out.GetNode().GetOther(); other.GetSaidOffAt() != nil && t.out.GetNode().GetWaitsFor() == "" {
+		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NODE_DOWN, about: aboutNode(other.GetId(), other.GetName()), since: other.GetSaidOffAt(), command: "tarn setup --invite --lost " + other.GetName()}
+		t.problem(f, "this server goes on without %s, which joins by itself when it is back. If it is lost for good, `%s` adds another", other.GetName(), f.command)
+	}
+}
+
+// leaderless tells that nothing can be decided.
+func (t *tally) leaderless() {
+	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NO_LEADER, about: t.aboutCluster(), command: "tarn runbook lost quorum"}
+	if other := t.out.GetNode().GetOther(); other.GetSilent() {
+		f.command = "tarn takeover --" + other.GetName() + "-is-off"
+	}
+	switch waits := t.out.GetNode().GetWaitsFor(); {
+	case waits != "":
+		t.problem(f, "%s", waits)
+	case t.out.GetLeaderId() == "":
+		t.problem(f, "no control-plane node leads: see `%s`", f.command)
 	}
 }

@@ -58,7 +58,7 @@ func (s *quotas) UpdateQuota(ctx context.Context, req *tarnv1.QuotaLimits) (*tar
 		if limits.UserId, err = countedUser(v, gate.From(ctx), req.GetUserId()); err != nil {
 			return nil, err
 		}
-		return &raftv1.Command{Verb: &raftv1.Command_PutQuota{PutQuota: &raftv1.PutQuota{Limits: limits}}}, nil
+		return &raftv1.Command{Verb: &raftv1.Command_PutQuota{PutQuota: &raftv1.PutQuota{Limits: limits, Force: req.GetForce() && v.CommandVersion() >= raftfsm.Version8}}}, nil
 	})
 	if err != nil {
 		return nil, err

@@ -5,6 +5,8 @@ import (
 	"iter"
 	"slices"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	"tarn/controlplane/gate"
 	"tarn/controlplane/schedule"
 	raftv1 "tarn/proto/tarn/raft/v1"
@@ -79,7 +81,7 @@ func activeOf(share *tarnv1.Share, siblings []*tarnv1.Replica) (*tarnv1.Replica,
 		return nil, gate.Refused("share_id", "the share has no replication_type; an operator can give it one: tarn share set %s --replication-type readable", share.GetId())
 	}
 	for _, r := range siblings {
-		if r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE && r.GetStatus() == tarnv1.Status_STATUS_AVAILABLE {
+		if r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE && raftfsm.ShownStatus(r) == tarnv1.Status_STATUS_AVAILABLE {
 			return r, nil
 		}
 	}
@@ -167,8 +169,8 @@ func replicaFilter(who gate.Caller, req *tarnv1.ListReplicasRequest) func(*tarnv
 	return func(r *tarnv1.Replica) bool {
 		return who.MayWrite(r.GetProjectId()) &&
 			onHost(r.GetHost(), r.GetHostId(), req.GetHost()) &&
-			(req.GetReplicaState() == 0 || req.GetReplicaState() == r.GetReplicaState()) &&
-			(req.GetStatus() == 0 || req.GetStatus() == r.GetStatus()) &&
+			(req.GetReplicaState() == 0 || req.GetReplicaState() == raftfsm.ShownState(r)) &&
+			(req.GetStatus() == 0 || req.GetStatus() == raftfsm.ShownStatus(r)) &&
 			matches(req.GetAvailabilityZone(), r.GetAvailabilityZone())
 	}
 }
@@ -200,16 +202,16 @@ func (s *replicas) ResetReplicaStatus(ctx context.Context, req *tarnv1.ResetStat
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_ResetReplicaStatus{
 			ResetReplicaStatus: &raftv1.ResetReplicaStatus{Id: req.GetId(), Status: req.GetStatus()},
-		}}, keepsData(r.GetStatus(), req.GetStatus())
+		}}, keepsData(v, r.GetStatus(), req.GetStatus())
 	}))
 	return s.answer(who, r, err)
 }
 
-// keepsData refuses to write a status by hand for which a host destroys what it has: a
-// replica whose deletion failed is being deleted, and one that was not to be deleted never
-// becomes that by a correction.
-func keepsData(from, to tarnv1.Status) error {
-	if to != tarnv1.Status_STATUS_ERROR_DELETING || from == tarnv1.Status_STATUS_DELETING || from == tarnv1.Status_STATUS_ERROR_DELETING {
+// keepsData refuses error_deleting for a replica that is not being deleted, where hosts would act on
+// that status and destroy the data: before command version 8.
+func keepsData(v *raftfsm.View, from, to tarnv1.Status) error {
+	deleting := from == tarnv1.Status_STATUS_DELETING || from == tarnv1.Status_STATUS_ERROR_DELETING
+	if to != tarnv1.Status_STATUS_ERROR_DELETING || deleting || v.CommandVersion() >= raftfsm.Version8 {
 		return nil
 	}
 	return gate.Refused("status", "cannot be reset to error_deleting: its host would destroy the data; that is for what is being deleted, so delete it instead")
@@ -217,9 +219,16 @@ func keepsData(from, to tarnv1.Status) error {
 
 // ResetReplicaState implements tarnv1connect.ReplicaServiceHandler.
 func (s *replicas) ResetReplicaState(ctx context.Context, req *tarnv1.ResetReplicaStateRequest) (*tarnv1.Replica, error) {
-	return s.verb(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_ResetReplicaState{
-		ResetReplicaState: &raftv1.ResetReplicaState{Id: req.GetId(), ReplicaState: req.GetReplicaState()},
-	}})
+	who := gate.From(ctx)
+	r, err := record[*tarnv1.Replica](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
+		verb := &raftv1.ResetReplicaState{Id: req.GetId(), ReplicaState: req.GetReplicaState()}
+		if v.CommandVersion() >= raftfsm.Version8 {
+			verb.Hold = durationpb.New(s.HoldReset)
+		}
+		_, err := who.Replica(v, req.GetId())
+		return &raftv1.Command{Verb: &raftv1.Command_ResetReplicaState{ResetReplicaState: verb}}, err
+	}))
+	return s.answer(who, r, err)
 }
 
 // SetReplicaMetadata implements tarnv1connect.ReplicaServiceHandler.

@@ -3,21 +3,26 @@ package api_test
 import (
 	"testing"
 
-	"connectrpc.com/connect"
-
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// TestResetDestroysNothing: hosts destroy what is error_deleting, and a share whose owner
-// they destroyed goes away as a whole. That status is a correction of a deletion only.
+// TestResetDestroysNothing: hosts destroy a replica whose status is error_deleting, and a share whose
+// owner they destroyed goes away as a whole. So they never get a status that was set by hand.
 func TestResetDestroysNothing(t *testing.T) {
 	s := newServer(t)
 	op := s.operator()
 	share, r := s.promotable(op)
 	to := tarnv1.Status_STATUS_ERROR_DELETING
-	wantCode(t, second(op.Shares.ResetShareStatus(t.Context(), &tarnv1.ResetStatusRequest{Id: share.GetId(), Status: to})), connect.CodeFailedPrecondition)
+	if got, err := op.Shares.ResetShareStatus(t.Context(), &tarnv1.ResetStatusRequest{Id: share.GetId(), Status: to}); err != nil || got.GetStatus() != to {
+		t.Fatalf("the share is %s: %v", got.GetStatus(), err)
+	}
 	for _, replica := range s.fsm.View().ReplicasOfShare(share.GetId()) {
-		wantCode(t, second(op.Replicas.ResetReplicaStatus(t.Context(), &tarnv1.ResetStatusRequest{Id: replica.GetId(), Status: to})), connect.CodeFailedPrecondition)
+		if got, err := op.Replicas.ResetReplicaStatus(t.Context(), &tarnv1.ResetStatusRequest{Id: replica.GetId(), Status: to}); err != nil || got.GetStatus() != to {
+			t.Fatalf("the replica is %s: %v", got.GetStatus(), err)
+		}
+		if stored, _ := s.fsm.View().Replica(replica.GetId()); stored.GetStatus() != tarnv1.Status_STATUS_AVAILABLE {
+			t.Errorf("its host would be told %s", stored.GetStatus())
+		}
 	}
 	if _, err := op.Replicas.DeleteReplica(t.Context(), &tarnv1.DeleteReplicaRequest{Id: r.GetId()}); err != nil {
 		t.Fatal(err)

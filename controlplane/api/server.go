@@ -90,6 +90,8 @@ type Config struct {
 	LeaseGrace time.Duration
 	// KeepDeleted is how long softly deleted shares are kept.
 	KeepDeleted time.Duration
+	// HoldReset is how long a replica_state stays that was set by hand.
+	HoldReset time.Duration
 	// Policy is the reconcile loop's, to say what a drain waits for.
 	Policy reconcile.Policy
 	// Policies say what people may do.

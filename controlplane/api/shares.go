@@ -335,7 +335,7 @@ func (s *shares) ResetShareStatus(ctx context.Context, req *tarnv1.ResetStatusRe
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_ResetShareStatus{ResetShareStatus: &raftv1.ResetShareStatus{
 			Id: req.GetId(), Status: req.GetStatus(),
-		}}}, keepsData(v.ShareStatus(share), req.GetStatus())
+		}}}, keepsData(v, v.ShareStatus(share), req.GetStatus())
 	}))
 	return s.answer(who, share, err)
 }

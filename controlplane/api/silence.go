@@ -34,7 +34,8 @@ func (s *replicas) ownerHeard(v *raftfsm.View, who gate.Caller, share *tarnv1.Sh
 	}
 	owner, ok := v.Replica(f.GetOwnerReplicaId())
 	now := time.Now()
-	if !ok || owner.GetId() == target.GetId() || s.Soft.Punctual(owner.GetHostId(), now) {
+	host, _ := s.Soft.Host(owner.GetHostId())
+	if _, lost := host.PoolLost(owner.GetPool()); !ok || owner.GetId() == target.GetId() || s.Soft.Punctual(owner.GetHostId(), now) && !lost {
 		return nil
 	}
 	forecast := reconcile.Foresee(s.Policy, v, s.Soft.Snapshot(now, s.Leases), target)

@@ -69,7 +69,7 @@ func (s *snapshots) GetSnapshot(ctx context.Context, req *tarnv1.GetRequest) (*t
 	if err != nil {
 		return nil, err
 	}
-	return v.ProjectSnapshot(snap), nil
+	return printSnapshot(v, gate.From(ctx), snap), nil
 }
 
 // ListSnapshots implements tarnv1connect.SnapshotServiceHandler.
@@ -83,7 +83,7 @@ func (s *snapshots) ListSnapshots(ctx context.Context, req *tarnv1.ListSnapshots
 		window{limit: req.GetLimit(), token: req.GetPageToken()})
 	out := &tarnv1.ListSnapshotsResponse{NextPageToken: next, Total: total}
 	for _, snap := range found {
-		out.Snapshots = append(out.Snapshots, v.ProjectSnapshot(snap))
+		out.Snapshots = append(out.Snapshots, printSnapshot(v, gate.From(ctx), snap))
 	}
 	return out, nil
 }
@@ -155,7 +155,7 @@ func (s *snapshots) GetSnapshotInstance(ctx context.Context, req *tarnv1.GetRequ
 	if _, err := who.Share(v, instance.GetShareId()); err != nil {
 		return nil, gate.NotFound("snapshot instance", req.GetId())
 	}
-	return printInstance(who, instance), nil
+	return printInstance(v, who, instance), nil
 }
 
 // ListSnapshotInstances implements tarnv1connect.SnapshotServiceHandler.
@@ -172,7 +172,7 @@ func (s *snapshots) ListSnapshotInstances(ctx context.Context, req *tarnv1.ListS
 	found, next, _ := page(instancesIn(v, who, req), keep, order, window{limit: req.GetLimit(), token: req.GetPageToken()})
 	out := &tarnv1.ListSnapshotInstancesResponse{NextPageToken: next}
 	for _, i := range found {
-		out.SnapshotInstances = append(out.SnapshotInstances, printInstance(who, i))
+		out.SnapshotInstances = append(out.SnapshotInstances, printInstance(v, who, i))
 	}
 	return out, nil
 }

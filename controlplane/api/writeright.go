@@ -44,10 +44,11 @@ func (c *core) writeRight(v *raftfsm.View, who gate.Caller, share *tarnv1.Share)
 	}
 	now := time.Now()
 	leads := c.leading() == nil
+	if leads {
+		w := c.waitingFor(v, who, share, now)
+		out.WaitingFor, out.WaitReason = w.Text, w.Reason
+	}
 	if f.GetPhase() != tarnv1.FencingPhase_FENCING_PHASE_ACTIVE {
-		if leads {
-			out.WaitingFor = c.waitingFor(v, who, share, now)
-		}
 		return out
 	}
 	out.ReplicaId, out.AvailabilityZone = owner.GetId(), owner.GetAvailabilityZone()
@@ -63,18 +64,17 @@ func (c *core) writeRight(v *raftfsm.View, who gate.Caller, share *tarnv1.Share)
 		if out.State == tarnv1.WriteState_WRITE_STATE_EXPIRED && raftfsm.MayStand(share) {
 			out.State = tarnv1.WriteState_WRITE_STATE_LEASED
 		}
-		out.WaitingFor = c.waitingFor(v, who, share, now)
 	}
 	return out
 }
 
 // waitingFor looks at what was heard only of a share that waits at all: a snapshot of that
 // is as large as the cluster.
-func (c *core) waitingFor(v *raftfsm.View, who gate.Caller, share *tarnv1.Share, now time.Time) string {
+func (c *core) waitingFor(v *raftfsm.View, who gate.Caller, share *tarnv1.Share, now time.Time) reconcile.Wait {
 	f := share.GetFencing()
 	preparing := f.GetPreparing() != nil && !f.GetPreparing().GetCancelled()
 	if f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_ACTIVE && !raftfsm.Unsettled(share) && !preparing {
-		return ""
+		return reconcile.Wait{}
 	}
 	return reconcile.WaitingFor(c.Policy, v, c.Soft.Snapshot(now, c.Leases), share, who.IsOperator())
 }

@@ -48,14 +48,15 @@ func fill(into *string, value string) {
 	*into = cmp.Or(*into, value)
 }
 
-// objectID is the id that the command is about: its own, its record's, or its share's.
+// objectID is the id that the command is about: its own, its record's, or its share's. A notice to
+// users is not its record.
 func objectID(m protoreflect.Message) string {
 	if id := text(m, "id"); id != "" {
 		return id
 	}
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
-		if f := fields.Get(i); f.Message() != nil && f.Cardinality() != protoreflect.Repeated && m.Has(f) {
+		if f := fields.Get(i); f.Message() != nil && f.Cardinality() != protoreflect.Repeated && m.Has(f) && f.Name() != "notice" {
 			if id := text(m.Get(f).Message(), "id"); id != "" {
 				return id
 			}

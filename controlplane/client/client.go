@@ -49,6 +49,9 @@ const (
 
 // Config says whom to call, and as whom.
 type Config struct {
+	// StaleAfter, if set, is how long a read waits for a leader. Then any node answers from its own
+	// state, and Warn is told so.
+	StaleAfter time.Duration
 	// Addresses are host:port of control-plane nodes, at least one. One that
 	// answers is enough: the leader's address is learned.
 	Addresses []string

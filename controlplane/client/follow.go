@@ -34,6 +34,8 @@ type follower struct {
 	keeps *atomic.Bool
 	// reached says that a node has taken a connection.
 	reached *atomic.Bool
+	// leaderless is when a read last found no leader.
+	leaderless atomic.Pointer[time.Time]
 }
 
 // WrapUnary implements connect.Interceptor.
@@ -63,8 +65,15 @@ func (f *follower) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 			ctx, cancel = context.WithTimeout(ctx, f.cfg.Patience+wait)
 			defer cancel()
 		}
-		c := &call{follower: f, next: next, req: req, limit: f.cfg.Attempt + wait, anyNode: answeredByAny(req), began: time.Now()}
-		return c.run(ctx)
+		began := time.Now()
+		run := func(ctx context.Context) (connect.AnyResponse, error) {
+			c := &call{follower: f, next: next, req: req, limit: f.cfg.Attempt + wait, anyNode: answeredByAny(req), began: began}
+			return c.run(ctx)
+		}
+		if read, ok := req.Any().(reading); ok && f.cfg.StaleAfter > 0 && !answeredByAny(req) {
+			return f.orStale(ctx, read, run)
+		}
+		return run(ctx)
 	}
 }
 

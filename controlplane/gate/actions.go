@@ -263,7 +263,9 @@ func ways(msg any) []use {
 	add(used(msg, func(m interface{ GetAllProjects() bool }) bool { return m.GetAllProjects() }), "all_projects", actAllProjects)
 	add(used(msg, func(m interface{ GetHost() string }) bool { return m.GetHost() != "" }), "host", actFilterHost)
 	add(used(msg, func(m interface{ GetAttestHostIsDown() bool }) bool { return m.GetAttestHostIsDown() }), "attest_host_is_down", actAttest)
-	add(used(msg, func(m interface{ GetForce() bool }) bool { return m.GetForce() }), "force", forceAction(msg))
+	if _, quota := msg.(*tarnv1.QuotaLimits); !quota { // where force needs no right beyond that of the method
+		add(used(msg, func(m interface{ GetForce() bool }) bool { return m.GetForce() }), "force", forceAction(msg))
+	}
 	add(used(msg, func(m *tarnv1.AllowAccessRequest) bool { return len(m.GetLocks()) > 0 }), "locks", actLock)
 	add(used(msg, func(m *tarnv1.CreateReplicaRequest) bool { return m.GetKeep() != "" }), "keep", actSetKeep)
 	add(publishes(msg), "is_public", actPublish)

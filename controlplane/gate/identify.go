@@ -12,6 +12,7 @@ import (
 	"tarn/controlplane/client"
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/identity"
+	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // reflectionPath begins the paths of gRPC's reflection service.
@@ -86,6 +87,9 @@ func notIdentified(err error) *connect.Error {
 		code, retry = connect.CodeUnavailable, true
 	}
 	refusal := connect.NewError(code, err)
+	if errors.Is(err, errRevoked) {
+		refusal = withDetail(code, err, &tarnv1.IdentityRevoked{})
+	}
 	if retry {
 		refusal.Meta().Set(client.RetryAfterHeader, "1")
 	}

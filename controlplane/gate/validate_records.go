@@ -26,7 +26,9 @@ func addRecordRules(r rules) {
 		if len(m.GetLocks()) > 2 {
 			c.fail("locks", "has %d entries, there are two actions", len(m.GetLocks()))
 		}
-		if _, ok := CanonicalClient(m.GetAccessTo()); !ok {
+		if to, ok := CanonicalClient(m.GetAccessTo()); !ok && to != "" {
+			c.fail("access_to", "is the address of no client: it is unspecified, multicast or has a zone; 0.0.0.0/0 and ::/0 admit everybody")
+		} else if !ok {
 			c.fail("access_to", "is not an address, nor a prefix without host bits (192.0.2.0/24, 2001:db8::/32)")
 		}
 		c.metadata(m.GetMetadata())

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -108,8 +109,10 @@ func (c *Client) Person(ctx context.Context, token string) (Person, error) {
 	}
 	err := tokens.Get(ctx, c.identity, token).ExtractInto(&t)
 	switch {
+	case c.unknownToken(err):
+		return Person{}, fmt.Errorf("%w: it is wrong, expired or revoked, or has access rules", ErrToken)
 	case gophercloud.ResponseCodeIs(err, http.StatusNotFound):
-		return Person{}, fmt.Errorf("%w: it is wrong, expired or revoked", ErrToken)
+		return Person{}, fmt.Errorf("no Keystone answers at keystone.url %s: %w", c.cfg.URL, err)
 	case err != nil:
 		return Person{}, fmt.Errorf("ask Keystone for a token: %w", err)
 	case t.User.ID == "":
@@ -127,14 +130,23 @@ func (c *Client) Person(ctx context.Context, token string) (Person, error) {
 	return p, nil
 }
 
-// role returns the highest of tarn's roles that any of Keystone's gives.
+// unknownToken tells Keystone's 404 from that of another server or of a wrong path. Keystone asks
+// for this client's own token first, and describes its errors in JSON.
+func (c *Client) unknownToken(err error) bool {
+	var answer gophercloud.ErrUnexpectedResponseCode
+	return errors.As(err, &answer) && answer.Actual == http.StatusNotFound && c.provider.Token() != "" && json.Valid(answer.Body)
+}
+
+// role returns the highest of tarn's roles that any of Keystone's gives. Keystone ignores letter case.
 func (c *Client) role(has []tokens.Role) string {
 	for _, r := range []struct {
 		name  string
 		among []string
 	}{{"operator", c.cfg.Operators}, {"member", c.cfg.Members}, {"reader", c.cfg.Readers}} {
-		if slices.ContainsFunc(has, func(role tokens.Role) bool { return slices.Contains(r.among, role.Name) }) {
-			return r.name
+		for _, role := range has {
+			if slices.ContainsFunc(r.among, func(name string) bool { return strings.EqualFold(name, role.Name) }) {
+				return r.name
+			}
 		}
 	}
 	return ""

@@ -1,6 +1,7 @@
 package manila
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"slices"
@@ -33,7 +34,7 @@ var exportSummary = view[export]{
 
 var exportDetail = exportSummary.with(
 	field[export]{name: "created_at", of: func(_ *call, e export) any { return e.GetCreatedAt() }},
-	field[export]{name: "updated_at", of: func(_ *call, e export) any { return e.GetUpdatedAt() }},
+	field[export]{name: "updated_at", of: func(_ *call, e export) any { return cmp.Or(e.GetUpdatedAt(), e.GetCreatedAt()) }},
 )
 
 var exportOfReplica = view[export]{
@@ -43,7 +44,7 @@ var exportOfReplica = view[export]{
 
 type exportsOf func(context.Context, *call) ([]export, error)
 
-// shareExports are those of active replicas; before 2.47 those of all.
+// shareExports are those of active replicas; before 2.47 those of copies follow them.
 func shareExports(ctx context.Context, c *call) ([]export, error) {
 	if c.version >= 47 {
 		out, err := c.api.shares.ListShareExportLocations(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
@@ -54,9 +55,11 @@ func shareExports(ctx context.Context, c *call) ([]export, error) {
 		return s.GetExportLocations(), err
 	}
 	found, err := c.api.replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{ShareId: c.vars[0]})
-	var all []export
+	all := s.GetExportLocations()
 	for _, r := range found.GetReplicas() {
-		all = append(all, r.GetExportLocations()...)
+		if r.GetId() != s.GetFencing().GetOwnerReplicaId() {
+			all = append(all, r.GetExportLocations()...)
+		}
 	}
 	return all, err
 }

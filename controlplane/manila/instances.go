@@ -36,6 +36,8 @@ var instanceDetail = view[instance]{
 	{name: "status", of: func(_ *call, i instance) any { return statuses[i.GetStatus()] }},
 	{name: "share_network_id", of: func(_ *call, i instance) any { return orNull(i.GetShareServer().GetShareNetworkId()) }},
 	{name: "share_server_id", of: func(_ *call, i instance) any { return orNull(i.GetShareServer().GetId()) }},
+	{name: "export_location", span: span{until: 8}, of: func(_ *call, i instance) any { return firstPath(i.GetExportLocations()) }},
+	{name: "export_locations", span: span{until: 8}, of: func(_ *call, i instance) any { return paths(i.GetExportLocations()) }},
 	{name: "access_rules_status", span: since(10), of: func(_ *call, i instance) any { return i.rulesStatus() }},
 	{name: "replica_state", span: since(11), of: func(_ *call, i instance) any { return replicaStates[i.GetReplicaState()] }},
 	{name: "share_type_id", span: since(22), of: func(_ *call, i instance) any { return i.share.GetShareTypeId() }},

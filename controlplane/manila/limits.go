@@ -7,7 +7,12 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-func limitRoutes() []route { return []route{{"GET limits", since(0), showLimits}} }
+func limitRoutes() []route {
+	return []route{
+		{"GET limits", since(0), showLimits},
+		{"GET extensions", span{}, func(_ context.Context, c *call) (reply, error) { return many[any](c, "extensions", nil, nil, nil) }},
+	}
+}
 
 var absoluteLimits = func() (v view[quotas]) {
 	for _, k := range quotaKeys {

@@ -27,7 +27,9 @@ func networkRoutes() []route {
 		{"GET share-networks/*/subnets", since(51), listSubnets},
 		{"GET share-servers", span{}, listServers},
 		{"GET share-servers/detail", span{}, listServers},
-		{"GET share-servers/*", span{}, showServer},
+		{"GET share-servers/*", span{}, forOperators(showServer)},
+		{"GET share-servers/*/details", span{}, forOperators(serverDetails)},
+		{"DELETE share-servers/*", span{}, forbidden("a share server ends with its last replica")},
 		{"POST share-networks", span{}, byTarn},
 		{"POST share-networks/*/subnets", since(51), byTarn},
 		{"POST share-servers", span{}, byTarn},
@@ -166,4 +168,10 @@ func listServers(ctx context.Context, c *call) (reply, error) {
 func showServer(ctx context.Context, c *call) (reply, error) {
 	s, err := c.api.networks.GetShareServer(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
 	return one(c, http.StatusOK, "share_server", serverDetail, s, err)
+}
+
+// serverDetails are the settings of a backend, of which tarn's share servers have none.
+func serverDetails(ctx context.Context, c *call) (reply, error) {
+	_, err := c.api.networks.GetShareServer(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
+	return pairsUnder("details", nil, err)
 }

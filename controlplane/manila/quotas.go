@@ -2,6 +2,7 @@ package manila
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 
 	tarnv1 "tarn/proto/tarn/v1"
@@ -95,6 +96,9 @@ func showQuota(v view[quotas]) func(context.Context, *call) (reply, error) {
 			return reply{}, err
 		}
 		q, err := c.api.quotas.GetQuota(ctx, scope)
+		if scope.GetShareTypeId() != "" {
+			return one(c, http.StatusOK, "quota_set", v.without("share_groups").without("share_group_snapshots"), q, err)
+		}
 		return one(c, http.StatusOK, "quota_set", v, q, err)
 	}
 }
@@ -126,12 +130,14 @@ func updateQuota(ctx context.Context, c *call, key string, scope *tarnv1.GetQuot
 		return reply{}, err
 	}
 	inner, _ := fields[key].(map[string]any)
-	limits, err := (&object{fields: inner}).limits(c, now)
+	o := &object{fields: inner}
+	force, _ := boolean(fmt.Sprint(inner["force"]))
+	limits, err := o.limits(c, now)
 	if err != nil {
 		return reply{}, err
 	}
 	q, err := c.api.quotas.UpdateQuota(ctx, &tarnv1.QuotaLimits{
-		ProjectId: scope.GetProjectId(), UserId: scope.GetUserId(), ShareTypeId: scope.GetShareTypeId(), Limits: limits,
+		ProjectId: scope.GetProjectId(), UserId: scope.GetUserId(), ShareTypeId: scope.GetShareTypeId(), Limits: limits, Force: force,
 	})
 	return one(c, http.StatusOK, key, quotaSet, q, err)
 }

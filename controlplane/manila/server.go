@@ -94,6 +94,9 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		discovery(w, r, http.StatusMultipleChoices)
 		return
 	case "/v2", "/v2/":
+		version, _ := versionOf(r.Header) // a client that asks for another one learns here which there are
+		w.Header().Set("Vary", versionHeader)
+		w.Header().Set(versionHeader, fmt.Sprintf("2.%d", version))
 		discovery(w, r, http.StatusOK)
 		return
 	}
@@ -138,7 +141,12 @@ func (s *Server) serve(c *call) (reply, error) {
 		return reply{}, missing()
 	}
 	c.query = queryOf(c.r)
-	return found.run(context.WithValue(c.r.Context(), callKey{}, c), c)
+	ctx := context.WithValue(c.r.Context(), callKey{}, c)
+	out, err := found.run(ctx, c)
+	if c.r.Method != http.MethodGet && found.parts[0] == "shares" && len(c.vars) > 0 {
+		err = notOwned(ctx, c, err)
+	}
+	return out, err
 }
 
 // body reads the request's JSON, which has to be one object.

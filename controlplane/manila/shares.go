@@ -49,7 +49,7 @@ var shareSummary = shareDetail.pick("id", "name", "links")
 var shareDetail = view[share]{
 	{name: "id", of: func(_ *call, s share) any { return s.GetId() }},
 	{name: "size", of: func(_ *call, s share) any { return s.GetSizeGib() }},
-	{name: "availability_zone", of: func(_ *call, s share) any { return orNull(s.GetAvailabilityZone()) }},
+	{name: "availability_zone", of: func(_ *call, s share) any { return orNull(cmp.Or(s.GetHomeZone(), s.GetAvailabilityZone())) }},
 	{name: "created_at", of: func(_ *call, s share) any { return s.GetCreatedAt() }},
 	{name: "status", span: span{until: 53}, of: func(_ *call, s share) any { return olderStatus(s.GetStatus()) }},
 	{name: "status", span: since(54), of: func(_ *call, s share) any { return statuses[s.GetStatus()] }},
@@ -65,8 +65,8 @@ var shareDetail = view[share]{
 	{name: "volume_type", of: func(_ *call, s share) any { return s.GetShareTypeName() }},
 	{name: "links", of: func(c *call, s share) any { return c.links("shares", s.GetId()) }},
 	{name: "is_public", of: func(_ *call, s share) any { return s.GetIsPublic() }},
-	{name: "export_location", span: span{until: 8}, of: func(_ *call, s share) any { return firstPath(s) }},
-	{name: "export_locations", span: span{until: 8}, of: func(_ *call, s share) any { return paths(s) }},
+	{name: "export_location", span: span{until: 8}, of: func(_ *call, s share) any { return firstPath(s.GetExportLocations()) }},
+	{name: "export_locations", span: span{until: 8}, of: func(_ *call, s share) any { return paths(s.GetExportLocations()) }},
 	{name: "snapshot_support", span: since(2), of: func(_ *call, s share) any { return s.GetSnapshotSupport() }},
 	{name: "task_state", span: since(5), of: nothing[share]},
 	{name: "share_type_name", span: since(6), of: func(_ *call, s share) any { return s.GetShareTypeName() }},
@@ -103,17 +103,17 @@ func olderRulesStatus(s share) any {
 	return rulesStatuses[s.GetAccessRulesStatus()]
 }
 
-func paths(s share) []string {
-	out := make([]string, len(s.GetExportLocations()))
-	for i, e := range s.GetExportLocations() {
+func paths(all []export) []string {
+	out := make([]string, len(all))
+	for i, e := range all {
 		out[i] = e.GetPath()
 	}
 	return out
 }
 
-func firstPath(s share) any {
-	if all := paths(s); len(all) > 0 {
-		return all[0]
+func firstPath(all []export) any {
+	if len(all) > 0 {
+		return all[0].GetPath()
 	}
 	return nil
 }
@@ -170,7 +170,10 @@ func createShare(ctx context.Context, c *call) (reply, error) {
 	}
 	s, err := c.api.shares.CreateShare(ctx, req)
 	if err == nil {
-		s.Progress = "" // null in this one answer
+		s.Progress = ""                                                   // null in this one answer
+		if s.GetStatus() == tarnv1.Status_STATUS_CREATING_FROM_SNAPSHOT { // Manila says that in later answers only
+			s.Status = tarnv1.Status_STATUS_CREATING
+		}
 	} else if zone := req.GetAvailabilityZone(); unknownZone(ctx, c, zone) {
 		err = refuse(http.StatusNotFound, "Availability zone %s could not be found.", zone)
 	}

@@ -2,6 +2,7 @@ package manila
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"strings"
 
@@ -24,6 +25,11 @@ func resize(ctx context.Context, c *call, o *object, do func(context.Context, *t
 		return reply{}, o.err
 	}
 	_, err := do(ctx, req)
+	if rpc, ok := errors.AsType[*connect.Error](err); ok && rpc.Code() == connect.CodeResourceExhausted {
+		if _, quota := detailOf[*tarnv1.QuotaExceeded](err); quota {
+			err = refuse(http.StatusForbidden, "%s", rpc.Message())
+		}
+	}
 	return accepted(err)
 }
 
@@ -130,4 +136,16 @@ func manageShare(ctx context.Context, c *call) (reply, error) {
 // datasetOf reads an export path as Manila's driver of ZFS does: address:/pool/dataset.
 func datasetOf(path string) string {
 	return strings.TrimPrefix(path[strings.LastIndexByte(path, ':')+1:], "/")
+}
+
+// notOwned is the refusal of a change of another project's public share, for which the services know
+// no id. Other errors stay as they are.
+func notOwned(ctx context.Context, c *call, err error) error {
+	if connect.CodeOf(err) != connect.CodeNotFound || c.who.Operator {
+		return err
+	}
+	if s, failed := c.api.shares.GetShare(ctx, &tarnv1.GetRequest{Id: c.vars[0]}); failed != nil || s.GetProjectId() == c.who.Project {
+		return err
+	}
+	return refuse(http.StatusForbidden, "The share belongs to another project.")
 }

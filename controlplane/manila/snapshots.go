@@ -47,7 +47,7 @@ var snapshotDetail = view[snapshot]{
 	{name: "size", of: func(_ *call, s snapshot) any { return s.GetSizeGib() }},
 	{name: "share_proto", of: func(_ *call, s snapshot) any { return s.GetShareProto() }},
 	{name: "links", of: func(c *call, s snapshot) any { return c.links("snapshots", s.GetId()) }},
-	{name: "provider_location", span: since(12), admin: true, of: nothing[snapshot]},
+	{name: "provider_location", span: since(12), admin: true, of: func(_ *call, s snapshot) any { return orNull(s.GetProviderLocation()) }},
 	{name: "user_id", span: since(17), of: func(_ *call, s snapshot) any { return orNull(s.GetUserId()) }},
 	{name: "project_id", span: since(17), of: func(_ *call, s snapshot) any { return s.GetProjectId() }},
 	{name: "metadata", span: since(73), of: func(_ *call, s snapshot) any { return s.GetMetadata() }},
@@ -152,7 +152,7 @@ func manageSnapshot(ctx context.Context, c *call) (reply, error) {
 	}
 	c.refused = http.StatusConflict
 	s, err := c.api.snapshots.ManageSnapshot(ctx, req)
-	return one(c, http.StatusOK, "snapshot", snapshotDetail, s, err)
+	return one(c, http.StatusAccepted, "snapshot", snapshotDetail, s, err)
 }
 
 func unmanageSnapshot(ctx context.Context, c *call, _ *object) (reply, error) {

@@ -27,7 +27,7 @@ func typeRoutes() []route {
 			}},
 		)},
 		{"GET types/*/os-share-type-access", span{until: 6}, forOperators(listProjectAccess)},
-		{"GET types/*/share_type_access", since(7), forOperators(listProjectAccess)},
+		{"GET types/*/share_type_access", span{}, forOperators(listProjectAccess)},
 		{"GET types/*/extra_specs", span{}, listSpecs},
 		{"POST types/*/extra_specs", span{}, setSpecs},
 		{"GET types/*/extra_specs/*", span{}, showSpec},
@@ -68,6 +68,8 @@ func listTypes(ctx context.Context, c *call) (reply, error) {
 	public, all := c.publicTypes()
 	q := query{c: c}
 	specs := q.pairs("extra_specs")
+	zones := zoneList(specs[zonesSpec])
+	delete(specs, zonesSpec)
 	limit, offset, err := c.window()
 	if err = cmp.Or(err, q.err); err != nil {
 		return reply{}, err
@@ -75,7 +77,7 @@ func listTypes(ctx context.Context, c *call) (reply, error) {
 	found, _, err := listing[shareType]{
 		keep: func(t shareType) bool {
 			given := slices.Contains(t.GetProjectAccess(), cmp.Or(c.project, c.who.Project))
-			return (all || t.GetIsPublic() == public || public && given) && contains(t.GetExtraSpecs(), specs)
+			return (all || t.GetIsPublic() == public || public && given) && contains(t.GetExtraSpecs(), specs) && serves(t, zones)
 		},
 		next: func(limit int32, token string) ([]shareType, string, int32, error) {
 			page, err := c.api.types.ListShareTypes(ctx, &tarnv1.ListShareTypesRequest{Limit: limit, PageToken: token})
@@ -88,6 +90,33 @@ func listTypes(ctx context.Context, c *call) (reply, error) {
 	list := typeView.appendAll(nil, c, found)
 	b := append(append([]byte(`{"share_types":`), list...), `,"volume_types":`...)
 	return reply{http.StatusOK, append(append(b, list...), '}')}, nil
+}
+
+const zonesSpec = "availability_zones"
+
+// zoneList reads the extra spec availability_zones.
+func zoneList(text string) (zones []string) {
+	for zone := range strings.SplitSeq(text, ",") {
+		if zone = strings.TrimSpace(zone); zone != "" {
+			zones = append(zones, zone)
+		}
+	}
+	return zones
+}
+
+// serves reports that shares of a type can be in each of the zones.
+func serves(t shareType, zones []string) bool {
+	allowed := zoneList(t.GetExtraSpecs()[zonesSpec])
+	return len(allowed) == 0 || !slices.ContainsFunc(zones, func(zone string) bool { return !slices.Contains(allowed, zone) })
+}
+
+// specs reads extra specs, and writes their zones as Manila stores them.
+func (o *object) specs() map[string]string {
+	specs := o.pairs("extra_specs")
+	if zones := zoneList(specs[zonesSpec]); len(zones) > 0 {
+		specs[zonesSpec] = strings.Join(zones, ",")
+	}
+	return specs
 }
 
 // publicTypes reads is_public. Others than operators see all that they may use.
@@ -129,7 +158,10 @@ func createType(ctx context.Context, c *call) (reply, error) {
 			public = o.yes(key)
 		}
 	}
-	req := &tarnv1.CreateShareTypeRequest{Name: o.needed("name"), Description: o.text("description"), ExtraSpecs: o.pairs("extra_specs"), IsPublic: &public}
+	req := &tarnv1.CreateShareTypeRequest{Name: o.needed("name"), Description: o.text("description"), ExtraSpecs: o.specs(), IsPublic: &public}
+	if specs := req.GetExtraSpecs(); c.version < 24 && specs != nil {
+		specs["snapshot_support"] = cmp.Or(specs["snapshot_support"], "True")
+	}
 	if o.err != nil {
 		return reply{}, o.err
 	}
@@ -165,6 +197,11 @@ func projectAccess(ctx context.Context, c *call, o *object, do func(context.Cont
 		return reply{}, o.err
 	}
 	_, err := do(ctx, req)
+	if err != nil && c.who.Operator {
+		if t, _ := c.api.types.GetShareType(ctx, &tarnv1.GetRequest{Id: req.GetId()}); t.GetIsPublic() {
+			err = refuse(http.StatusConflict, "Share type %s is public: every project may use it.", req.GetId())
+		}
+	}
 	return accepted(err)
 }
 
@@ -199,7 +236,7 @@ func setSpecs(ctx context.Context, c *call) (reply, error) {
 		return reply{}, err
 	}
 	o := &object{fields: fields}
-	specs := o.pairs("extra_specs")
+	specs := o.specs()
 	if o.err != nil {
 		return reply{}, o.err
 	}
@@ -213,7 +250,7 @@ func setSpec(ctx context.Context, c *call) (reply, error) {
 		return reply{}, err
 	}
 	o := &object{fields: map[string]any{"extra_specs": fields}}
-	specs := o.pairs("extra_specs")
+	specs := o.specs()
 	if _, ok := specs[c.vars[1]]; !ok || len(specs) != 1 {
 		o.fail(c.vars[1], "the body has to have the key of the path, and no other")
 	}

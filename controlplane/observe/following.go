@@ -24,7 +24,7 @@ func (s *State) Following(rep *tarnv1.Replica, ownerID string, now time.Time) *t
 		return orNil(o, r)
 	}
 	if o.GetLag() == nil {
-		minimalLag(o, rep, since, now)
+		minimalLag(o, rep, r, since, now)
 	}
 	if o.LagBytes = -1; owner != nil {
 		s.compare(o, r, owner, now)
@@ -40,23 +40,33 @@ func orNil(o *tarnv1.ReplicaObservation, r *ReplicaSeen) *tarnv1.ReplicaObservat
 	return o
 }
 
-// minimalLag sets the lag of a copy that has reported none in this leadership. A copy that the
-// log has as out of sync is behind since that was noted. One that was in sync is behind since its
-// last report, or since the leadership began. What was never a copy has no lag.
-func minimalLag(o *tarnv1.ReplicaObservation, rep *tarnv1.Replica, since, now time.Time) {
-	switch rep.GetReplicaState() {
-	case tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC:
-		if o.GetReportedAt() != nil {
-			since = o.GetReportedAt().AsTime()
-		}
-	case tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC, tarnv1.ReplicaState_REPLICA_STATE_ERROR:
-		since = rep.GetUpdatedAt().AsTime()
-	default:
-		return
-	}
-	if rep.GetLaunchedAt() != nil && !since.IsZero() {
+// minimalLag sets the lag of a copy that reports none. What was never a copy has no lag.
+func minimalLag(o *tarnv1.ReplicaObservation, rep *tarnv1.Replica, r *ReplicaSeen, led, now time.Time) {
+	if since := behindSince(rep, r, led); rep.GetLaunchedAt() != nil && !since.IsZero() {
 		o.Lag, o.LagIsMinimum = durationpb.New(max(0, now.Sub(since))), true
 	}
+}
+
+// behindSince is the latest moment at which a copy can have been equal to the share. It moves only
+// with a transfer. A new leader has it from the log, or else takes its own beginning, led.
+func behindSince(rep *tarnv1.Replica, r *ReplicaSeen, led time.Time) time.Time {
+	switch state := rep.GetReplicaState(); {
+	case state < tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC:
+		return time.Time{}
+	// A former owner that is out of sync may have taken writes after the share went on elsewhere.
+	case r != nil && !r.equalAt.IsZero() && (!r.asOwner || state == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC):
+		return r.equalAt
+	case state == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC:
+		return led
+	case rep.GetBehindSince() == nil: // the log is older than command version 8
+		return rep.GetUpdatedAt().AsTime()
+	}
+	return later(rep.GetBehindSince().AsTime(), rep.GetHeadCreatedAt().AsTime())
+}
+
+// BehindFor returns for how long a copy has been behind, at the least.
+func (s *Snapshot) BehindFor(rep *tarnv1.Replica) time.Duration {
+	return max(0, s.Now.Sub(behindSince(rep, s.Replica(rep), s.Since)))
 }
 
 // compare says what a copy lacks of what its owner's host told last.

@@ -66,6 +66,8 @@ type HostSeen struct {
 	FenceTrouble        string
 	AssignmentsRevision uint64
 	Pools               map[string]*tarnv1.PoolReport
+	// LostPools has, for each pool that is gone or suspended, when that was first reported.
+	LostPools map[string]time.Time
 	// Orphaned are divergent copies of replicas that are no longer on the host. OrphansTold is
 	// true once the host has reported them.
 	Orphaned    []*tarnv1.DivergentCopy
@@ -106,6 +108,10 @@ type ReplicaSeen struct {
 	lag      time.Duration
 	lagAt    time.Time
 	lagEpoch uint64
+	// equalAt is when the replica was last known to have the share's live data; zero if that is unknown.
+	// asOwner says that it took writes then, and so has measured no lag.
+	equalAt time.Time
+	asOwner bool
 
 	// Idle is since when the host has reported that clients cannot write to the replica. It is
 	// zero while they can.
@@ -197,6 +203,7 @@ func heard(old *HostSeen, req *tarnv1.ReportRequest, now time.Time) *HostSeen {
 	for _, p := range req.GetPools() {
 		h.Pools[p.GetName()] = p
 	}
+	h.LostPools = lostPools(h.Pools, old, now)
 	return h
 }
 
@@ -235,6 +242,12 @@ func newSeen(hostID string, r *tarnv1.ReplicaReport, old *ReplicaSeen, now time.
 		}
 	}
 	seen.addMark(old)
+	switch {
+	case r.GetLag() != nil || r.GetWritable():
+		seen.equalAt, seen.asOwner = now.Add(-r.GetLag().AsDuration()), r.GetLag() == nil
+	case old != nil && old.HostID == hostID:
+		seen.equalAt, seen.asOwner = old.equalAt, old.asOwner
+	}
 	switch {
 	case r.GetLag() != nil:
 		seen.lag, seen.lagAt, seen.lagEpoch = r.GetLag().AsDuration(), now, r.GetObservedEpoch()

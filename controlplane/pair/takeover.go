@@ -36,6 +36,9 @@ func (p *Pair) TakeOver(ctx context.Context, off []string) error {
 		return p.joining(r)
 	}
 	if !r.off() {
+		if err := p.noThirdVoter(ctx); err != nil {
+			return err
+		}
 		r.Due = goOnAlone
 	}
 	r.SaidOff, r.Boot = time.Now(), p.cfg.Boot
@@ -46,8 +49,26 @@ func (p *Pair) TakeOver(ctx context.Context, off []string) error {
 // joining refuses a takeover by a node without a vote. One that has the only vote needs none.
 func (p *Pair) joining(r record) error {
 	servers, err := p.cfg.Cluster.Servers()
-	if slices.ContainsFunc(servers, func(s consensus.Server) bool { return s.ID == r.ID && s.Voter }) {
+	if votes(servers, r.ID) {
 		return fmt.Errorf("%w: this node had no vote yet, and may lack decisions: start %s, or see `tarn runbook lost-quorum`", consensus.ErrConflict, r.name())
+	}
+	return err
+}
+
+// noThirdVoter refuses a takeover if a joining node has got its vote without this node's knowledge. That
+// node and the silent one may have made decisions together.
+func (p *Pair) noThirdVoter(ctx context.Context) error {
+	servers, err := p.cfg.Cluster.Servers()
+	for _, s := range servers {
+		if s.Voter {
+			continue
+		}
+		asking, cancel := context.WithTimeout(ctx, askTime)
+		said, _ := p.cfg.Ask(asking, s.Addr) // one that is silent has no vote, as far as anybody can tell
+		cancel()
+		if said.GetId() == s.ID && votes(consensus.ServersOf(said.GetMembers()), s.ID) {
+			return fmt.Errorf("%w: the node at %s has a vote, and may have decisions that this node lacks: see `tarn runbook lost-quorum`", consensus.ErrConflict, s.Addr)
+		}
 	}
 	return err
 }
@@ -108,19 +129,24 @@ func (p *Pair) look(ctx context.Context) error {
 	return p.meet(ctx, r, said)
 }
 
-// among returns the record that fits the members. A takeover is over when both vote again.
+// among returns the record that fits the members. A takeover is over when both vote again. Beside
+// another voter, a node without a vote does not count: its join may have failed.
 func (p *Pair) among(servers []consensus.Server) record {
 	r := *p.other.Load()
 	others := slices.DeleteFunc(slices.Clone(servers), func(s consensus.Server) bool { return s.ID == p.cfg.ID })
+	voting := slices.DeleteFunc(slices.Clone(others), func(s consensus.Server) bool { return !s.Voter })
+	if len(voting) > 0 {
+		others = voting
+	}
 	switch {
-	case r.off() && !slices.ContainsFunc(others, func(s consensus.Server) bool { return s.Voter }):
+	case r.off() && len(voting) == 0:
 		return r
 	case len(others) != 1:
 		return record{}
 	case others[0].ID != r.ID:
 		r.Name = ""
 	}
-	return record{ID: others[0].ID, Addr: others[0].Addr, Name: r.Name, Joining: len(servers) != 2 || !servers[0].Voter || !servers[1].Voter}
+	return record{ID: others[0].ID, Addr: others[0].Addr, Name: r.Name, Joining: !others[0].Voter || !votes(servers, p.cfg.ID)}
 }
 
 // wentOn reports that the other node has a cluster in which this one has no vote.
@@ -147,4 +173,8 @@ func (p *Pair) meet(ctx context.Context, r record, said *tarnv1.ControlNode) err
 
 func has(servers []consensus.Server, id string) bool {
 	return slices.ContainsFunc(servers, func(s consensus.Server) bool { return s.ID == id })
+}
+
+func votes(servers []consensus.Server, id string) bool {
+	return slices.ContainsFunc(servers, func(s consensus.Server) bool { return s.ID == id && s.Voter })
 }

@@ -5,8 +5,6 @@ import (
 	"maps"
 	"slices"
 
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	"tarn/controlplane/observe"
 	"tarn/controlplane/schedule"
 	raftv1 "tarn/proto/tarn/raft/v1"
@@ -17,10 +15,17 @@ import (
 // DrainBlockers says what the drain of a host waits for: one sentence for each replica, in the
 // order of the shares. It is empty if the host is not draining.
 func DrainBlockers(policy Policy, view *raftfsm.View, observed *observe.Snapshot, hostID string) []string {
-	r := &round{policy: policy, view: view, obs: observed, now: observed.Now, ids: func() string { return "" }, batch: &raftv1.Transitions{}}
-	if h, ok := view.Host(hostID); !ok || !draining(h) {
+	h, _ := view.Host(hostID)
+	if !draining(h) {
 		return nil
 	}
+	return DrainPreview(policy, view, observed, h)
+}
+
+// DrainPreview is DrainBlockers for a host as it would be when its drain had begun.
+func DrainPreview(policy Policy, view *raftfsm.View, observed *observe.Snapshot, host *tarnv1.Host) []string {
+	r := &round{policy: policy, view: view, obs: observed, now: observed.Now, supposed: host}
+	hostID := host.GetId()
 	out := r.undeleted(hostID)
 	for _, shareID := range r.sharesOn(hostID) {
 		for _, step := range r.drainPlan(shareID) {
@@ -98,7 +103,7 @@ func (r *round) drainPlan(shareID string) []schedule.DrainStep {
 		Promoting: raftfsm.Unsettled(share) || f.GetPhase() != tarnv1.FencingPhase_FENCING_PHASE_ACTIVE || f.GetPreparing() != nil && !f.GetPreparing().GetCancelled(),
 	}
 	for _, rep := range r.view.ReplicasOfShare(shareID) {
-		h, _ := r.view.Host(rep.GetHostId())
+		h := r.drained(rep.GetHostId())
 		_, silent := r.quiet(rep.GetHostId())
 		plan.Replicas = append(plan.Replicas, schedule.DrainReplica{
 			ID: rep.GetId(), Replaces: rep.GetMetadata()[schedule.ReplacesKey], Host: h.GetName(), Draining: draining(h),
@@ -109,6 +114,12 @@ func (r *round) drainPlan(shareID string) []schedule.DrainStep {
 	}
 	steps := schedule.PlanDrain(plan)
 	for i := range steps {
+		if r.endsAddress(share, steps[i]) {
+			leaving, _ := r.view.Replica(steps[i].Leaving)
+			steps[i] = schedule.DrainStep{Leaving: steps[i].Leaving, Reason: fmt.Sprintf(
+				"share %s (%s) stays: it could only move into another subnet, where its service address %s ends; `tarn host drain %s --end-addresses` agrees to that",
+				share.GetName(), shareID, share.GetServiceAddress().GetAddress(), r.hostName(leaving))}
+		}
 		if steps[i].Action == schedule.DrainDelete {
 			rep, _ := r.view.Replica(steps[i].ReplicaID)
 			if why := r.losesHistory(share, rep); why != "" {
@@ -126,6 +137,33 @@ func (r *round) drainPlan(shareID string) []schedule.DrainStep {
 		}
 	}
 	return steps
+}
+
+// drained is a host as a drain sees it.
+func (r *round) drained(hostID string) *tarnv1.Host {
+	if r.supposed.GetId() == hostID {
+		return r.supposed
+	}
+	h, _ := r.view.Host(hostID)
+	return h
+}
+
+// endsAddress reports that a step moves a share away from its service address, and that no operator
+// has agreed to that.
+func (r *round) endsAddress(share *tarnv1.Share, step schedule.DrainStep) bool {
+	leaving, _ := r.view.Replica(step.Leaving)
+	if share.GetShareNetworkId() == "" || step.Leaving != share.GetFencing().GetOwnerReplicaId() || r.drained(leaving.GetHostId()).GetDrainEndsAddresses() {
+		return false
+	}
+	switch step.Action {
+	case schedule.DrainCreate:
+		place, err := r.placeFor(step.Leaving)
+		return err == nil && r.view.EndsAddress(share, nil, place.Zone)
+	case schedule.DrainPromote:
+		target, _ := r.view.Replica(step.ReplicaID)
+		return r.view.EndsAddress(share, target, "")
+	}
+	return false
 }
 
 // keyed reports that the replica's host has said that it has the key.
@@ -171,15 +209,14 @@ func (r *round) replace(shareID, leaving string) {
 	}
 	share, _ := r.view.Share(shareID)
 	old, _ := r.view.Replica(leaving)
-	rep := &tarnv1.Replica{
-		Id: r.ids(), ShareId: shareID, ProjectId: share.GetProjectId(), Status: tarnv1.Status_STATUS_CREATING,
-		ReplicaState: tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC, AvailabilityZone: place.Zone,
-		Host: place.FullName, HostId: place.HostID, Pool: place.Pool, CreatedAt: timestamppb.New(r.now), Keep: old.GetKeep(),
-		Metadata:            map[string]string{schedule.ReplacesKey: leaving},
-		CastRulesToReadonly: share.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_READABLE,
-	}
+	r.addReplica(share, place, &tarnv1.Replica{Keep: old.GetKeep(), Metadata: map[string]string{schedule.ReplacesKey: leaving}})
+}
+
+// addReplica proposes a new replica at a place. rep has its policy and metadata.
+func (r *round) addReplica(share *tarnv1.Share, place schedule.Placement, rep *tarnv1.Replica) {
+	rep.Id, rep.ShareId, rep.HostId, rep.Pool = r.ids(), share.GetId(), place.HostID, place.Pool
 	instances := make(map[string]string)
-	for snap := range r.view.SnapshotsOfShare(shareID) {
+	for snap := range r.view.SnapshotsOfShare(share.GetId()) {
 		if !snap.GetDeleting() {
 			instances[snap.GetId()] = r.ids()
 		}
@@ -193,6 +230,26 @@ func (r *round) replace(shareID, leaving string) {
 func (r *round) placeFor(leaving string) (schedule.Placement, error) {
 	old, _ := r.view.Replica(leaving)
 	share, _ := r.view.Share(old.GetShareId())
+	place, err := r.stayOrMove(r.request(share, leaving), old.GetAvailabilityZone())
+	if err != nil || !r.view.EndsAddress(share, nil, place.Zone) {
+		return place, err
+	}
+	// A place that the service address can follow to is better.
+	req, reachable := r.request(share, leaving), r.view.Unreachable(share)
+	req.Unreachable = func(h *tarnv1.Host, zone string) string {
+		if r.view.EndsAddress(share, nil, zone) {
+			return "it is in another subnet"
+		}
+		return reachable(h, zone)
+	}
+	if better, err := schedule.Place(req, r.inventory()); err == nil {
+		return better, nil
+	}
+	return place, nil
+}
+
+// request asks for the place of one more replica of a share. leaving is the replica that it replaces, if any.
+func (r *round) request(share *tarnv1.Share, leaving string) *schedule.Request {
 	req := &schedule.Request{
 		SizeGiB: max(share.GetSizeGib(), share.GetPendingSizeGib()), ShareProto: share.GetShareProto(),
 		ExtraSpecs: share.GetExtraSpecs(), ReplicationType: share.GetReplicationType(), Unreachable: r.view.Unreachable(share),
@@ -207,7 +264,7 @@ func (r *round) placeFor(leaving string) (schedule.Placement, error) {
 		}
 		req.Existing = append(req.Existing, schedule.Existing{HostID: rep.GetHostId(), Pool: rep.GetPool(), Zone: zone})
 	}
-	return r.stayOrMove(req, old.GetAvailabilityZone())
+	return req
 }
 
 // stayOrMove keeps a replica's zone if there is room in it.
@@ -223,6 +280,9 @@ func (r *round) stayOrMove(req *schedule.Request, zone string) (schedule.Placeme
 func (r *round) inventory() *schedule.Inventory {
 	if r.inv == nil {
 		r.inv = Inventory(r.view, r.obs)
+		if r.supposed != nil {
+			r.inv.PutHost(r.supposed, func(string) schedule.Usage { return schedule.Usage{} }) // it takes nothing
+		}
 	}
 	return r.inv
 }

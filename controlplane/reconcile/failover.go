@@ -26,8 +26,16 @@ func (r *round) failover(s *shareFacts) {
 		}}})
 	case choice.reason != "":
 		r.say(s, shareResource(s), fmt.Sprintf("auto-failover-%d", s.fencing.GetEpoch()),
-			"The active replica's host is silent, and there is no automatic failover: "+choice.reason+".")
+			r.lossOfOwner(s)+", and there is no automatic failover: "+choice.reason+".")
 	}
+}
+
+// lossOfOwner begins a message about an owner that is lost.
+func (r *round) lossOfOwner(s *shareFacts) string {
+	if r.ownerPoolLost(s) {
+		return "The active replica's pool is lost"
+	}
+	return "The active replica's host is silent"
 }
 
 // failoverChoice is what automatic failover does about a share: promote target for
@@ -43,7 +51,12 @@ func (r *round) automatic(s *shareFacts) failoverChoice {
 		return failoverChoice{}
 	}
 	owner, ok := r.view.Replica(s.owner())
-	if !ok || !r.silent(owner.GetHostId()) || r.pausing(s.fencing) && s.cancelledItself() {
+	switch {
+	case !ok || r.pausing(s.fencing) && s.cancelledItself():
+		return failoverChoice{}
+	case r.ownerPoolStaysLost(s):
+		return r.awayFromPool(s, owner, maxAge)
+	case !r.silent(owner.GetHostId()):
 		return failoverChoice{}
 	}
 	if raftfsm.MayStand(s.Share) {
@@ -53,6 +66,18 @@ func (r *round) automatic(s *shareFacts) failoverChoice {
 		return failoverChoice{reason: "nothing on that host ends its writes, and no STONITH command is configured for it. An operator can promote and attest that it is off"}
 	}
 	return r.best(s, maxAge)
+}
+
+// awayFromPool is the choice for an owner whose pool is lost.
+func (r *round) awayFromPool(s *shareFacts, owner *tarnv1.Replica, maxAge time.Duration) failoverChoice {
+	if !r.leaseProves(owner.GetHostId()) {
+		return failoverChoice{reason: "the end of a lease on its host is no proof. An operator can switch that host off, and take over"}
+	}
+	choice := r.best(s, maxAge)
+	if choice.target != nil && !r.leaseEnds(s) {
+		return failoverChoice{} // the owner is giving up its standing right
+	}
+	return choice
 }
 
 // silent reports a host that is neither heard of nor can hold a lease.
@@ -67,8 +92,10 @@ func (s *shareFacts) cancelledItself() bool {
 
 // provable reports that it can be proved that a silent host does not write.
 func (r *round) provable(s *shareFacts, hostID string) bool {
-	rule := r.stonith(hostID)
-	return rule != nil || r.leaseEnds(s)
+	if r.ownerPoolLost(s) { // a host that is heard of is not switched off
+		return r.leaseEnds(s) && r.leaseProves(hostID)
+	}
+	return r.stonith(hostID) != nil || r.leaseEnds(s)
 }
 
 // best finds the replica that was least behind at the last contact with the owner.
@@ -100,8 +127,9 @@ func (r *round) best(s *shareFacts, maxAge time.Duration) failoverChoice {
 func (r *round) canTakeOver(s *shareFacts, rep *tarnv1.Replica) bool {
 	report := s.report(rep.GetId())
 	host, _ := r.view.Host(rep.GetHostId())
+	_, poolLost := r.poolLost(rep)
 	switch {
-	case rep.GetId() == s.owner() || rep.GetStatus() != tarnv1.Status_STATUS_AVAILABLE:
+	case rep.GetId() == s.owner() || raftfsm.ShownStatus(rep) != tarnv1.Status_STATUS_AVAILABLE || poolLost:
 		return false
 	case host.GetState() != tarnv1.HostState_HOST_STATE_UP || draining(host) || !r.obs.Heard(rep.GetHostId()):
 		return false
@@ -130,6 +158,9 @@ func (r *round) behindAtContact(s *shareFacts, rep *tarnv1.Replica) (time.Durati
 	if seen := r.obs.Hosts[owner.GetHostId()]; seen != nil {
 		contact = seen.At
 	}
+	if since, lost := r.poolLost(owner); lost {
+		contact = since
+	}
 	return max(0, behind-r.obs.Now.Sub(contact)), true
 }
 
@@ -153,7 +184,7 @@ func (r *round) follow(s *shareFacts) {
 	if !f.GetAutomatic() {
 		return
 	}
-	r.say(s, shareResource(s), f.GetOpId(), "The active replica's host is silent: the share fails over to replica "+f.GetTargetReplicaId()+
+	r.say(s, shareResource(s), f.GetOpId(), r.lossOfOwner(s)+": the share fails over to replica "+f.GetTargetReplicaId()+
 		" by itself ("+f.GetConsent().GetReason()+").")
 	target, ok := r.view.Replica(f.GetTargetReplicaId())
 	if f.GetProof() == tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED && (!ok || r.obs.Missed(target.GetHostId())) {

@@ -68,8 +68,8 @@ func (p *player) shot(a []string) error {
 // process.
 func (p *player) waits(a []string) error {
 	s, _ := p.fsm.View().Share(a[0])
-	got := WaitingFor(p.policy, p.fsm.View(), p.soft.Snapshot(p.now, p.leases), s, true)
-	if told := WaitingFor(p.policy, p.fsm.View(), p.soft.Snapshot(p.now, p.leases), s, false); strings.Contains(told, "pid ") {
+	got := WaitingFor(p.policy, p.fsm.View(), p.soft.Snapshot(p.now, p.leases), s, true).Text
+	if told := WaitingFor(p.policy, p.fsm.View(), p.soft.Snapshot(p.now, p.leases), s, false).Text; strings.Contains(told, "pid ") {
 		return fmt.Errorf("members are told that it waits for %q", told)
 	}
 	if want := strings.Join(a[1:], " "); !strings.Contains(got, want) {

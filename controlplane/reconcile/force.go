@@ -31,10 +31,10 @@ func (r *round) prepareForced(s *shareFacts, target *tarnv1.Replica) (due bool) 
 			r.cancel(s, p.GetOpId(), target.GetId(), "nobody else has agreed to it since "+clock(p.GetSince().AsTime()), " Promote again, and let somebody else repeat it.")
 		}
 		return true
-	case r.obstacle(s, target) != "", r.ownerSilent(s) && r.needsAttestation(s, p.GetAttestation()):
+	case r.obstacle(s, target) != noObstacle, r.ownerSilent(s) && r.needsAttestation(s, p.GetAttestation()):
 		// Nothing stops for a promotion that could not end.
 		if expired {
-			r.cancel(s, p.GetOpId(), target.GetId(), "it waited for "+r.forcedWaitsFor(s, target), "")
+			r.cancel(s, p.GetOpId(), target.GetId(), "it waited for "+r.forcedWaitsFor(s, target).Text, "")
 		}
 		return true
 	case r.ownerSilent(s):
@@ -62,35 +62,7 @@ func (r *round) takeOver(s *shareFacts, target *tarnv1.Replica) {
 // none has.
 func (r *round) needsAttestation(s *shareFacts, attestation string) bool {
 	owner, ok := r.view.Replica(s.owner())
-	return ok && attestation == "" && !r.provable(s, owner.GetHostId())
-}
-
-// forcedWaitsFor says what a promotion waits for that carries a consent and is prepared; ""
-// for what any other one waits for.
-func (r *round) forcedWaitsFor(s *shareFacts, target *tarnv1.Replica) string {
-	p := s.fencing.GetPreparing()
-	switch {
-	case p.GetConsent() == nil:
-		return ""
-	case awaitsSecond(p.GetSecond()):
-		return "a second person to agree, who types: " + Repetition(target.GetId(), p.GetOpId(), p.GetConsent(), p.GetAttestation() != "")
-	}
-	obstacle := r.obstacle(s, target)
-	switch {
-	case obstacle != "":
-		return "its target, which cannot take over: " + obstacle
-	case !r.ownerSilent(s):
-		return ""
-	case r.needsAttestation(s, p.GetAttestation()):
-		return wordOf(target.GetId(), p.GetOpId(), p.GetConsent())
-	}
-	return "the leader to begin"
-}
-
-// wordOf is what is waited for where silence proves nothing.
-func wordOf(replicaID, opID string, consent *tarnv1.Consent) string {
-	return "an operator, who makes sure that the silent host of the active replica is off, as nothing there ends its writes, and types: " +
-		Repetition(replicaID, opID, consent, true)
+	return ok && (attestation == "" || r.ownerPoolLost(s)) && !r.provable(s, owner.GetHostId())
 }
 
 // awaitsAttestation reports that the owner of a promotion fell silent after the promotion began,
@@ -99,18 +71,6 @@ func wordOf(replicaID, opID string, consent *tarnv1.Consent) string {
 func (r *round) awaitsAttestation(s *shareFacts) bool {
 	f := s.fencing
 	return f.GetConsent() != nil && forceVersion(r.view) && f.GetProof() == unproved && r.ownerSilent(s) && r.needsAttestation(s, f.GetAttestation())
-}
-
-// plannedWaitsFor says what a promotion waits for whose owner has not stopped.
-func (r *round) plannedWaitsFor(s *shareFacts) string {
-	f := s.fencing
-	switch {
-	case r.awaitsAttestation(s):
-		return wordOf(f.GetTargetReplicaId(), f.GetOpId(), f.GetConsent())
-	case f.GetConsent() != nil && r.ownerSilent(s):
-		return "the last lease of the active replica's silent host to run out"
-	}
-	return "the active replica to stop writes and say so"
 }
 
 // stuck reports that a target gets nothing more from an owner that is heard of.
@@ -148,14 +108,14 @@ func (r *round) forceInstead(s *shareFacts) (done bool) {
 func (r *round) hopeless(s *shareFacts, target *tarnv1.Replica) bool {
 	f := s.fencing
 	owner, ok := r.view.Replica(s.owner())
-	if !ok || !r.revocable(s) || r.obstacle(s, target) != "" {
+	if !ok || !r.revocable(s) || r.obstacle(s, target) != noObstacle {
 		return false
 	}
 	host, late := owner.GetHostId(), r.timeUp(s)
 	if f.GetProof() != unproved {
-		return r.silent(host) || late && r.receivesNothing(target) || s.rolledBack(target)
+		return r.silent(host) || r.ownerPoolStaysLost(s) || late && r.receivesNothing(target) || s.rolledBack(target)
 	}
-	if !late && r.obs.Heard(host) {
+	if !late && r.obs.Heard(host) && !r.ownerPoolLost(s) {
 		return false
 	}
 	proof, _ := r.proof(s)
@@ -169,5 +129,5 @@ const adviceOnReturn = " A promotion without --force moves the share without los
 // again: it has what nobody agreed to lose.
 func (r *round) returned(s *shareFacts) bool {
 	owner, ok := r.view.Replica(s.owner())
-	return ok && forceVersion(r.view) && r.revocable(s) && r.obs.Heard(owner.GetHostId())
+	return ok && forceVersion(r.view) && r.revocable(s) && r.obs.Heard(owner.GetHostId()) && !r.ownerPoolLost(s)
 }

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -25,6 +26,9 @@ type Forecast struct {
 	// cannot end. SilentFor is the time since the host was last heard of.
 	Silent    bool
 	SilentFor time.Duration
+	// PoolLost is true if the host is heard of and has lost the share's pool. Silent is true then, too,
+	// and SilentFor is the time since the pool was lost.
+	PoolLost bool
 	// TakeoverIn is the longest time until the target serves, if no proof is Missing. It is 0
 	// while the host is heard of, because the host then reports when it has stopped.
 	TakeoverIn time.Duration
@@ -34,6 +38,8 @@ type Forecast struct {
 	Loss *tarnv1.LossReport
 	// Obstacle says why the promotion could not end; "" if it could.
 	Obstacle string
+	// Obstacles has the same for programs.
+	Obstacles []tarnv1.FailoverObstacle
 }
 
 // BeforeSilence returns how far, at the most, the target was behind when the owner's host was
@@ -53,7 +59,8 @@ func Foresee(policy Policy, view *raftfsm.View, observed *observe.Snapshot, repl
 }
 
 func (r *round) foresee(s *shareFacts, target *tarnv1.Replica) Forecast {
-	out := Forecast{Obstacle: r.obstacle(s, target)}
+	var out Forecast
+	out.hinder(r.obstacle(s, target), "")
 	if s.report(target.GetId()) != nil {
 		// The very function that makes the report when the promotion is proved.
 		out.Loss = r.loss(r.asForced(s, target), unproved)
@@ -65,11 +72,43 @@ func (r *round) foresee(s *shareFacts, target *tarnv1.Replica) Forecast {
 	host := owner.GetHostId()
 	out.Host, _ = r.view.Host(host)
 	out.SilentFor, out.Silent = r.quiet(host)
-	if !out.Silent {
-		return out
+	if out.Silent {
+		out.TakeoverIn, out.Missing = r.takeover(host, r.leaseEnds(s))
+	} else if since, lost := r.poolLost(owner); lost {
+		out.Silent, out.PoolLost, out.SilentFor = true, true, r.obs.Now.Sub(since)
+		out.TakeoverIn, out.Missing = r.poolTakeover(host)
 	}
-	out.TakeoverIn, out.Missing = r.takeover(host, r.leaseEnds(s))
 	return out
+}
+
+// poolTakeover is takeover for a host that is heard of, and has lost a pool.
+func (r *round) poolTakeover(hostID string) (in time.Duration, missing tarnv1.MissingProof) {
+	if !r.leaseProves(hostID) {
+		missing = tarnv1.MissingProof_MISSING_PROOF_ATTESTATION
+	}
+	return r.obs.ReportInterval + r.policy.Wait(r.view) + handover, missing
+}
+
+const noObstacle = tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_UNSPECIFIED
+
+// obstacleText says why a replica cannot take over; "" for noObstacle.
+var obstacleText = map[tarnv1.FailoverObstacle]string{
+	tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_REPLICA:    "it has no other replica",
+	tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_IS_ACTIVE:     "it is the active replica",
+	tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_BEING_REMOVED: "it is being removed",
+	tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_HOST_DOWN:     "its host is down",
+	tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NOT_REPORTED:  "its host has not said yet what it holds",
+	tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_DATA:       "it has no data yet",
+	tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_KEY_MISSING:   "the share is encrypted, and its key is not on the replica's host, or does not fit",
+	tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_DATA_DAMAGED:  "its pool has found data that it cannot read",
+	tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_POOL_LOST:     "its pool is gone or suspended",
+}
+
+// hinder notes an obstacle, if it is one. text takes the place of its usual words.
+func (f *Forecast) hinder(o tarnv1.FailoverObstacle, text string) {
+	if o != noObstacle {
+		f.Obstacle, f.Obstacles = cmp.Or(text, obstacleText[o]), append(f.Obstacles, o)
+	}
 }
 
 // takeover is how long a forced promotion takes whose owner is on a silent host, and what
@@ -110,24 +149,27 @@ func (r *round) asForced(s *shareFacts, target *tarnv1.Replica) *shareFacts {
 	return &out
 }
 
-// obstacle is why a replica could not take over, even by force; "" for nothing.
-func (r *round) obstacle(s *shareFacts, target *tarnv1.Replica) string {
+// obstacle is why a replica could not take over, even by force.
+func (r *round) obstacle(s *shareFacts, target *tarnv1.Replica) tarnv1.FailoverObstacle {
 	report := s.report(target.GetId())
 	host, _ := r.view.Host(target.GetHostId())
 	_, silent := r.quiet(target.GetHostId())
+	_, poolLost := r.poolLost(target)
 	switch {
 	case target.GetId() == s.owner():
-		return "it is the active replica"
+		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_IS_ACTIVE
 	case deleting(target) || raftfsm.Unmanaging(target.GetStatus()):
-		return "it is being removed"
+		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_BEING_REMOVED
 	case host.GetState() != tarnv1.HostState_HOST_STATE_UP || silent:
-		return "its host is down"
+		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_HOST_DOWN
+	case poolLost:
+		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_POOL_LOST
 	case report == nil:
-		return "its host has not said yet what it holds"
+		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NOT_REPORTED
 	case report.GetHeadGuid() == 0:
-		return "it has no data yet"
+		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_DATA
 	case schedule.Encrypted(s.GetExtraSpecs()) && !r.keyed(target):
-		return "the share is encrypted, and its key is not on the replica's host, or does not fit"
+		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_KEY_MISSING
 	}
-	return ""
+	return noObstacle
 }

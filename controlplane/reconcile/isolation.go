@@ -21,7 +21,7 @@ const standingCapability = "standing_rights"
 // isolation has the log say what the owner of a share does without the control plane.
 func (r *round) isolation(s *shareFacts) {
 	f := s.fencing
-	wanted := schedule.ServesInIsolation(s.GetExtraSpecs(), r.obs.NoThirdVote)
+	wanted := schedule.ServesInIsolation(s.GetExtraSpecs(), r.obs.NoThirdVote) && !r.poolFailoverDue(s)
 	if !wanted && !raftfsm.MayStand(s.Share) || !MayBeWritten(s.Share) || r.view.CommandVersion() < raftfsm.Version7 {
 		return
 	}

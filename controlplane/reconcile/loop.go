@@ -156,6 +156,9 @@ func (l *Loop) think(view *raftfsm.View, now time.Time) []*raftv1.Command {
 	}
 	commands := r.step()
 	l.last.note(r)
+	for _, op := range r.fenced {
+		l.cfg.Soft.Fenced(op, now)
+	}
 	if r.news == nil {
 		l.swept, l.sweepTook = time.Now(), time.Since(now)
 	}

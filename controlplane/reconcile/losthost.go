@@ -3,6 +3,7 @@ package reconcile
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -20,8 +21,9 @@ type ShareForecast struct {
 	// Obstacle has the reason.
 	Target *tarnv1.Replica
 	Forecast
-	// OpID is that of a promotion of Target that runs already. WaitingFor is what it waits for.
-	OpID, WaitingFor string
+	// OpID is that of a promotion of Target that runs already. Waits is what it waits for.
+	OpID  string
+	Waits Wait
 }
 
 // LostHost is the forecast for every share that a host serves.
@@ -30,6 +32,8 @@ type LostHost struct {
 	SilentFor  time.Duration
 	TakeoverIn time.Duration
 	Missing    tarnv1.MissingProof
+	// Pools are the lost pools of a host that is heard of. Only their shares are listed.
+	Pools []string
 	// Shares are sorted by name.
 	Shares []ShareForecast
 }
@@ -40,8 +44,15 @@ func ForeseeHost(policy Policy, view *raftfsm.View, observed *observe.Snapshot, 
 	r := &round{policy: policy, view: view, obs: observed, now: observed.Now, batch: &raftv1.Transitions{}}
 	var out LostHost
 	out.SilentFor, out.Silent = r.quiet(hostID)
+	if seen := observed.Hosts[hostID]; !out.Silent && seen != nil && len(seen.LostPools) > 0 {
+		out.Silent, out.Pools = true, slices.Sorted(maps.Keys(seen.LostPools))
+		out.SilentFor = observed.Now.Sub(slices.MaxFunc(slices.Collect(maps.Values(seen.LostPools)), time.Time.Compare))
+	}
 	leasesEnd := enforced(r.fenceClass(hostID))
 	for rep := range view.ReplicasOnHost(hostID) {
+		if out.Pools != nil && !slices.Contains(out.Pools, rep.GetPool()) {
+			continue
+		}
 		share, ok := view.Share(rep.GetShareId())
 		if !ok || share.GetFencing().GetOwnerReplicaId() != rep.GetId() || deleting(rep) || share.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE {
 			continue
@@ -51,6 +62,9 @@ func ForeseeHost(policy Policy, view *raftfsm.View, observed *observe.Snapshot, 
 		leasesEnd = leasesEnd && r.leaseEnds(s)
 	}
 	out.TakeoverIn, out.Missing = r.takeover(hostID, leasesEnd)
+	if out.Pools != nil {
+		out.TakeoverIn, out.Missing = r.poolTakeover(hostID)
+	}
 	slices.SortFunc(out.Shares, func(a, b ShareForecast) int {
 		return cmp.Or(cmp.Compare(a.Share.GetName(), b.Share.GetName()), cmp.Compare(a.Share.GetId(), b.Share.GetId()))
 	})
@@ -67,27 +81,29 @@ func (r *round) successor(s *shareFacts) ShareForecast {
 		return r.running(s, p.GetOpId(), p.GetTargetReplicaId())
 	}
 	var refusals []string
+	var obstacles []tarnv1.FailoverObstacle
 	for _, rep := range s.replicas {
 		if rep.GetId() == s.owner() {
 			continue
 		}
 		f := r.foresee(s, rep)
 		if f.Obstacle == "" {
-			f.Obstacle = r.reservation(s, rep, f.Loss)
+			f.hinder(r.reservation(s, rep, f.Loss))
 		}
 		if f.Obstacle != "" {
-			refusals = append(refusals, r.hostName(rep)+": "+f.Obstacle)
+			refusals, obstacles = append(refusals, r.hostName(rep)+": "+f.Obstacle), append(obstacles, f.Obstacles...)
 			continue
 		}
 		if out.Target == nil || r.cost(s, rep, f.Loss) < r.cost(s, out.Target, out.Loss) {
 			out.Target, out.Forecast = rep, f
 		}
 	}
-	if out.Target == nil {
-		out.Obstacle = "it has no other replica"
-		if len(refusals) > 0 {
-			out.Obstacle = strings.Join(refusals, "; ")
-		}
+	switch {
+	case out.Target != nil:
+	case len(refusals) == 0:
+		out.hinder(tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_REPLICA, "")
+	default:
+		out.Obstacle, out.Obstacles = strings.Join(refusals, "; "), obstacles
 	}
 	return out
 }
@@ -108,28 +124,30 @@ func (r *round) running(s *shareFacts, op, targetID string) ShareForecast {
 	target, ok := r.view.Replica(targetID)
 	if ok {
 		out.Forecast = r.foresee(s, target)
+	} else {
+		out.hinder(tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_REPLICA, "that replica is gone")
 	}
-	if !ok || out.Obstacle != "" {
-		out.Obstacle = fmt.Sprintf("a promotion to %s is running, and %s: `tarn replica cancel-promotion %s`", r.hostName(target), cmp.Or(out.Obstacle, "that replica is gone"), s.GetId())
+	if out.Obstacle != "" {
+		out.Obstacle = fmt.Sprintf("a promotion to %s is running, and %s: `tarn replica cancel-promotion %s`", r.hostName(target), out.Obstacle, s.GetId())
 		return out
 	}
 	out.Target, out.OpID = target, op
-	out.WaitingFor = WaitingFor(r.policy, r.view, r.obs, s.Share, true)
+	out.Waits = WaitingFor(r.policy, r.view, r.obs, s.Share, true)
 	return out
 }
 
 // reservation is why a replica is not taken without a look at the single share, although
 // it could be promoted.
-func (r *round) reservation(s *shareFacts, rep *tarnv1.Replica, loss *tarnv1.LossReport) string {
+func (r *round) reservation(s *shareFacts, rep *tarnv1.Replica, loss *tarnv1.LossReport) (tarnv1.FailoverObstacle, string) {
 	if s.report(rep.GetId()).GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED {
-		return "its pool has found data that it cannot read"
+		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_DATA_DAMAGED, ""
 	}
 	for _, lost := range loss.GetLostSnapshots() {
 		if lost.GetReplicated() && r.holder(s, lost) != "" {
-			return "it lacks snapshot " + cmp.Or(lost.GetName(), lost.GetSnapshotId()) + ", which another replica has"
+			return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_SNAPSHOT_MISSING, "it lacks snapshot " + cmp.Or(lost.GetName(), lost.GetSnapshotId()) + ", which another replica has"
 		}
 	}
-	return ""
+	return noObstacle, ""
 }
 
 func (r *round) hostName(rep *tarnv1.Replica) string {

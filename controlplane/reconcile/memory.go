@@ -95,6 +95,7 @@ func fingerprint(t *raftv1.Transitions) string {
 		m.Id, m.CreatedAt, m.ExpiresAt = "", nil, nil
 	}
 	for _, r := range plain.GetReplicas() {
+		r.BehindSince = nil
 		for _, e := range r.GetExportLocations() {
 			e.Id = ""
 		}

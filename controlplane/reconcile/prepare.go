@@ -1,8 +1,6 @@
 package reconcile
 
 import (
-	"fmt"
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -57,7 +55,7 @@ func (r *round) cancelLate(s *shareFacts, target *tarnv1.Replica) {
 		r.cancel(s, p.GetOpId(), target.GetId(), "files of the share are open on the host of the active replica"+opened+by, adviceOnOpen)
 		return
 	}
-	r.cancel(s, p.GetOpId(), target.GetId(), "the replica has not caught up since "+clock(p.GetSince().AsTime())+", and it waited for "+r.lacks(s, target, false), adviceOnLag)
+	r.cancel(s, p.GetOpId(), target.GetId(), "the replica has not caught up since "+clock(p.GetSince().AsTime())+", and it waited for "+r.lacks(s, target, false).Text, adviceOnLag)
 }
 
 // begin has the owner stop.
@@ -113,51 +111,6 @@ func (r *round) enough(s *shareFacts) time.Duration {
 		return littleBehind
 	}
 	return max(littleBehind, assignment.RPO(s.Share))
-}
-
-// preparingFor says what a promotion that is being prepared waits for, and how long.
-func (r *round) preparingFor(s *shareFacts, detail bool) string {
-	p := s.fencing.GetPreparing()
-	target, _ := r.view.Replica(p.GetTargetReplicaId())
-	waits := r.forcedWaitsFor(s, target)
-	if target == nil || waits == "" && r.ready(s, target) {
-		if target != nil && !r.mayStop(s) {
-			return fmt.Sprintf("its turn: a host stops %d shares at a time", stopsAtOnce)
-		}
-		return "the leader to begin"
-	}
-	if waits == "" {
-		waits = r.lacks(s, target, detail)
-	}
-	_, _, until := r.policy.Deadline(s.fencing)
-	return fmt.Sprintf("%s; nothing was stopped, and it ends by itself at %s", waits, clock(until))
-}
-
-// lacks says what the target of a prepared promotion lacks.
-func (r *round) lacks(s *shareFacts, target *tarnv1.Replica, detail bool) string {
-	seen := s.heard(target.GetId())
-	lag, known := r.obs.Lag(seen)
-	by, looked := r.openBy(s)
-	switch differing := s.report(target.GetId()).GetDifferingProperties(); {
-	case len(differing) > 0:
-		return "the target to get the share's " + strings.Join(differing, ", ")
-	case by != "" && r.caughtUp(s, target):
-		closed := "files of the share to be closed on the host of the active replica"
-		if detail {
-			closed += ", which " + by + " has open"
-		}
-		return closed
-	case !looked && r.caughtUp(s, target):
-		return "the host of the active replica to say who has files of the share open there"
-	case !known || r.obs.Now.Sub(seen.At) > r.obs.ReportInterval+overdue:
-		return "the target to say how far it is behind"
-	case r.stopsBriefly(s, target, lag):
-		return "the target to be in sync"
-	}
-	if takes, known := r.toSend(s, target); known && takes < endless {
-		return fmt.Sprintf("the target to catch up, for which the rest takes %s to send", takes.Round(100*time.Millisecond))
-	}
-	return fmt.Sprintf("the target to catch up, which is %s behind", lag.Round(100*time.Millisecond))
 }
 
 func clock(t time.Time) string { return t.UTC().Format("15:04:05 UTC") }

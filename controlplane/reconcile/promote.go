@@ -21,6 +21,9 @@ func (r *round) promotion(s *shareFacts) {
 		r.prepare(s)
 		return
 	}
+	if r.ownerPoolLost(s) {
+		r.fenced = append(r.fenced, s.fencing.GetOpId())
+	}
 	switch s.fencing.GetMode() {
 	case tarnv1.PromotionMode_PROMOTION_MODE_PLANNED:
 		r.planned(s)
@@ -55,7 +58,7 @@ func (r *round) planned(s *shareFacts) {
 	case f.GetConsent() == nil && r.revocable(s) && r.ownerDown(s):
 		r.abandoned(s, f.GetOpId(), f.GetTargetReplicaId())
 	case r.awaitsAttestation(s):
-		r.withhold(s, "The promotion waits for "+r.plannedWaitsFor(s)+".")
+		r.withhold(s, "The promotion waits for "+r.plannedWaitsFor(s).Text+".")
 	case r.revocable(s) && r.timeUp(s):
 		r.giveBack(s, "the active replica did not come to rest within quiesce_wait_time", adviceOnRest)
 	}
@@ -269,6 +272,9 @@ func (r *round) loss(s *shareFacts, proof tarnv1.FencingProof) *tarnv1.LossRepor
 	if owner := s.heard(s.owner()); owner != nil {
 		l.LastKnownDirtyBytes = owner.Report.GetDirtyBytes()
 		l.LastContact = timestamppb.New(owner.At)
+		if since, lost := r.obs.Hosts[owner.HostID].PoolLost(s.ownerPool()); lost {
+			l.LastContact = timestamppb.New(since)
+		}
 	}
 	if proof == tarnv1.FencingProof_FENCING_PROOF_DEMOTE_ACK {
 		l.Bound = "exact"

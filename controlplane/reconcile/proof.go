@@ -80,10 +80,9 @@ func (r *round) proof(s *shareFacts) (tarnv1.FencingProof, string) {
 		return unproved, ""
 	}
 	host := owner.GetHostId()
-	class, rule := r.fenceClass(host), r.stonith(host)
-	if r.leaseEnds(s) && (rule == nil || !rule.Always) && r.obs.LeaseExpired(host, r.policy.Wait(r.view)) {
+	if r.leaseEnds(s) && r.leaseProves(host) && (r.obs.LeaseExpired(host, r.policy.Wait(r.view)) || r.shareLeaseExpired(s)) {
 		return tarnv1.FencingProof_FENCING_PROOF_LEASE_EXPIRED,
-			fmt.Sprintf("%s since the last possible grant to host %s, which enforces expiry by %s", r.policy.Wait(r.view), host, className(class))
+			fmt.Sprintf("%s since the last possible grant to host %s, which enforces expiry by %s", r.policy.Wait(r.view), host, className(r.fenceClass(host)))
 	}
 	if off := r.obs.Stonith[f.GetOpId()]; off.Proof != "" {
 		return tarnv1.FencingProof_FENCING_PROOF_STONITH, off.Proof
@@ -227,52 +226,4 @@ func addShot(shots []Shot, host string, rule int, op string) []Shot {
 		}
 	}
 	return append(shots, Shot{HostID: host, Rule: rule, OpIDs: []string{op}})
-}
-
-// WaitingFor says in one sentence what the promotion of a share waits for; "" if none runs.
-// detail adds what only operators may see: the output of their commands, and which processes on a
-// host have files open.
-func WaitingFor(policy Policy, view *raftfsm.View, observed *observe.Snapshot, share *tarnv1.Share, detail bool) string {
-	r := &round{policy: policy, view: view, obs: observed, now: observed.Now, batch: &raftv1.Transitions{}}
-	s := r.facts(share)
-	f := s.fencing
-	switch {
-	case raftfsm.Unsettled(share) && !s.fenced():
-		return r.unsettled(s, detail)
-	case !s.fenced() && f.GetPreparing() != nil && !f.GetPreparing().GetCancelled():
-		return r.preparingFor(s, detail)
-	case !s.fenced():
-		return ""
-	case f.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED && f.GetProof() == unproved:
-		return r.plannedWaitsFor(s)
-	case f.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED:
-		return "the target to receive the last snapshot"
-	case !f.GetSealed():
-		return "the target to be sealed"
-	}
-	return r.waitingForProof(s, detail)
-}
-
-func (r *round) waitingForProof(s *shareFacts, detail bool) string {
-	proof, _ := r.proof(s)
-	if proof != unproved {
-		if objection := r.objection(s, r.loss(s, proof)); objection != "" {
-			return "consent: " + objection
-		}
-		return "the leader to commit the change of ownership"
-	}
-	owner, _ := r.view.Replica(s.owner())
-	host := owner.GetHostId()
-	rule := r.stonith(host)
-	switch {
-	case r.obs.Stonith[s.fencing.GetOpId()].Trouble != "" && detail:
-		return "its host to be switched off, which failed: " + r.obs.Stonith[s.fencing.GetOpId()].Trouble
-	case r.obs.Heard(host):
-		return "the active replica, whose host is heard of, to stop writes and say so"
-	case rule != nil && (rule.Always || !r.leaseEnds(s)):
-		return "the active replica's host to be switched off by the configured command"
-	case r.leaseEnds(s):
-		return "the last lease of the active replica's host to run out"
-	}
-	return "a proof that the active replica's host does not write: nothing there ends a lease, so an operator has to make sure that it is off and promote again with the same op_id and an attestation"
 }

@@ -112,7 +112,7 @@ func (w *world) checkPlannedLosesNothing(t *rapid.T) {
 func (w *world) heed() {
 	view := w.fsm.View()
 	s, _ := view.Share("s")
-	_, advice, asked := strings.Cut(WaitingFor(w.policy, view, w.soft.Snapshot(w.now, w.leases), s, true), ", which replica ")
+	_, advice, asked := strings.Cut(WaitingFor(w.policy, view, w.soft.Snapshot(w.now, w.leases), s, true).Text, ", which replica ")
 	if !asked {
 		return
 	}

@@ -1,9 +1,11 @@
 package reconcile
 
 import (
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/assignment"
 	raftv1 "tarn/proto/tarn/raft/v1"
@@ -15,6 +17,9 @@ import (
 func (r *round) replica(s *shareFacts, rep *tarnv1.Replica) {
 	t := r.transition(rep)
 	report := s.report(rep.GetId())
+	if until := rep.GetManualReset().GetReplicaStateUntil(); until != nil && r.until(0).AsTime().After(until.AsTime()) {
+		t.EndManualState = true
+	}
 	switch {
 	case deleting(rep):
 		r.deletion(s, rep, report, t)
@@ -45,7 +50,7 @@ func (r *round) transition(rep *tarnv1.Replica) *raftv1.ReplicaTransition {
 }
 
 func changes(t *raftv1.ReplicaTransition) bool {
-	return t.GetStatus() != 0 || t.GetReplicaState() != 0 || t.GetGone() || t.GetError() != nil || t.GetClearError() ||
+	return t.GetStatus() != 0 || t.GetReplicaState() != 0 || t.GetGone() || t.GetError() != nil || t.GetClearError() || t.GetEndManualState() ||
 		t.GetSetExportLocations() || t.GetSetRuleErrors() || t.GetSetDivergentCopies() ||
 		t.AppliedAccessRevision != nil || t.AppliedSizeGib != nil || t.HeadGuid != nil
 }
@@ -57,7 +62,8 @@ func deleting(rep *tarnv1.Replica) bool {
 func (r *round) deletion(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport, t *raftv1.ReplicaTransition) {
 	switch {
 	case report.GetGone():
-		t.Gone = true
+		// The share goes with its active replica, so that one is the last.
+		t.Gone = s.owner() != rep.GetId() || !slices.ContainsFunc(s.replicas, func(o *tarnv1.Replica) bool { return o != rep && deleting(o) })
 	case s.owner() != rep.GetId() && kept(report):
 		t.Gone = true // As a replica: its data are an orphan from now on.
 		r.complain(s, shareResource(s), actionDelete, keptUnsent)
@@ -166,6 +172,9 @@ func (r *round) replicaState(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.
 	}
 	if want := r.measured(s, rep, report, status); want != rep.GetReplicaState() {
 		t.ReplicaState = want
+		if rep.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC && r.view.CommandVersion() >= raftfsm.Version8 {
+			t.BehindSince = timestamppb.New(r.now.Add(-r.obs.BehindFor(rep)))
+		}
 		if fault := s.fault(report); fault != nil && want == tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC {
 			r.complain(s, resourceOf(s, rep), actionUpdate, "The replica has fallen behind. "+Sentence(fault))
 		}

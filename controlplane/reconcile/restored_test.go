@@ -57,7 +57,7 @@ func (w *world) fencing() *tarnv1.Fencing {
 
 func (w *world) waiting() string {
 	s, _ := w.fsm.View().Share("s")
-	return WaitingFor(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), s, true)
+	return WaitingFor(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), s, true).Text
 }
 
 // promotedToB checks that b owns the share, and gives the snapshot of what is written there.

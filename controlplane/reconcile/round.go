@@ -101,8 +101,12 @@ type round struct {
 	moves *moves
 	// queued are the shares whose promotion by a drain has to wait, by the owner's host.
 	queued map[string][]string
+	// fenced are the promotions that have stopped an owner whose pool is lost.
+	fenced []string
 	// inv is built when a drain needs it.
 	inv *schedule.Inventory
+	// supposed takes the place of its host, in the preview of a drain.
+	supposed *tarnv1.Host
 }
 
 func (r *round) commands() []*raftv1.Command {
@@ -200,6 +204,7 @@ func (r *round) share(share *tarnv1.Share) {
 	r.isolation(s)
 	r.failover(s)
 	r.promotion(s)
+	r.replenish(s)
 	r.expire(s)
 }
 

@@ -1,7 +1,6 @@
 package reconcile
 
 import (
-	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -23,7 +22,7 @@ type Owner struct {
 	// LeaseExpired is true if the host can hold no lease any more.
 	LeaseExpired bool
 	// Waits is the answer of WaitingFor, if nobody may write.
-	Waits string
+	Waits Wait
 }
 
 const (
@@ -53,7 +52,7 @@ func Served(share *tarnv1.Share, o Owner) *tarnv1.Serving {
 	case f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING:
 		return o.promoted(f)
 	case raftfsm.Unsettled(share):
-		return down(tarnv1.ServingCause_SERVING_CAUSE_RESTORED, o.Heard.Since, "nobody may write after the restore; it waits for "+o.Waits)
+		return down(tarnv1.ServingCause_SERVING_CAUSE_RESTORED, o.Heard.Since, "nobody may write after the restore; it waits for "+o.Waits.Text)
 	}
 	heard := o.contact()
 	if heard.GetState() == notServed {
@@ -67,6 +66,9 @@ func Served(share *tarnv1.Share, o Owner) *tarnv1.Serving {
 	}
 	if heard != nil {
 		return heard
+	}
+	if since, lost := o.Heard.Host.PoolLost(o.Replica.GetPool()); lost {
+		return down(tarnv1.ServingCause_SERVING_CAUSE_POOL_LOST, since, o.host()+" has lost the share's pool")
 	}
 	return o.reported(f)
 }
@@ -101,16 +103,13 @@ func (o Owner) told(e *tarnv1.ReplicaError) string {
 func (o Owner) promoted(f *tarnv1.Fencing) *tarnv1.Serving {
 	since := f.GetStartedAt().AsTime()
 	switch {
-	case awaitsConsent(o.Waits):
-		return down(tarnv1.ServingCause_SERVING_CAUSE_CONSENT, since, "a promotion waits for "+o.Waits)
+	case o.Waits.Reason == tarnv1.WaitReason_WAIT_REASON_CONSENT:
+		return down(tarnv1.ServingCause_SERVING_CAUSE_CONSENT, since, "a promotion waits for "+o.Waits.Text)
 	case f.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED && o.passing(since):
 		return &tarnv1.Serving{State: changing, Reason: "it passes to another replica"}
 	}
-	return down(tarnv1.ServingCause_SERVING_CAUSE_PROMOTION, since, "a promotion waits for "+o.Waits)
+	return down(tarnv1.ServingCause_SERVING_CAUSE_PROMOTION, since, "a promotion waits for "+o.Waits.Text)
 }
-
-// awaitsConsent reports that a promotion goes on when somebody agrees to what it loses.
-func awaitsConsent(waits string) bool { return strings.HasPrefix(waits, "consent: ") }
 
 // made is for a share that was never served.
 func (o Owner) made() *tarnv1.Serving {

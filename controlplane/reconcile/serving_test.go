@@ -34,7 +34,7 @@ func TestServed(t *testing.T) {
 	)
 	promoting := func(s *setting, mode tarnv1.PromotionMode, since time.Duration) {
 		s.share.Fencing.Phase, s.share.Fencing.Mode, s.share.Fencing.StartedAt = tarnv1.FencingPhase_FENCING_PHASE_FENCING, mode, timestamppb.New(ago(since))
-		s.o.Waits = "the target to be sealed"
+		s.o.Waits.Text = "the target to be sealed"
 	}
 	idle := func(s *setting, since time.Duration) {
 		s.r.Writable, s.o.Heard.Replica.Idle = false, ago(since)
@@ -84,9 +84,9 @@ func TestServed(t *testing.T) {
 		{"forced promotion", func(s *setting) { promoting(s, tarnv1.PromotionMode_PROMOTION_MODE_FORCED, time.Second) }, notServed, promotion, time.Second, "waits for the target"},
 		{"promotion that waits for consent", func(s *setting) {
 			promoting(s, tarnv1.PromotionMode_PROMOTION_MODE_FORCED, time.Minute)
-			s.o.Waits = "consent: it would lose a snapshot"
+			s.o.Waits = Wait{tarnv1.WaitReason_WAIT_REASON_CONSENT, "consent: it would lose a snapshot"}
 		}, notServed, consent, time.Minute, "waits for consent: it would"},
-		{"after a restore", func(s *setting) { s.share.Fencing.UnheardReplicaIds = []string{"b"}; s.o.Waits = "the word of b" }, notServed, afterBackup, time.Hour, "waits for the word of b"},
+		{"after a restore", func(s *setting) { s.share.Fencing.UnheardReplicaIds = []string{"b"}; s.o.Waits.Text = "the word of b" }, notServed, afterBackup, time.Hour, "waits for the word of b"},
 		{"no owner", func(s *setting) { s.o.Replica = nil }, unknownState, 0, 0, "no active replica"},
 	}
 	for _, c := range cases {

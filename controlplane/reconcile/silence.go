@@ -18,6 +18,9 @@ func (f Forecast) Refusal(replicaID string, operator bool) string {
 		who, then = "host "+f.Host.GetName()+", which holds the share,", "force takes over "
 	}
 	silence := fmt.Sprintf("%s has not been heard of for %s; ", who, f.SilentFor.Truncate(time.Second))
+	if f.PoolLost {
+		silence = fmt.Sprintf("%s lost the share's pool %s ago; ", who, f.SilentFor.Truncate(time.Second))
+	}
 	if f.Obstacle != "" {
 		return silence + "this replica could not take over by force either: " + f.Obstacle
 	}
@@ -62,19 +65,19 @@ func (r *round) abandoned(s *shareFacts, op, targetID string) {
 	r.revoke(s, op, targetID, r.foresee(s, target).Refusal(targetID, false)+".")
 }
 
-// ownerSilent reports that nothing comes from the host of the share's owner.
+// ownerSilent reports that nothing comes from the host of the share's owner, or that its pool is lost.
 func (r *round) ownerSilent(s *shareFacts) bool {
 	owner, ok := r.view.Replica(s.owner())
 	if !ok {
 		return false
 	}
 	_, silent := r.quiet(owner.GetHostId())
-	return silent
+	return silent || r.ownerPoolLost(s)
 }
 
 // ownerDown reports that the owner's host has been silent for so long that it counts as down. A
 // promotion that refuses writes already is not given up for one late report.
 func (r *round) ownerDown(s *shareFacts) bool {
 	owner, ok := r.view.Replica(s.owner())
-	return ok && r.obs.Missed(owner.GetHostId())
+	return ok && r.obs.Missed(owner.GetHostId()) || r.ownerPoolStaysLost(s)
 }

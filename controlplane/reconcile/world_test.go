@@ -31,14 +31,16 @@ type fataler interface {
 // world is a cluster in one place: the real state machine, the real soft state
 // and Step, with hosts that do what assignments say on data that are numbers.
 type world struct {
-	t      fataler
-	now    time.Time
-	fsm    *raftfsm.FSM
-	soft   *observe.State
-	leases *observe.Leases
-	policy Policy
-	hosts  map[string]*simHost
-	order  []string
+	// twoServers: the control plane has no third vote.
+	twoServers bool
+	t          fataler
+	now        time.Time
+	fsm        *raftfsm.FSM
+	soft       *observe.State
+	leases     *observe.Leases
+	policy     Policy
+	hosts      map[string]*simHost
+	order      []string
 
 	index  uint64
 	nextID int
@@ -226,7 +228,12 @@ func (w *world) replicaOn(share, host string) *tarnv1.Replica {
 // leader runs one round, as the loop does.
 func (w *world) leader() int {
 	view := w.fsm.View()
-	commands := Step(w.policy, view, w.soft.Snapshot(w.now, w.leases), w.now, w.id)
+	r := &round{policy: w.policy, view: view, obs: w.soft.Snapshot(w.now, w.leases), now: w.now, ids: w.id}
+	r.obs.NoThirdVote = w.twoServers
+	commands := r.step()
+	for _, op := range r.fenced {
+		w.soft.Fenced(op, w.now)
+	}
 	for _, cmd := range commands {
 		w.apply(cmd)
 	}

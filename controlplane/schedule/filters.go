@@ -102,7 +102,7 @@ func (s *search) refuse(e *poolEntry) (filter, reason string) {
 
 func (s *search) onlyHost(e *poolEntry) string {
 	switch s.OnlyHost {
-	case "", e.fullName, e.host.GetId(), e.host.GetName(), e.host.GetName() + "@" + e.host.GetBackend():
+	case "", e.fullName, e.host.GetId(), e.host.GetName(), e.host.GetName() + "@" + e.host.GetBackend(), e.host.GetName() + "#" + e.pool.GetName():
 		return ""
 	}
 	return fmt.Sprintf("the request asks for %q only", s.OnlyHost)

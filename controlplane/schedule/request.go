@@ -31,7 +31,7 @@ type Request struct {
 	ReplicationType tarnv1.ReplicationType
 	// AvailabilityZone is the zone that the user named; empty leaves the choice.
 	AvailabilityZone string
-	// OnlyHost restricts the choice to host@backend#pool, host@backend, a host's
+	// OnlyHost restricts the choice to host@backend#pool, host#pool, host@backend, a host's
 	// name or its id.
 	OnlyHost string
 	// InPlace is true if the data are on the pool already, so that no free space is needed.

@@ -33,6 +33,7 @@ const (
 	specAddress        = "tarn:address"
 	specAddressPool    = "tarn:address_pool"
 	specLockGrace      = "tarn:lock_grace"
+	specReplicas       = "tarn:replicas"
 	specEncryption     = EncryptionKey
 	tarnScope          = "tarn:"
 )
@@ -162,6 +163,9 @@ func parse(specs map[string]string) (Specs, []*tarnv1.FieldViolation) {
 	if out.AutoFailover > 0 && !mirrored(out.ReplicationType) {
 		violate(specAutoFailover, "needs "+specReplicationType+" readable or dr: there is nothing else to fail over to")
 	}
+	if n := specs[specReplicas]; n != "" && !mirrored(out.ReplicationType) {
+		violate(specReplicas, "needs "+specReplicationType+" readable or dr")
+	}
 	if out.AutoFailover > 0 && ServesInIsolation(specs, false) {
 		violate(specAutoFailover, "excludes "+specOnIsolation+"=serve: an owner that is not heard of may still serve")
 	}
@@ -175,7 +179,7 @@ func parse(specs map[string]string) (Specs, []*tarnv1.FieldViolation) {
 func tarnKeys() []string {
 	return []string{
 		specAddress, specAddressPool, specAutoFailover, specEncryption, specFsidOnLoss, GroupKey, specKeep, specLockGrace,
-		ModeKey, specOnIsolation, OwnerKey, specQuota, specRateLimit, specRPO, specSquash,
+		ModeKey, specOnIsolation, OwnerKey, specQuota, specRateLimit, specReplicas, specRPO, specSquash,
 	}
 }
 
@@ -217,6 +221,7 @@ func (s *Specs) readers() map[string]func(string) error {
 		specAddress:         checkAddress,
 		specAddressPool:     func(string) error { return nil }, // the state knows the pools
 		specLockGrace:       checkLockGrace,
+		specReplicas:        checkReplicas,
 		specOnIsolation:     oneOf("serve", "stop"),
 		specQuota:           oneOf("size", "none"),
 		specFsidOnLoss:      func(v string) (err error) { s.KeepFsidOnLoss, err = parseFsidOnLoss(v); return err },
@@ -239,6 +244,16 @@ func oneOf(values ...string) func(string) error {
 		}
 		return nil
 	}
+}
+
+// maxReplicas bounds tarn:replicas.
+const maxReplicas = 16
+
+func checkReplicas(v string) error {
+	if n, err := strconv.Atoi(v); err != nil || n < 1 || n > maxReplicas {
+		return fmt.Errorf("must be a whole number from 1 to %d, which includes the active replica", maxReplicas)
+	}
+	return nil
 }
 
 func boolInto(into *bool) func(string) error {

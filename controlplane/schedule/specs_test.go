@@ -86,7 +86,7 @@ func TestValidateExtraSpecs(t *testing.T) {
 		{"tarn:keep", "1h", "AGE:DISTANCE"},
 		{"tarn:squash", "none", ""},
 		{"tarn:squash", "root_squash", "none, root or all"},
-		{"tarn:rop", "10s", "tarn:auto_failover, tarn:encryption, tarn:fsid_on_loss, tarn:group, tarn:keep, tarn:lock_grace, tarn:mode, tarn:on_isolation, tarn:owner, tarn:quota, tarn:rate_limit, tarn:rpo, tarn:squash"},
+		{"tarn:rop", "10s", "tarn:auto_failover, tarn:encryption, tarn:fsid_on_loss, tarn:group, tarn:keep, tarn:lock_grace, tarn:mode, tarn:on_isolation, tarn:owner, tarn:quota, tarn:rate_limit, tarn:replicas, tarn:rpo, tarn:squash"},
 		{"tarn:owner", "1000", ""},
 		{"tarn:owner", "alice", "number of a user"},
 		{"tarn:owner", "4294967295", "number of a user"},

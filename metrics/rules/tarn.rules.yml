@@ -4,8 +4,8 @@
 # (promtool test rules).
 #
 # Whatever is scraped once a minute is as old as that: no alert goes by less than what one
-# scrape proves. Texts call shares and replicas by the names that the command line takes,
-# as long as there is a leader to ask, else by their ids.
+# scrape proves. Texts call shares and replicas by their names while there is a leader to ask.
+# Commands always have ids: names are members' text, and mean something in one project only.
 groups:
   # Rules of a group are evaluated in order: the alerts see the ratio of their own round.
   - name: tarn-replication
@@ -25,7 +25,7 @@ groups:
           description: >-
             {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
             {{ $replica := $labels.replica }}{{ range query (printf "tarn_replica_info{replica=%q}" $replica) }}{{ $replica = .Labels.ref }}{{ end -}}
-            Replica {{ $replica }} of share {{ $share }} lags {{ $value | printf "%.1f" }} times its RPO. `tarn replica show {{ $replica }}` says what it waits for.
+            Replica {{ $replica }} of share {{ $share }} lags {{ $value | printf "%.1f" }} times its RPO. `tarn replica show {{ $labels.replica }}` says what it waits for.
       - alert: TarnRPOMissed
         expr: replica:tarn_lag_to_rpo:ratio > 3
         for: 2m
@@ -37,8 +37,7 @@ groups:
             RPO of share {{ $share }} is missed by far
           description: >-
             {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            {{ $replica := $labels.replica }}{{ range query (printf "tarn_replica_info{replica=%q}" $replica) }}{{ $replica = .Labels.ref }}{{ end -}}
-            Losing the primary of share {{ $share }} now would lose {{ $value | printf "%.1f" }} times what its type promises. `tarn replica show {{ $replica }}` says what its copy waits for.
+            Losing the primary of share {{ $share }} now would lose {{ $value | printf "%.1f" }} times what its type promises. `tarn replica show {{ $labels.replica }}` says what its copy waits for.
       - alert: TarnReplicaError
         expr: max by (share, replica) (tarn_replica_state{state="error"}) == 1
         for: 5m
@@ -49,8 +48,7 @@ groups:
             {{ $replica := $labels.replica }}{{ range query (printf "tarn_replica_info{replica=%q}" $replica) }}{{ $replica = .Labels.ref }}{{ end -}}
             Replica {{ $replica }} is in error
           description: >-
-            {{ $replica := $labels.replica }}{{ range query (printf "tarn_replica_info{replica=%q}" $replica) }}{{ $replica = .Labels.ref }}{{ end -}}
-            The agent does not get on by itself. `tarn replica show {{ $replica }}` has the reason.
+            The agent does not get on by itself. `tarn replica show {{ $labels.replica }}` has the reason.
       - alert: TarnTransferStalled
         expr: time() - tarn_transfer_last_progress_timestamp_seconds > 600 and on (share, replica, instance) tarn_transfer_active == 1
         labels: {severity: warning}
@@ -60,8 +58,7 @@ groups:
             {{ $replica := $labels.replica }}{{ range query (printf "tarn_replica_info{replica=%q}" $replica) }}{{ $replica = .Labels.ref }}{{ end -}}
             Stream of replica {{ $replica }} moves no bytes
           description: >-
-            {{ $replica := $labels.replica }}{{ range query (printf "tarn_replica_info{replica=%q}" $replica) }}{{ $replica = .Labels.ref }}{{ end -}}
-            No byte for {{ $value | humanizeDuration }}. `tarn replica show {{ $replica }}` says from where it comes.
+            No byte for {{ $value | humanizeDuration }}. `tarn replica show {{ $labels.replica }}` says from where it comes.
       - alert: TarnReplicationFailing
         expr: tarn_replica_consecutive_failures >= 3
         for: 1m
@@ -72,8 +69,7 @@ groups:
             {{ $replica := $labels.replica }}{{ range query (printf "tarn_replica_info{replica=%q}" $replica) }}{{ $replica = .Labels.ref }}{{ end -}}
             Replication of {{ $replica }} fails again and again
           description: >-
-            {{ $replica := $labels.replica }}{{ range query (printf "tarn_replica_info{replica=%q}" $replica) }}{{ $replica = .Labels.ref }}{{ end -}}
-            {{ $value }} steps failed in a row. `tarn replica show {{ $replica }}` has the reason.
+            {{ $value }} steps failed in a row. `tarn replica show {{ $labels.replica }}` has the reason.
       - alert: TarnPrimaryRolledBack
         expr: max by (share, replica) (tarn_replica_source_rolled_back) == 1
         labels: {severity: critical}
@@ -96,8 +92,7 @@ groups:
             {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
             Share {{ $share }} has a divergent copy
           description: >-
-            {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            A former primary held data outside the share's history. It was kept aside: `tarn replica divergent list {{ $share }}` shows it.
+            A former primary held data outside the share's history. It was kept aside: `tarn replica divergent list {{ $labels.share }}` shows it.
       - alert: TarnDivergentCopyWaits
         expr: sum by (share) (tarn_divergent_copies) > 0
         for: 1d
@@ -108,8 +103,7 @@ groups:
             {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
             Share {{ $share }} has had divergent copies for a day
           description: >-
-            {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            {{ $value }} copies take space and keep the snapshots that they parted from. `tarn replica divergent list {{ $share }}` shows them; look at their data, then purge them.
+            {{ $value }} copies take space and keep the snapshots that they parted from. `tarn replica divergent list {{ $labels.share }}` shows them; look at their data, then purge them.
 
   - name: tarn-retention
     interval: 1m
@@ -123,8 +117,7 @@ groups:
             {{ $replica := $labels.replica }}{{ range query (printf "tarn_replica_info{replica=%q}" $replica) }}{{ $replica = .Labels.ref }}{{ end -}}
             Retention of replica {{ $replica }} does not run
           description: >-
-            {{ $replica := $labels.replica }}{{ range query (printf "tarn_replica_info{replica=%q}" $replica) }}{{ $replica = .Labels.ref }}{{ end -}}
-            It last looked {{ $value | humanizeDuration }} ago, so that snapshots pile up. `tarn replica show {{ $replica }}` and the agent's log say what fails.
+            It last looked {{ $value | humanizeDuration }} ago, so that snapshots pile up. `tarn replica show {{ $labels.replica }}` and the agent's log say what fails.
       - alert: TarnSnapshotsTooOld
         expr: time() - tarn_retention_oldest_timestamp_seconds > 1.1 * tarn_retention_keep_seconds + 7200
         for: 15m
@@ -135,8 +128,7 @@ groups:
             {{ $replica := $labels.replica }}{{ range query (printf "tarn_replica_info{replica=%q}" $replica) }}{{ $replica = .Labels.ref }}{{ end -}}
             Replica {{ $replica }} has snapshots older than its policy
           description: >-
-            {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            The oldest one is {{ $value | humanizeDuration }} old. `tarn share retention {{ $share }} --dry-run` says why it stays.
+            The oldest one is {{ $value | humanizeDuration }} old. `tarn share retention {{ $labels.share }} --dry-run` says why it stays.
       - alert: TarnSnapshotsOverdue
         expr: tarn_retention_overdue_snapshots > 0
         for: 6h
@@ -147,8 +139,7 @@ groups:
             {{ $replica := $labels.replica }}{{ range query (printf "tarn_replica_info{replica=%q}" $replica) }}{{ $replica = .Labels.ref }}{{ end -}}
             Retention cannot remove {{ $value }} snapshots of replica {{ $replica }}
           description: >-
-            {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            They are held, cloned or in use. `tarn share retention {{ $share }} --dry-run` names who does it.
+            They are held, cloned or in use. `tarn share retention {{ $labels.share }} --dry-run` names who does it.
 
   - name: tarn-ownership
     interval: 15s
@@ -165,8 +156,7 @@ groups:
             {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
             Share {{ $share }} is writable on {{ $value }} hosts
           description: >-
-            {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            The first law is broken. Stop clients of all but the owner, whom `tarn share show {{ $share }}` names, and report a bug.
+            The first law is broken. Stop clients of all but the owner, whom `tarn share show {{ $labels.share }}` names, and report a bug.
       - alert: TarnShareNotServed
         expr: max by (share) (tarn_share_served) == 0
         for: 30s
@@ -177,8 +167,7 @@ groups:
             {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
             Clients do not reach share {{ $share }}
           description: >-
-            {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            `tarn status` says why, and what to do; `tarn share show {{ $share }}` has the details.
+            `tarn status` says why, and what to do; `tarn share show {{ $labels.share }}` has the details.
       - alert: TarnNoPrimary
         expr: sum by (share) (max by (share, host) (tarn_share_primary)) == 0 unless on (share) max by (share) (tarn_share_served)
         for: 2m
@@ -189,8 +178,7 @@ groups:
             {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
             Nobody accepts writes for share {{ $share }}
           description: >-
-            {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            The owner's host is down or suspended, or a promotion is stuck. `tarn share show {{ $share }}` says what it waits for.
+            The owner's host is down or suspended, or a promotion is stuck. `tarn share show {{ $labels.share }}` says what it waits for.
       - alert: TarnEpochFell
         expr: max by (share) (tarn_share_epoch) < max by (share) (tarn_share_epoch offset 5m)
         labels: {severity: critical}
@@ -242,8 +230,7 @@ groups:
             {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
             Share {{ $share }} cannot fail over by itself
           description: >-
-            {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            Its host is gone and its type asks for automatic failover. `tarn share show {{ $share }}` and `tarn message list` say what is in the way; an operator can promote by hand.
+            Its host is gone and its type asks for automatic failover. `tarn share show {{ $labels.share }}` and `tarn message list` say what is in the way; an operator can promote by hand.
       - alert: TarnUnknownReplicas
         expr: max by (share) (tarn_share_unknown_replicas) > 0
         for: 1m
@@ -273,8 +260,7 @@ groups:
             {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
             A forced promotion lost writes of share {{ $share }}
           description: >-
-            {{ $share := $labels.share }}{{ range query (printf "tarn_share_info{share=%q}" $share) }}{{ $share = .Labels.name }}{{ end -}}
-            `tarn share show {{ $share }}` says which, and where they still are; `tarn share acknowledge-loss {{ $share }}` that somebody has seen it.
+            `tarn share show {{ $labels.share }}` says which, and where they still are; `tarn share acknowledge-loss {{ $labels.share }}` that somebody has seen it.
 
   - name: tarn-cluster
     interval: 15s
@@ -288,6 +274,14 @@ groups:
           runbook: tarn runbook TarnNoLeader
           summary: The control plane has no leader
           description: Shares are served until their leases end, then suspended. Bring back a majority of the control-plane nodes.
+      - alert: TarnProblem
+        # Every kind of problem that has no alert of its own.
+        expr: max by (kind, severity) (tarn_problems{alert="TarnProblem"}) > 0
+        for: 5m
+        annotations:
+          runbook: tarn runbook TarnProblem
+          summary: "{{ $value }} problems of the kind {{ $labels.kind }}"
+          description: "`tarn check` lists them, each with its next command. `tarn runbook {{ $labels.kind }}` says more."
       - alert: TarnHostDown
         expr: max by (host, zone) (tarn_host_up) == 0
         for: 1m

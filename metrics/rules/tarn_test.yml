@@ -430,7 +430,7 @@ tests:
             exp_annotations:
               runbook: tarn runbook TarnDivergence
               summary: Share web has a divergent copy
-              description: "A former primary held data outside the share's history. It was kept aside: `tarn replica divergent list web` shows it."
+              description: "A former primary held data outside the share's history. It was kept aside: `tarn replica divergent list s` shows it."
       - {eval_time: 170m, alertname: TarnDivergence}
       - eval_time: 102m
         alertname: TarnAutomaticFailover
@@ -455,7 +455,7 @@ tests:
             exp_annotations:
               runbook: tarn runbook TarnReplicationFailing
               summary: Replication of web/az2 fails again and again
-              description: 3 steps failed in a row. `tarn replica show web/az2` has the reason.
+              description: 3 steps failed in a row. `tarn replica show r` has the reason.
       - {eval_time: 99m, alertname: TarnWritesLost}
       - eval_time: 105m
         alertname: TarnWritesLost
@@ -464,7 +464,7 @@ tests:
             exp_annotations:
               runbook: tarn runbook TarnWritesLost
               summary: A forced promotion lost writes of share web
-              description: "`tarn share show web` says which, and where they still are; `tarn share acknowledge-loss web` that somebody has seen it."
+              description: "`tarn share show s` says which, and where they still are; `tarn share acknowledge-loss s` that somebody has seen it."
       - {eval_time: 130m, alertname: TarnWritesLost}
 
   - name: a certificate that was not renewed, an authority that ends
@@ -497,3 +497,20 @@ tests:
               runbook: tarn runbook TarnCertificateEnds
               summary: A certificate of b ends in 59d 21h 20m 0s
               description: It was to be renewed before. From then on nobody talks to the process; its log says why the renewal fails.
+
+  - name: a problem without an alert of its own fires with its severity
+    interval: 1m
+    input_series:
+      - {series: 'tarn_problems{kind="no_copy",severity="warning",alert="TarnProblem",instance="a"}', values: '2x10'}
+      - {series: 'tarn_problems{kind="data_damaged",severity="critical",alert="TarnProblem",instance="a"}', values: '0x10'}
+      - {series: 'tarn_problems{kind="host_down",severity="critical",alert="TarnHostDown",instance="a"}', values: '1x10'}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: TarnProblem}
+      - eval_time: 6m
+        alertname: TarnProblem
+        exp_alerts:
+          - exp_labels: {severity: warning, kind: no_copy}
+            exp_annotations:
+              runbook: tarn runbook TarnProblem
+              summary: 2 problems of the kind no_copy
+              description: "`tarn check` lists them, each with its next command. `tarn runbook no_copy` says more."

@@ -308,6 +308,26 @@ func TestSwitchForgetsAnnouncements(t *testing.T) {
 	}
 }
 
+// The switch answers probes from its table, which names the former owner.
+func TestSwitchSuppressesARP(t *testing.T) {
+	s := served(t, "embedded")
+	s.reads("", file)
+	s.sh("", "bridge link set dev agent1-% neigh_suppress on; ip neigh change "+address+" dev br% nud reachable")
+	s.promote("web", "agent2")
+	s.must(s.heldBy(address, "agent2"))
+	s.reads("", file)
+}
+
+// The kernel deletes the host's route to a service address together with the host's own address.
+func TestHostReachesItsAddressAfterIfdown(t *testing.T) {
+	s := served(t, "embedded")
+	host, _ := s.Node("agent1")
+	s.reads("agent1", file)
+	s.sh("agent1", "ip -4 addr flush dev eth0; ip addr add "+host.IP+"/16 dev eth0")
+	s.eventually(func() error { return s.try("agent1", "ip route get "+address+" | grep 'dev tarn'") })
+	s.reads("agent1", file)
+}
+
 func TestPoolIsChangedWhileInUse(t *testing.T) {
 	s := served(t, "embedded")
 	s.refuses("address-pool set front --range 10.%.6.1-10.%.6.9", "which the pool must keep")

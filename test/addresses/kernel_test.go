@@ -7,12 +7,15 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"tarn/agent/netns"
 
 	"golang.org/x/sys/unix"
 )
@@ -24,7 +27,7 @@ func TestKernel(t *testing.T) {
 	for _, part := range []struct {
 		name string
 		run  func(*site)
-	}{{"tenants", tenants}, {"locks", locks}, {"history", history}, {"clients", clientsStayMounted}} {
+	}{{"bridge", bridgeFiltersVLANs}, {"tenants", tenants}, {"locks", locks}, {"history", history}, {"clients", clientsStayMounted}} {
 		t.Run(part.name, func(t *testing.T) {
 			s := *whole
 			s.t = t
@@ -164,6 +167,28 @@ func tenants(s *site) {
 	p.judge(s, "at rest", false)
 	s.promote("blue", "agent2")
 	p.judge(s, "planned", false)
+
+	// ZFS takes the bind mounts of the endpoints for the share's own.
+	mountpoint := red.GetObserved().GetMountpoint()
+	s.sh("", "zfs unmount "+mountpoint)
+	s.eventually(func() error { return s.try("", "mountpoint "+mountpoint) })
+	s.says("share show red", "Served +yes")
+}
+
+// A bridge as Proxmox makes it: its port has the VLAN, and the bridge itself has not.
+func bridgeFiltersVLANs(s *site) {
+	s.machine("tenant")
+	s.machine("proxmox")
+	s.sh("tenant", "ip link add link eth0 name v up type vlan id 103; ip addr add 192.168.3.2/24 dev v")
+	s.sh("proxmox", "ip link add vmbr0 up type bridge vlan_filtering 1; ip link set eth0 master vmbr0; bridge vlan add vid 103 dev eth0")
+	server := netns.Attachment{
+		Namespace: netns.Namespace(s.dir + "/server"), Address: netip.MustParsePrefix("192.168.3.1/24"),
+		Interface: "vmbr0", VLAN: 103, Isolated: true,
+	}
+	s.must(server.Namespace.Make())
+	server.Parent = netns.Host
+	s.must(s.machines["proxmox"].Do(func() error { return errors.Join(server.Connect(), server.Take(netns.Forever)) }))
+	s.eventually(func() error { return s.try("tenant", "ping -c 1 -W 1 192.168.3.1") })
 }
 
 // nothingReachesTheHost sends to the host's port through the share server, which has its MAC address.

@@ -6,6 +6,7 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/alecthomas/kong"
 	"golang.org/x/sys/unix"
@@ -35,6 +36,8 @@ type app struct {
 	left unfinished
 	// held says whose silence the command waits for.
 	held heldUp
+	// staleAfter is client.Config.StaleAfter: set for commands that only read.
+	staleAfter time.Duration
 
 	// warned are the warnings that were printed.
 	mu     sync.Mutex

@@ -114,14 +114,15 @@ func dialConfigured(a *app) (*client.Client, error) {
 	}
 	a.face = face{addresses: cfg.Addresses, tls: material.ClientConfig(identity.RoleControl), caFile: filepath.Join(cfg.PKI, identity.CAFile)}
 	return client.New(client.Config{
-		Addresses: cfg.Addresses,
-		NodesFile: a.nodesFile(),
-		TLS:       a.face.tls,
-		Project:   project,
-		Reason:    a.Because,
-		Reach:     reach,
-		Logger:    a.logger(),
-		Warn:      a.warn,
+		Addresses:  cfg.Addresses,
+		NodesFile:  a.nodesFile(),
+		TLS:        a.face.tls,
+		Project:    project,
+		Reason:     a.Because,
+		Reach:      reach,
+		StaleAfter: a.staleAfter,
+		Logger:     a.logger(),
+		Warn:       a.warn,
 	})
 }
 
@@ -133,7 +134,11 @@ func (a *app) dialWithToken(cfg ClientConfig) (*client.Client, error) {
 	}
 	token, err := identity.ParseUserToken(text)
 	if err != nil {
-		return nil, usage("token_file %s: %w", cfg.TokenFile, err)
+		holds := "something else than a user token"
+		if text == "" {
+			holds = "nothing"
+		}
+		return nil, usage("token_file %s has %s in it", cfg.TokenFile, holds).next("have an operator make a token: tarn user create NAME")
 	}
 	a.byToken = true
 	a.face = face{addresses: cfg.Addresses, tls: token.ClientConfig(), tokenFile: cfg.TokenFile}
@@ -144,6 +149,6 @@ func (a *app) dialWithToken(cfg ClientConfig) (*client.Client, error) {
 func (a *app) clientWith(token identity.Token, project string) (*client.Client, error) {
 	return client.New(client.Config{
 		Addresses: a.face.addresses, NodesFile: a.nodesFile(), TLS: token.ClientConfig(), Token: token.Reveal(),
-		Project: project, Reason: a.Because, Reach: reach, Logger: a.logger(), Warn: a.warn,
+		Project: project, Reason: a.Because, Reach: reach, StaleAfter: a.staleAfter, Logger: a.logger(), Warn: a.warn,
 	})
 }

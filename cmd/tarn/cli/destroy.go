@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 
 	tarnv1 "tarn/proto/tarn/v1"
@@ -28,19 +29,20 @@ func (a *app) confirmShares(ctx context.Context, yes bool, shares []target[*tarn
 		}
 		lines = append(lines, fmt.Sprintf("  share %s: %s, %s used", cmp.Or(t.record.GetName(), t.record.GetId()), shareSizeText(t.record), used))
 	}
-	return a.confirm(ctx, yes, "This destroys for good:\n%s", printable(strings.Join(lines, "\n")))
+	return a.confirm(ctx, yes, "This destroys for good:\n%s", printableLines(strings.Join(lines, "\n")))
 }
 
 // onlyCopy tells how much a share uses that has nothing but its active replica: others, and
 // snapshots, are deleted first, by their names.
 func (a *app) onlyCopy(ctx context.Context, t target[*tarnv1.Share]) (used string, err error) {
 	id := t.record.GetId()
+	wanted, _ := strconv.Atoi(t.record.GetExtraSpecs()["tarn:replicas"]) // these go with the share
 	replicas, err := a.api.Replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{ShareId: id})
 	if err != nil {
 		return "", err
 	}
 	for _, r := range replicas.GetReplicas() {
-		if len(replicas.GetReplicas()) > 1 && !active(r) {
+		if len(replicas.GetReplicas()) > max(1, wanted) && !active(r) {
 			return "", fail(exitRefused, "nothing was done: share %s has %d replicas", t.ref, len(replicas.GetReplicas())).
 				next("delete all but the active one first: `tarn replica delete %s --wait`", r.GetId())
 		}
@@ -88,7 +90,7 @@ func (a *app) confirmReplicas(ctx context.Context, yes bool, replicas []target[*
 	if len(lines) == 0 {
 		return nil
 	}
-	return a.confirm(ctx, yes, "This destroys the last copies beside the active replicas:\n%s", printable(strings.Join(lines, "\n")))
+	return a.confirm(ctx, yes, "This destroys the last copies beside the active replicas:\n%s", printableLines(strings.Join(lines, "\n")))
 }
 
 // isCopy tells whether a replica could take over from the active one.
@@ -110,7 +112,7 @@ func (a *app) confirmSnapshots(ctx context.Context, yes bool, snapshots []target
 		}
 		lines = append(lines, fmt.Sprintf("  snapshot %s of share %s, taken %s", cmp.Or(s.GetName(), s.GetId()), cmp.Or(share.GetName(), share.GetId()), stampText(s.GetTakenAt())))
 	}
-	return a.confirm(ctx, yes, "This destroys on all replicas, with what was changed or removed since:\n%s", printable(strings.Join(lines, "\n")))
+	return a.confirm(ctx, yes, "This destroys on all replicas, with what was changed or removed since:\n%s", printableLines(strings.Join(lines, "\n")))
 }
 
 // deleteAll deletes records that hold no data, after it has found them all.
@@ -129,6 +131,25 @@ func (v view[T]) deleteAll(ctx context.Context, a *app, kind string, refs []stri
 			return err
 		}
 		a.printResult(t.record.GetId(), "%s %s deleted", kind, t.ref)
+	}
+	return nil
+}
+
+// inTurn deletes one record after the other. If it ends early, it says which ones it has not begun with.
+func inTurn[T identified](a *app, all []target[T], remove func(target[T]) error) error {
+	for i, t := range all {
+		err := remove(t)
+		if err == nil {
+			continue
+		}
+		var rest []string
+		for _, t := range all[i+1:] {
+			rest = append(rest, shellWord(t.ref))
+		}
+		if len(rest) > 0 {
+			fmt.Fprintf(a.stderr, "%d of %d are not deleted, and stay: %s\n", len(rest), len(all), printable(strings.Join(rest, " ")))
+		}
+		return err
 	}
 	return nil
 }

@@ -82,6 +82,9 @@ func exitCode(err error) int {
 
 // report prints err for a person and returns the exit code.
 func (a *app) report(err error) int {
+	if v, printed := errors.AsType[verdict](err); printed {
+		return int(v)
+	}
 	text := sentence(err)
 	fmt.Fprintln(a.stderr, "tarn:", text)
 	for _, v := range client.Violations(err) {

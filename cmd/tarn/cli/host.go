@@ -189,7 +189,9 @@ func (c *hostDisable) Run(ctx context.Context, a *app, api *client.Client) error
 type hostDrain struct {
 	waitFlags
 	hostArg
-	Reason string `help:"Shown to people." default:"drained by an operator"`
+	Reason       string `help:"Shown to people." default:"drained by an operator"`
+	EndAddresses bool   `help:"Also move shares into a subnet to which their service address cannot follow."`
+	DryRun       bool   `help:"Only print what the drain would wait for."`
 }
 
 func (c *hostDrain) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -197,11 +199,11 @@ func (c *hostDrain) Run(ctx context.Context, a *app, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	h, err := api.Hosts.DrainHost(ctx, &tarnv1.DisableHostRequest{Id: id, Reason: c.Reason})
+	h, err := api.Hosts.DrainHost(ctx, &tarnv1.DisableHostRequest{Id: id, Reason: c.Reason, EndAddresses: c.EndAddresses, DryRun: c.DryRun})
 	if err != nil {
 		return err
 	}
-	if c.Wait {
+	if c.Wait && !c.DryRun {
 		if h, err = a.awaitDrained(ctx, c.waitFlags, h); err != nil {
 			return err
 		}

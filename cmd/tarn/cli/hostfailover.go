@@ -112,7 +112,11 @@ func failoverLoss(s *tarnv1.ShareFailover) string {
 
 func (p *failoverPlan) print(a *app, attested bool) error {
 	name := p.lost.GetHostName()
-	fmt.Fprintf(a.stderr, "host %s has not been heard of for %s", name, shortDuration(p.lost.GetSilentFor().AsDuration()))
+	if pools, since := p.lost.GetLostPools(), shortDuration(p.lost.GetSilentFor().AsDuration()); len(pools) > 0 {
+		fmt.Fprintf(a.stderr, "pool %s of host %s has been gone or suspended for %s", strings.Join(pools, " and "), name, since)
+	} else {
+		fmt.Fprintf(a.stderr, "host %s has not been heard of for %s", name, since)
+	}
 	if len(p.lost.GetShares()) == 0 {
 		fmt.Fprintln(a.stderr, ", and serves no share")
 		return shareFailoverView.printMachineList(a, nil)
@@ -155,7 +159,7 @@ func (c *hostFailover) agreed(ctx context.Context, a *app, p *failoverPlan) erro
 	if c.MaxLoss != nil {
 		again += " --max-loss " + c.MaxLoss.String()
 	}
-	if p.lost.GetMissingProof() == tarnv1.MissingProof_MISSING_PROOF_ATTESTATION && !c.AttestHostIsDown {
+	if p.lost.GetMissingProof() == tarnv1.MissingProof_MISSING_PROOF_ATTESTATION && (!c.AttestHostIsDown || len(p.lost.GetLostPools()) > 0) {
 		return fail(exitRefused, "nothing was done: host %s may still be writing, for nothing on it ends a lease", name).
 			next("switch it off, then `%s --reason WHY --attest-host-is-down`", again)
 	}
@@ -203,9 +207,17 @@ func (c *hostFailover) takeOver(ctx context.Context, a *app, p *failoverPlan) er
 		if err != nil {
 			return progress{}, err
 		}
+		if len(p.lost.GetLostPools()) > 0 && len(lost.GetLostPools()) == 0 { // the pool is back: all of the host's shares are listed
+			lost.Shares = slices.DeleteFunc(lost.GetShares(), func(s *tarnv1.ShareFailover) bool { return !slices.ContainsFunc(p.lost.GetShares(), sameShare(s)) })
+			lost.LostPools = p.lost.GetLostPools()
+		}
 		p.lost = lost
 		return p.progress(), nil
 	})
+}
+
+func sameShare(a *tarnv1.ShareFailover) func(*tarnv1.ShareFailover) bool {
+	return func(b *tarnv1.ShareFailover) bool { return a.GetShareId() == b.GetShareId() }
 }
 
 // promote begins a promotion that keeps exactly what was printed, or repeats the one that
@@ -247,7 +259,7 @@ func (p *failoverPlan) progress() progress {
 		text: fmt.Sprintf("%d of %s taken over", over, counted(len(p.going), "share")),
 	}
 	if len(running) > 0 {
-		out.text += "; " + running[0].GetShareName() + " waits for " + running[0].GetWaitingFor()
+		out.text += "; " + printable(running[0].GetShareName()) + " waits for " + running[0].GetWaitingFor()
 	}
 	return out
 }
@@ -262,6 +274,10 @@ func (p *failoverPlan) summary(a *app) error {
 		lines = append(lines, "  "+printable(short((*tarnv1.ShareFailover).GetShareName)(s))+": "+printable(why))
 	}
 	if len(lines) == 0 && len(p.going) == 0 {
+		return nil
+	}
+	if len(lines) == 0 && len(p.lost.GetLostPools()) > 0 {
+		fmt.Fprintln(a.stderr, "the lost pool serves no share any more; what it has alone is kept aside if it returns")
 		return nil
 	}
 	if len(lines) == 0 {

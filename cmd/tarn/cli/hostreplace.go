@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -15,7 +16,7 @@ import (
 type hostReplace struct {
 	hostArg
 	yesFlag
-	By               string        `required:"" help:"The host that takes its place." placeholder:"HOST"`
+	By               string        `required:"" help:"The host that takes its place, or HOST#POOL." placeholder:"HOST"`
 	AttestHostIsDown bool          `help:"I have made sure that the host is off. Audited."`
 	Timeout          time.Duration `help:"How long to wait for each step." default:"24h"`
 }
@@ -27,7 +28,7 @@ func (c *hostReplace) Run(ctx context.Context, a *app, api *client.Client) error
 	if err != nil {
 		return err
 	}
-	by, err := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: c.By})
+	by, pool, err := hostAndPool(ctx, api, c.By)
 	if err != nil {
 		return err
 	}
@@ -38,7 +39,7 @@ func (c *hostReplace) Run(ctx context.Context, a *app, api *client.Client) error
 	if err != nil {
 		return err
 	}
-	if err := c.moveAll(ctx, a, old, by, lost); err != nil {
+	if err := c.moveAll(ctx, a, old, by, pool, lost); err != nil {
 		return err
 	}
 	if err := a.removeNodeOf(ctx, old, true); err != nil {
@@ -61,18 +62,18 @@ func (c *hostReplace) begin(ctx context.Context, a *app, old *tarnv1.Host) (lost
 	if err == nil {
 		_, err = a.api.Hosts.DisableHost(ctx, &tarnv1.DisableHostRequest{Id: old.GetId(), Reason: reason})
 	}
-	return preview.GetSilent(), err
+	return preview.GetSilent() && len(preview.GetLostPools()) == 0, err
 }
 
 // moveAll begins all copies, and lets each old replica go when its successor is in sync.
-func (c *hostReplace) moveAll(ctx context.Context, a *app, old, by *tarnv1.Host, lost bool) error {
+func (c *hostReplace) moveAll(ctx context.Context, a *app, old, by *tarnv1.Host, pool string, lost bool) error {
 	leaving, err := a.replicasOn(ctx, old)
 	if err != nil {
 		return err
 	}
 	next := make([]*tarnv1.Replica, len(leaving))
 	for i, r := range leaving {
-		if next[i], err = a.replicaOn(ctx, &tarnv1.CreateReplicaRequest{ShareId: r.GetShareId(), Keep: r.GetKeep()}, by); err != nil {
+		if next[i], err = a.replicaOn(ctx, &tarnv1.CreateReplicaRequest{ShareId: r.GetShareId(), Keep: r.GetKeep()}, by, pool); err != nil {
 			return fmt.Errorf("share %s: %w", r.GetShareId(), err)
 		}
 	}
@@ -143,18 +144,18 @@ func (a *app) replicasOn(ctx context.Context, h *tarnv1.Host) (all []*tarnv1.Rep
 	}
 }
 
-// replicaOn returns the replica that a share has on a host, and creates it if there is none.
-func (a *app) replicaOn(ctx context.Context, req *tarnv1.CreateReplicaRequest, h *tarnv1.Host) (*tarnv1.Replica, error) {
+// replicaOn returns the replica that a share has on a host, and creates it if there is none. pool may be "".
+func (a *app) replicaOn(ctx context.Context, req *tarnv1.CreateReplicaRequest, h *tarnv1.Host, pool string) (*tarnv1.Replica, error) {
 	have, err := a.api.Replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{AllProjects: true, ShareId: req.GetShareId()})
 	if err != nil {
 		return nil, err
 	}
 	for _, r := range have.GetReplicas() {
-		if r.GetHostId() == h.GetId() {
+		if r.GetHostId() == h.GetId() && (pool == "" || r.GetPool() == pool) {
 			return r, nil
 		}
 	}
-	req.OnlyHost = h.GetName()
+	req.OnlyHost = cmp.Or(poolOf(h, pool).GetFullName(), h.GetName())
 	return a.api.Replicas.CreateReplica(ctx, req)
 }
 

@@ -19,6 +19,7 @@ var previewView = view[*tarnv1.ManagePreview]{
 		{"Snapshots", previewSnapshots},
 		{"Becomes", func(p *tarnv1.ManagePreview) string { return p.GetFinding().GetRenamedBelow() + "/<replica id>" }},
 		{"Mounted now", func(p *tarnv1.ManagePreview) string { return boolText(p.GetFinding().GetMounted()) }},
+		{"Open by", func(p *tarnv1.ManagePreview) string { return strings.Join(p.GetFinding().GetOpenBy(), ", ") }},
 		{"Path", func(p *tarnv1.ManagePreview) string { return p.GetFinding().GetMountpoint() }},
 		{"Switched off", func(p *tarnv1.ManagePreview) string { return strings.Join(p.GetFinding().GetSwitchedOff(), ", ") }},
 		{"Off for now", func(p *tarnv1.ManagePreview) string {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"strings"
 	"text/tabwriter"
+	"unicode"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -57,9 +58,9 @@ func (v view[T]) printOne(a *app, w io.Writer, item T) error {
 		cols = v.list
 	}
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	for i, cell := range cells(cols, item) {
+	for i, col := range cols {
 		// A cell of several lines continues under itself.
-		for j, line := range strings.Split(cell, "\n") {
+		for j, line := range strings.Split(printableLines(col.cell(item)), "\n") {
 			label := strings.ToLower(cols[i].head)
 			if j > 0 {
 				label = ""
@@ -108,13 +109,17 @@ func cells[T any](cols []column[T], item T) []string {
 	return out
 }
 
-// printable keeps a name from moving the terminal's cursor or breaking columns.
-func printable(s string) string {
+// printable is one line of text that neither moves the terminal's cursor, nor breaks columns, nor
+// changes the direction of writing.
+func printable(s string) string { return printableLines(strings.ReplaceAll(s, "\n", " ")) }
+
+// printableLines is printable for a text of several lines.
+func printableLines(s string) string {
 	if s == "" {
 		return "-"
 	}
 	return strings.Map(func(r rune) rune {
-		if r != '\n' && (r < ' ' || r == 0x7f) {
+		if r != '\n' && unicode.In(r, unicode.Cc, unicode.Bidi_Control, unicode.Zl, unicode.Zp) {
 			return '?'
 		}
 		return r

@@ -150,7 +150,7 @@ type replicaCreate struct {
 	Share            string   `arg:"" help:"Name or id."`
 	AvailabilityZone string   `name:"availability-zone" aliases:"zone,az" help:"Zone, --zone for short; spread by zone if left out." placeholder:"ZONE"`
 	Property         []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata; repeatable."`
-	OnlyHost         string   `help:"Exactly this host@backend#pool; operators only."`
+	OnlyHost         string   `help:"This host, or HOST#POOL; operators only."`
 	FromDataset      string   `help:"Go on with this dataset there, replicated before tarn; operators only." placeholder:"DATASET"`
 	Keep             string   `help:"Retention policy of this replica, in place of the share's; operators only." placeholder:"POLICY"`
 	NoHistory        bool     `help:"Send the present files and users' snapshots only, without the share's history."`

@@ -135,8 +135,8 @@ func (a *app) awaitActive(ctx context.Context, flags waitFlags, r *tarnv1.Replic
 }
 
 func promotionProgress(f *tarnv1.Fencing, r *tarnv1.Replica, opID string) (progress, error) {
-	if waits := agreedWaits(f, opID); waits != "" {
-		return progress{text: "waits for " + waits, fraction: -1}, nil
+	if waits := notableWait(f, opID); waits != "" {
+		return progress{text: "waits for " + printable(waits), fraction: -1}, nil
 	}
 	if f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING && f.GetOpId() == opID {
 		return progress{text: fencingStep(f), fraction: -1}, nil
@@ -160,17 +160,19 @@ func promotionProgress(f *tarnv1.Fencing, r *tarnv1.Replica, opID string) (progr
 	return p, err
 }
 
-// agreedWaits is what a promotion by force waits for beside its target: a person, or the end
-// of a silent owner's lease. "" for nothing.
-func agreedWaits(f *tarnv1.Fencing, opID string) string {
-	p, waits := f.GetPreparing(), f.GetRight().GetWaitingFor()
-	prepared := p.GetOpId() == opID && !p.GetCancelled() && p.GetConsent() != nil
-	stopping := f.GetOpId() == opID && f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING && f.GetConsent() != nil &&
-		f.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED
-	if prepared && strings.Contains(waits, " types: ") || stopping && (strings.Contains(waits, " types: ") || strings.Contains(waits, "lease")) {
-		return waits
+// notableWait is what a promotion waits for beside its ordinary steps: a person, a process, its turn,
+// or the end of a lease. It is "" for nothing.
+func notableWait(f *tarnv1.Fencing, opID string) string {
+	p := f.GetPreparing()
+	if p.GetOpId() != opID && f.GetOpId() != opID {
+		return ""
 	}
-	return ""
+	switch f.GetRight().GetWaitReason() {
+	case tarnv1.WaitReason_WAIT_REASON_CATCH_UP, tarnv1.WaitReason_WAIT_REASON_LEADER, tarnv1.WaitReason_WAIT_REASON_OWNER_STOP,
+		tarnv1.WaitReason_WAIT_REASON_LAST_SNAPSHOT, tarnv1.WaitReason_WAIT_REASON_SEAL:
+		return ""
+	}
+	return f.GetRight().GetWaitingFor()
 }
 
 var errPromotionEnded = errors.New("promotion ended without making this replica active")
@@ -340,7 +342,7 @@ func (c *replicaDelete) Run(ctx context.Context, a *app, api *client.Client) err
 	if err := a.confirmReplicas(ctx, c.Yes, replicas); err != nil {
 		return err
 	}
-	for _, t := range replicas {
+	return inTurn(a, replicas, func(t target[*tarnv1.Replica]) error {
 		id, ref := t.record.GetId(), t.ref
 		a.held = heldUp{share: t.record.GetShareId(), by: func(r *tarnv1.Replica) bool { return r.GetId() == id }, hint: noWait}
 		if _, err := api.Replicas.DeleteReplica(ctx, &tarnv1.DeleteReplicaRequest{Id: id, Force: c.Force}); err != nil {
@@ -354,8 +356,8 @@ func (c *replicaDelete) Run(ctx context.Context, a *app, api *client.Client) err
 			return err
 		}
 		a.printResult(id, "replica %s %s", ref, deletionText(c.Wait))
-	}
-	return nil
+		return nil
+	})
 }
 
 type replicaExportLocation struct {

@@ -25,7 +25,7 @@ import (
 type replicateCmd struct {
 	yesFlag
 	Dataset   string        `arg:"" help:"Full name, as pool/dataset."`
-	To        string        `required:"" help:"Host that keeps the copy." placeholder:"HOST"`
+	To        string        `required:"" help:"Host that keeps the copy, or HOST#POOL. Without a pool: the one of the same name, or else the emptiest." placeholder:"HOST"`
 	From      string        `help:"Host that has the dataset; this machine, or the only other host, if left out." placeholder:"HOST"`
 	Allow     []string      `help:"Address or prefix of NFS clients that may write; repeatable." placeholder:"PREFIX"`
 	Copy      string        `help:"The copy that is there already, or none; found by its snapshots if left out." placeholder:"DATASET"`
@@ -36,6 +36,9 @@ type replicateCmd struct {
 	NoHistory bool          `help:"Send the present files only, without the snapshots that the dataset has."`
 	DryRun    bool          `help:"Only print what would be done."`
 	Timeout   time.Duration `help:"How long to wait for the copy." default:"24h"`
+
+	// pool is that of --to, or of the plan.
+	pool string
 }
 
 // The share types that setup and replicate make.
@@ -52,14 +55,19 @@ func (a *app) ensureType(ctx context.Context, name string) (*tarnv1.ShareType, e
 	if t, err := a.shareType(ctx, name); exitCode(err) != exitNotFound {
 		return t, err
 	}
-	specs, err := (&shareTypeCreate{ReplicationType: "readable", Snapshots: true}).specs()
+	specs, err := typeSpecs(name)
 	if err != nil {
 		return nil, err
 	}
-	if name == unlimitedType {
+	return a.api.ShareTypes.CreateShareType(ctx, &tarnv1.CreateShareTypeRequest{Name: name, ExtraSpecs: specs})
+}
+
+func typeSpecs(name string) (map[string]string, error) {
+	specs, err := (&shareTypeCreate{ReplicationType: "readable", Snapshots: true}).specs()
+	if err == nil && name == unlimitedType {
 		specs["tarn:quota"] = "none"
 	}
-	return a.api.ShareTypes.CreateShareType(ctx, &tarnv1.CreateShareTypeRequest{Name: name, ExtraSpecs: specs})
+	return specs, err
 }
 
 // Run can be repeated: it goes on with the share that the dataset has become.
@@ -104,9 +112,11 @@ func (c *replicateCmd) check() error {
 }
 
 func (c *replicateCmd) hosts(ctx context.Context, api *client.Client) (from, to *tarnv1.Host, err error) {
-	if to, err = api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: c.To}); err != nil {
+	if to, c.pool, err = hostAndPool(ctx, api, c.To); err != nil {
 		return nil, nil, err
 	}
+	c.To = to.GetName()
+	c.From, _ = cutPool(c.From)
 	all, err := api.Hosts.ListHosts(ctx, &tarnv1.ListHostsRequest{})
 	if err != nil {
 		return nil, nil, err
@@ -150,6 +160,9 @@ func (c *replicateCmd) manage(ctx context.Context, a *app, from, to *tarnv1.Host
 		req.ShareType = unlimitedType
 	}
 	c.Copy = cmp.Or(c.Copy, p.GetCopy().GetDataset())
+	if err := c.choosePool(from, to); err != nil {
+		return "", err
+	}
 	var specs map[string]string
 	if t, err := a.shareType(ctx, req.GetShareType()); err == nil { // replicate makes its own types later
 		specs = t.GetExtraSpecs()
@@ -171,21 +184,20 @@ func (c *replicateCmd) manage(ctx context.Context, a *app, from, to *tarnv1.Host
 
 // preview asks both hosts; an obstacle is an error.
 func (c *replicateCmd) preview(ctx context.Context, a *app, req *tarnv1.ManageShareRequest, to *tarnv1.Host) (*tarnv1.ManagePreview, error) {
-	if c.Type == "" { // the hosts are asked for a type, also in a dry run
-		if _, err := a.ensureType(ctx, replicatedType); err != nil {
-			return nil, err
-		}
-	}
 	ask := &tarnv1.ManageSharePreviewRequest{Share: req, MaxWait: durationpb.New(20 * time.Second)}
+	var err error
+	if ask.TypeSpecs, err = c.previewType(ctx, a); err != nil {
+		return nil, err
+	}
 	if c.Copy == "" {
 		ask.CopyHost = to.GetName()
 	}
 	p, err := a.api.Shares.ManageSharePreview(ctx, ask)
 	if err == nil && c.copyDataset() != "" {
-		p.Copy, err = c.previewCopy(ctx, a, req, p.GetFinding())
+		p.Copy, err = c.previewCopy(ctx, a, ask, p.GetFinding())
 	}
 	switch found := p.GetFinding(); {
-	case err != nil && strings.Contains(err.Error(), "copy_host"):
+	case slices.ContainsFunc(client.Violations(err), func(v *tarnv1.FieldViolation) bool { return v.GetField() == "copy_host" }):
 		return nil, fail(exitCode(err), "%w", err).next("name the copy with --copy DATASET, or say --copy none")
 	case err != nil:
 		return nil, err
@@ -199,11 +211,27 @@ func (c *replicateCmd) preview(ctx context.Context, a *app, req *tarnv1.ManageSh
 	return p, nil
 }
 
+// previewType sees to it that the hosts can be asked for a share type. A dry run makes none: it returns
+// the extra specs of the type that is missing.
+func (c *replicateCmd) previewType(ctx context.Context, a *app) (map[string]string, error) {
+	if c.Type != "" {
+		return nil, nil
+	}
+	if !c.DryRun {
+		_, err := a.ensureType(ctx, replicatedType)
+		return nil, err
+	}
+	if _, err := a.shareType(ctx, replicatedType); exitCode(err) != exitNotFound {
+		return nil, err
+	}
+	return typeSpecs(replicatedType)
+}
+
 // previewCopy looks at the copy that was named, before the original is touched.
-func (c *replicateCmd) previewCopy(ctx context.Context, a *app, req *tarnv1.ManageShareRequest, original *tarnv1.ManageFinding) (*tarnv1.ManageFinding, error) {
+func (c *replicateCmd) previewCopy(ctx context.Context, a *app, req *tarnv1.ManageSharePreviewRequest, original *tarnv1.ManageFinding) (*tarnv1.ManageFinding, error) {
 	ask := proto.CloneOf(req)
-	ask.Dataset, ask.Host = c.Copy, c.To
-	p, err := a.api.Shares.ManageSharePreview(ctx, &tarnv1.ManageSharePreviewRequest{Share: ask, MaxWait: durationpb.New(20 * time.Second)})
+	ask.Share.Dataset, ask.Share.Host = c.Copy, c.To
+	p, err := a.api.Shares.ManageSharePreview(ctx, ask)
 	found := p.GetFinding()
 	if err == nil && found.GetObstacle() == "" && !slices.ContainsFunc(found.GetGuids(), func(g uint64) bool { return slices.Contains(original.GetGuids(), g) }) {
 		found.Obstacle = c.Copy + " has no snapshot in common with " + c.Dataset
@@ -226,7 +254,10 @@ func (c *replicateCmd) tell(w io.Writer, req *tarnv1.ManageShareRequest, p *tarn
 	}
 	fmt.Fprintf(w, "  NFS clients: %s\n", cmp.Or(strings.Join(c.Allow, ", "), "none, until `tarn access allow` names some"))
 	if c.Type == "" {
-		fmt.Fprintf(w, "  their root becomes nobody; `tarn share set %s --squash none` changes that\n", req.GetName())
+		fmt.Fprintf(w, "  their root becomes nobody; `tarn share set %s --squash none` changes that\n", shellWord(req.GetName()))
+	}
+	if by := slices.Concat(found.GetOpenBy(), p.GetCopy().GetOpenBy()); len(by) > 0 {
+		fmt.Fprintf(w, "  nothing of that happens while files are open, as now by %s\n", printable(strings.Join(by, ", ")))
 	}
 	if names := found.GetSuspendedProperties(); len(names) > 0 {
 		fmt.Fprintf(w, "  it loses %s until `tarn share unmanage`\n", strings.Join(names, " and "))
@@ -239,7 +270,7 @@ func (c *replicateCmd) policy(specs map[string]string) string {
 }
 
 func (c *replicateCmd) tellHistory(w io.Writer, policy string, snapshots int) {
-	copied := cmp.Or(c.KeepCopy, policy)
+	copied, to := cmp.Or(c.KeepCopy, policy), c.To+"#"+c.pool
 	fmt.Fprintf(w, "  it keeps %s\n", policyText(policy))
 	if c.KeepCopy != "" {
 		fmt.Fprintf(w, "  its copy keeps %s\n", policyText(copied))
@@ -248,11 +279,11 @@ func (c *replicateCmd) tellHistory(w io.Writer, policy string, snapshots int) {
 	case c.copyDataset() != "":
 		fmt.Fprintf(w, "  %s on %s becomes its copy, and is sent only what it lacks\n", c.Copy, c.To)
 	case snapshots == 0:
-		fmt.Fprintf(w, "  all its files are sent to %s\n", c.To)
+		fmt.Fprintf(w, "  all its files are sent to %s\n", to)
 	case c.NoHistory || strings.EqualFold(copied, schedule.KeepNone):
-		fmt.Fprintf(w, "  all its files are sent to %s, without the snapshots that it has now\n", c.To)
+		fmt.Fprintf(w, "  all its files are sent to %s, without the snapshots that it has now\n", to)
 	default:
-		fmt.Fprintf(w, "  all its files are sent to %s, with those of its snapshots that the policy keeps\n", c.To)
+		fmt.Fprintf(w, "  all its files are sent to %s, with those of its snapshots that the policy keeps\n", to)
 	}
 }
 
@@ -322,7 +353,7 @@ func (c *replicateCmd) serve(ctx context.Context, a *app, id string) error {
 }
 
 func (c *replicateCmd) copy(ctx context.Context, a *app, id string, to *tarnv1.Host) error {
-	r, err := a.replicaOn(ctx, &tarnv1.CreateReplicaRequest{ShareId: id, FromDataset: c.copyDataset(), Keep: c.KeepCopy, NoHistory: c.NoHistory}, to)
+	r, err := a.replicaOn(ctx, &tarnv1.CreateReplicaRequest{ShareId: id, FromDataset: c.copyDataset(), Keep: c.KeepCopy, NoHistory: c.NoHistory}, to, c.pool)
 	if err != nil {
 		return fmt.Errorf("the share is served, and has no copy yet: %w", err)
 	}

@@ -237,7 +237,7 @@ func replicaIsAt(r *tarnv1.Replica, where string) bool {
 	host, _, _ := strings.Cut(r.GetHost(), "@")
 	_, pool, _ := strings.Cut(r.GetHost(), "#")
 	switch where {
-	case r.GetAvailabilityZone(), host, pool, r.GetHost(), r.GetHostId():
+	case r.GetAvailabilityZone(), host, pool, host + "#" + pool, r.GetHost(), r.GetHostId():
 		return true
 	}
 	return where == enumText(r.GetReplicaState())

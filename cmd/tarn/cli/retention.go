@@ -20,7 +20,7 @@ type shareRetention struct {
 
 func (c *shareRetention) Run(ctx context.Context, a *app, api *client.Client) error {
 	if c.Keep != nil && !c.DryRun {
-		return usage("--keep needs --dry-run").next("`tarn share set %s --keep POLICY` changes the policy", c.Share)
+		return usage("--keep needs --dry-run").next("`tarn share set %s --keep POLICY` changes the policy", shellWord(c.Share))
 	}
 	id, err := a.shareID(ctx, c.Share)
 	if err != nil {

@@ -18,7 +18,7 @@ type shareRevert struct {
 
 func (c *shareRevert) Run(ctx context.Context, a *app, api *client.Client) error {
 	if (c.Snapshot == "") == (c.To.Timestamp == nil) {
-		return usage("name either a snapshot or --to TIME").next("`tarn share history %s` lists both", c.Share)
+		return usage("name either a snapshot or --to TIME").next("`tarn share history %s` lists both", shellWord(c.Share))
 	}
 	s, err := a.share(ctx, c.Share)
 	if err != nil {

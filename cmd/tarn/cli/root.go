@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"unicode"
 
 	"github.com/alecthomas/kong"
 )
@@ -50,6 +51,7 @@ type root struct {
 	Policy           policyCmd   `cmd:"" help:"What people may do."`
 	Operator         operatorCmd `cmd:"" help:"The cluster's own administration."`
 	Status           statusCmd   `cmd:"" help:"Is every share where it should be, and how far behind?"`
+	Check            checkCmd    `cmd:"" help:"For Nagios, Icinga and cron: exit code 0, 1 (warning), 2 (critical) or 3 (unknown). With -q it prints nothing if all is well."`
 
 	Pki  pkiCmd  `cmd:"" help:"An offline certificate authority."`
 	Join joinCmd `cmd:"" help:"Turn a join token into certificate files."`
@@ -100,6 +102,9 @@ func run(ctx context.Context, args []string, a *app) int {
 	if exited >= 0 {
 		return exited
 	}
+	if err != nil && commandPath(parsed, err) == "check " { // exit code 2 would be critical
+		return a.report(a.unknown(err))
+	}
 	if err != nil {
 		return a.report(usage("%w", err).next("%s", ourWay(err, commandPath(parsed, err))))
 	}
@@ -107,8 +112,12 @@ func run(ctx context.Context, args []string, a *app) int {
 		return a.report(err)
 	}
 	a.globals = grammar.globals
+	a.Because = strings.Join(strings.FieldsFunc(a.Because, unicode.IsControl), " ") // it travels in a header
 	a.parser = parser
 	a.key = mintKey(parsed)
+	if verb := parsed.Selected(); verb != nil && (verb.Name == "list" || verb.Name == "show") {
+		a.staleAfter = leaderPatience
+	}
 	parsed.BindTo(ctx, (*context.Context)(nil))
 	err = parsed.BindToProvider(a.client)
 	if err == nil {

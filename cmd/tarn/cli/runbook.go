@@ -4,16 +4,22 @@ import (
 	"fmt"
 	"strings"
 
+	"tarn/controlplane/problem"
 	"tarn/docs"
 )
 
 type runbookCmd struct {
-	Topic []string `arg:"" optional:"" help:"An alert, or another heading of the manual; a list of them if left out."`
+	Topic []string `arg:"" optional:"" help:"An alert, a kind of problem, or another heading of the manual; a list of them if left out."`
 }
 
 // Run needs no cluster: it is for the night in which there is none.
 func (c *runbookCmd) Run(a *app) error {
 	wanted := anchor(strings.Join(c.Topic, " "))
+	for _, k := range problem.Kinds() {
+		if wanted == k.Name() {
+			wanted = anchor(k.Runbook)
+		}
+	}
 	var headings []string
 	for _, section := range sections(docs.Operations) {
 		heading, _, _ := strings.Cut(section, "\n")

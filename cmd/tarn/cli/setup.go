@@ -14,11 +14,13 @@ import (
 )
 
 type setupCmd struct {
-	Pool          []string `xor:"storage" help:"ZFS pool for shares and copies; repeatable." placeholder:"POOL"`
+	yesFlag
+	Pool          []string `xor:"storage" help:"ZFS pool for shares and copies; repeatable. On a server that is set up: add it." placeholder:"POOL"`
 	Witness       bool     `xor:"storage" help:"With --join: a control-plane node without storage."`
 	Join          string   `xor:"mode" help:"Join the cluster that printed this token; - reads it from standard input." placeholder:"TOKEN"`
 	Rejoin        string   `xor:"mode" help:"Come back after a long time off, a new installation, or a restore elsewhere." placeholder:"TOKEN"`
 	Invite        bool     `xor:"mode" help:"Print the command for the next machine."`
+	Leave         bool     `xor:"mode" help:"End tarn on this machine, and give every dataset back under its name; copies become read-only. It needs no cluster."`
 	Returning     string   `help:"With --invite: the host that comes back." placeholder:"HOST"`
 	Lost          string   `help:"With --invite, after a takeover: this server will never run again as it is." placeholder:"NAME"`
 	Name          string   `help:"Name of this server; its host name if left out."`
@@ -51,6 +53,8 @@ func (c *setupCmd) Run(ctx context.Context, a *app) error {
 	}
 	a.Config = install.ClientFile
 	switch {
+	case c.Leave:
+		return c.leave(ctx, a)
 	case c.Interface != "" || len(c.Tag) > 0 || c.ShareNetworks:
 		return c.addInterface(ctx, a)
 	case !install.IsSetUp():
@@ -59,6 +63,12 @@ func (c *setupCmd) Run(ctx context.Context, a *app) error {
 		return c.rejoin(ctx, a, invitation)
 	case c.Address != "" && len(c.Pool) == 0 && c.Join == "":
 		return c.move(ctx, a)
+	}
+	if steps, err := c.newPools(ctx, a); err != nil || len(steps) > 0 {
+		if err != nil {
+			return err
+		}
+		return c.carryOut(ctx, a, steps)
 	}
 	fmt.Fprintf(a.stderr, "this machine is set up, by the files in %s; nothing is changed. `tarn setup --invite` adds another\n", install.ConfigDir)
 	return (&doctorCmd{}).Run(ctx, a)
@@ -133,6 +143,13 @@ func (c *setupCmd) install(ctx context.Context, a *app, i install.Invitation) er
 
 // carryOut takes the steps, and ends with the doctor.
 func (c *setupCmd) carryOut(ctx context.Context, a *app, steps []step) error {
+	if err := c.takeSteps(ctx, a, steps); err != nil || c.DryRun {
+		return err
+	}
+	return (&doctorCmd{}).Run(ctx, a)
+}
+
+func (c *setupCmd) takeSteps(ctx context.Context, a *app, steps []step) error {
 	for _, s := range steps {
 		if c.DryRun {
 			fmt.Fprintln(a.stdout, "would", strings.ReplaceAll(strings.TrimSpace(s.text), "\n", "\n    "))
@@ -144,8 +161,5 @@ func (c *setupCmd) carryOut(ctx context.Context, a *app, steps []step) error {
 			return fail(exitCode(err), "%w", err).next("%s", cmp.Or(a.nextStep(err), "`tarn doctor` looks for the cause; then repeat the command"))
 		}
 	}
-	if c.DryRun {
-		return nil
-	}
-	return (&doctorCmd{}).Run(ctx, a)
+	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/google/uuid"
@@ -148,6 +149,32 @@ func isMember(ctx context.Context, ca *identity.CA, cfg controlplane.Config, nod
 	}
 	defer api.Close()
 	return makeRoom(ctx, api, idIn(cfg.PKIDir), cfg.Advertise)
+}
+
+// newPools are the steps that add the pools of --pool which the agent does not use yet.
+func (c *setupCmd) newPools(ctx context.Context, a *app) (steps []step, err error) {
+	d, err := readDaemons()
+	if err != nil || len(c.Pool) == 0 {
+		return nil, err
+	}
+	if d.agent == nil {
+		return nil, fail(exitRefused, "this machine is a witness").next("`tarn setup --leave` and `apt purge tarn`, then let it join with --pool")
+	}
+	for _, pool := range slices.Compact(slices.Sorted(slices.Values(c.Pool))) {
+		if slices.ContainsFunc(d.agent.Pools, func(p agent.PoolConfig) bool { return p.Name == pool }) {
+			continue
+		}
+		table, err := install.PoolTable(ctx, pool, d.agent.Pools[0].ReplicationDomain)
+		if err != nil || strings.Contains(pool, "/") {
+			return nil, fail(exitNotFound, "there is no pool %s on this machine", pool).next("`zpool list` has their names")
+		}
+		steps = append(steps, step{"add pool " + pool + " to " + install.AgentFile + table, func(context.Context) error { return install.Append(install.AgentFile, table) }})
+	}
+	if len(steps) == 0 {
+		return nil, nil
+	}
+	deadman := step{"let the dead-man know the pools", func(ctx context.Context) error { return install.Systemctl(ctx, "try-restart", "tarn-deadman.service") }}
+	return append(steps, deadman, a.startAgent()), nil
 }
 
 // move gives both daemons another address.

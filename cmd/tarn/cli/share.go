@@ -103,7 +103,7 @@ type shareCreate struct {
 	Public           bool     `help:"Readable by every project."`
 	Spec             []string `short:"e" aliases:"extra-spec" sep:"none" placeholder:"KEY=VALUE" help:"Extra spec for this share alone, in place of its type's; repeatable."`
 	ShareNetwork     string   `help:"Name or id; for a type with driver_handles_share_servers=true." placeholder:"NETWORK"`
-	OnlyHost         string   `help:"Exactly this host@backend#pool; operators only."`
+	OnlyHost         string   `help:"This host, or HOST#POOL; operators only."`
 	ID               string   `name:"id" key:"" help:"Idempotency key, a UUID; minted if left out."`
 }
 

@@ -133,7 +133,7 @@ func (c *shareDelete) Run(ctx context.Context, a *app, api *client.Client) error
 	if err := a.confirmShares(ctx, c.Yes, shares); err != nil {
 		return err
 	}
-	for _, t := range shares {
+	return inTurn(a, shares, func(t target[*tarnv1.Share]) error {
 		id, ref := t.record.GetId(), t.ref
 		a.held = heldUp{share: id, hint: noWait}
 		if _, err := api.Shares.DeleteShare(ctx, &tarnv1.DeleteShareRequest{Id: id, Force: c.Force}); err != nil {
@@ -147,8 +147,8 @@ func (c *shareDelete) Run(ctx context.Context, a *app, api *client.Client) error
 			return err
 		}
 		a.printResult(id, "share %s %s", ref, deletionText(c.Wait))
-	}
-	return nil
+		return nil
+	})
 }
 
 func deletionText(waited bool) string {
@@ -163,7 +163,7 @@ func (a *app) awaitGone(ctx context.Context, flags waitFlags, what string, look 
 	if !flags.Wait {
 		return nil
 	}
-	a.goesOn("it is deleted all the same", "the same command goes on waiting")
+	a.goesOn(what+" is deleted all the same", "the same command goes on waiting")
 	return a.await(ctx, flags, what, func(ctx context.Context) (progress, error) {
 		status, err := look(ctx)
 		if err != nil {

@@ -166,7 +166,7 @@ func (c *shareTypeSet) Run(ctx context.Context, a *app, api *client.Client) erro
 // sayApply tells how a change of a type reaches the shares that are there.
 func (a *app) sayApply(t *tarnv1.ShareType) {
 	if !a.Quiet {
-		fmt.Fprintf(a.stderr, "shares that are there stay as they are: `tarn share-type apply %s --dry-run` says what would change\n", printable(t.GetName()))
+		fmt.Fprintf(a.stderr, "shares that are there stay as they are: `tarn share-type apply %s --dry-run` says what would change\n", printable(shellWord(t.GetName())))
 	}
 }
 

@@ -197,7 +197,7 @@ func (c *snapshotDelete) Run(ctx context.Context, a *app, api *client.Client) er
 	if err := a.confirmSnapshots(ctx, c.Yes, snapshots); err != nil {
 		return err
 	}
-	for _, t := range snapshots {
+	return inTurn(a, snapshots, func(t target[*tarnv1.Snapshot]) error {
 		id, ref := t.record.GetId(), t.ref
 		a.held = heldUp{share: t.record.GetShareId(), hint: noWait}
 		if _, err := api.Snapshots.DeleteSnapshot(ctx, &tarnv1.DeleteSnapshotRequest{Id: id, Force: c.Force}); err != nil {
@@ -211,8 +211,8 @@ func (c *snapshotDelete) Run(ctx context.Context, a *app, api *client.Client) er
 			return err
 		}
 		a.printResult(id, "snapshot %s %s", ref, deletionText(c.Wait))
-	}
-	return nil
+		return nil
+	})
 }
 
 type snapshotResetState struct {

@@ -104,6 +104,9 @@ func quorumLines(s *tarnv1.ClusterStatus) []string {
 	default:
 		lines = []string{"if " + this + " dies, other servers go on serving their own shares, and nothing can be changed or taken over"}
 	}
+	if n := int(s.GetSharesWithoutCopy()); n > 0 {
+		lines = append(lines, counted(n, "share")+" without a copy cannot be taken over")
+	}
 	if n := int(s.GetShares() - s.GetSharesServedInIsolation()); n > 0 {
 		lines = append(lines, counted(n, "share")+" would stop with the control plane: tarn:on_isolation is stop, or the agent is of an older version")
 	}

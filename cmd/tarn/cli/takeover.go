@@ -107,7 +107,7 @@ func (c *takeoverCmd) move(ctx context.Context, a *app, h *tarnv1.Host) error {
 		lost, err := a.api.Hosts.PreviewFailover(ctx, &tarnv1.PreviewFailoverRequest{Id: h.GetId()})
 		heard := lost.GetSilentFor().AsDuration() < longest
 		longest = lost.GetSilentFor().AsDuration()
-		unknown := slices.ContainsFunc(lost.GetShares(), func(s *tarnv1.ShareFailover) bool { return strings.Contains(s.GetObstacle(), ": its host") })
+		unknown := slices.ContainsFunc(lost.GetShares(), awaitsReport)
 		done := heard || lost.GetSilent() && (!unknown || time.Since(begun) > reportPatience)
 		return progress{done: done, text: "waiting for the reports of all hosts", fraction: -1}, err
 	})
@@ -117,6 +117,14 @@ func (c *takeoverCmd) move(ctx context.Context, a *app, h *tarnv1.Host) error {
 	failover := hostFailover{Reason: cmp.Or(c.Reason, h.GetName()+" is off"), AttestHostIsDown: true, Timeout: c.Timeout}
 	failover.Host, failover.Yes = h.GetName(), !a.asks(c.Yes)
 	return failover.Run(ctx, a, a.api)
+}
+
+// awaitsReport reports that a share may get a successor when another host has reported. A leader of an
+// older version does not say which obstacle it has.
+func awaitsReport(s *tarnv1.ShareFailover) bool {
+	all := s.GetObstacles()
+	return s.GetObstacle() != "" && len(all) == 0 ||
+		slices.Contains(all, tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_HOST_DOWN) || slices.Contains(all, tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NOT_REPORTED)
 }
 
 // reportPatience is how long a host that was booted may take to report to a new leader.

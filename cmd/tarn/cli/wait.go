@@ -48,6 +48,8 @@ func (a *app) await(ctx context.Context, flags waitFlags, what string, look func
 			return timedOut(what, flags.Timeout, meter.last)
 		case err != nil:
 			return err
+		case ctx.Err() != nil && !p.done:
+			return ctx.Err()
 		}
 		if !p.done {
 			p.text += a.held.say(ctx, a)

@@ -55,6 +55,9 @@ func CheckStorage(ctx context.Context, cfg agent.Config) (all []Finding) {
 	if err := cfg.CheckExports(); err != nil && cfg.Export.Server == "kernel" {
 		all = append(all, Wrong("nfs", "", "%v", err))
 	}
+	if len(cfg.Interfaces) > 0 {
+		all = append(all, checkEndpoints(ctx, cfg.Export.Server)...)
+	}
 	return append(all, checkNFS(ctx, cfg.Export), checkFence(cfg.Fence))
 }
 

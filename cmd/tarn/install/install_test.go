@@ -78,3 +78,23 @@ func TestVersionsOfZFS(t *testing.T) {
 		}
 	}
 }
+
+func TestKernelsThatCountSlotsWrongly(t *testing.T) {
+	for release, want := range map[string]bool{"6.1.0-40-amd64\n": true, "5.15.0": true, "6.12.122": true, "6.14.0-2-pve": false, "7.0": false, "": false} {
+		if got := countsSlotsWrongly(release); got != want {
+			t.Errorf("%q: %v", release, got)
+		}
+	}
+}
+
+func TestFirewallsThatDropForwardedPackets(t *testing.T) {
+	const nft = "chain forward {\n type filter hook forward priority filter; policy drop;\n"
+	for rules, want := range map[string]bool{
+		nft: true, nft + `oifname "tarn*" accept`: false, "-P INPUT ACCEPT\n-P FORWARD DROP\n": true,
+		"-P FORWARD DROP\n-A FORWARD -o tarn+ -j ACCEPT\n": false, "type filter hook input priority filter; policy drop;": false, "": false,
+	} {
+		if got := dropsForwarded(rules); got != want {
+			t.Errorf("%q: %v", rules, got)
+		}
+	}
+}

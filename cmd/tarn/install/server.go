@@ -66,17 +66,24 @@ func (s Server) AgentConfig(ctx context.Context) (string, error) {
 	text := fmt.Sprintf("name = %q\ndata_dir = %q\nadvertise = %q\njoin = %s\navailability_zone = %q\nstorage = \"zfs\"\n",
 		s.Name, AgentDir, net.JoinHostPort(s.Address, "7410"), List(s.Nodes()), s.Zone)
 	for _, pool := range s.Pools {
-		out, err := output(ctx, toolTime, "zfs", "list", "-H", "-o", "mountpoint", pool)
+		table, err := PoolTable(ctx, pool, "main")
 		if err != nil {
 			return "", err
 		}
-		text += fmt.Sprintf("\n[[pool]]\nname = %q\nreplication_domain = \"main\"\n", pool)
-		if out != "/"+pool { // the helper has to know where replicas are mounted
-			text += fmt.Sprintf("mountpoint = %q\n", path.Join("/", pool, "tarn"))
-		}
+		text += table
 	}
 	text += map[string]string{"kernel": "\n[export]\nserver = \"kernel\"\n", "ganesha": "\n[export]\nserver = \"ganesha\"\nlisten = \"" + s.nfsAddress() + "\"\n"}[s.NFS]
 	return text + leaseTable + "\n[helper]\nsocket = \"/run/tarn/helper.sock\"\ndeadman_socket = \"/run/tarn-deadman/deadman.sock\"\nadopt = true\n", nil
+}
+
+// PoolTable is the text of a pool in AgentFile.
+func PoolTable(ctx context.Context, pool, domain string) (string, error) {
+	out, err := output(ctx, toolTime, "zfs", "list", "-H", "-o", "mountpoint", pool)
+	text := fmt.Sprintf("\n[[pool]]\nname = %q\nreplication_domain = %q\n", pool, domain)
+	if out != "/"+pool { // the helper has to know where replicas are mounted
+		text += fmt.Sprintf("mountpoint = %q\n", path.Join("/", pool, "tarn"))
+	}
+	return text, err
 }
 
 func (s Server) nfsAddress() string {
@@ -140,6 +147,27 @@ func FindAddress(ctx context.Context, nodes []string) string {
 // SetKey gives a key of a file's first table a value, which is TOML. "" removes the key. All other
 // lines stay as they are.
 func SetKey(file, key, value string) error {
+	line := ""
+	if value != "" {
+		line = key + " = " + value + "\n"
+	}
+	return edit(file, "set "+key+" = "+value, func(text string) string {
+		head := regexp.MustCompile(`(?m)^[ \t]*\[`).Split(text, 2)[0]
+		at := regexp.MustCompile(`(?m)^[ \t]*` + key + `[ \t]*=[ \t]*(\[("[^"]*"|[^\]])*\])?.*\n?`).FindStringIndex(head)
+		if at == nil {
+			at = []int{0, 0}
+		}
+		return text[:at[0]] + line + text[at[1]:]
+	})
+}
+
+// Append adds a table to the end of a file.
+func Append(file, table string) error {
+	return edit(file, "add"+strings.ReplaceAll(table, "\n", " "), func(text string) string { return text + table })
+}
+
+// edit changes a file of TOML, and keeps its owner and mode. what says what to do by hand if that fails.
+func edit(file, what string, change func(string) string) error {
 	old, err := os.ReadFile(file)
 	if err != nil {
 		return err
@@ -148,18 +176,9 @@ func SetKey(file, key, value string) error {
 	if err != nil {
 		return err
 	}
-	text, line := strings.TrimPrefix(string(old), "\ufeff"), ""
-	if value != "" {
-		line = key + " = " + value + "\n"
-	}
-	head := regexp.MustCompile(`(?m)^[ \t]*\[`).Split(text, 2)[0]
-	at := regexp.MustCompile(`(?m)^[ \t]*` + key + `[ \t]*=[ \t]*(\[("[^"]*"|[^\]])*\])?.*\n?`).FindStringIndex(head)
-	if at == nil {
-		at = []int{0, 0}
-	}
-	text = text[:at[0]] + line + text[at[1]:]
+	text := change(strings.TrimPrefix(string(old), "\ufeff"))
 	if _, err := toml.Decode(text, &map[string]any{}); err != nil {
-		return fmt.Errorf("set %s = %s in %s by hand: %w", key, value, file, err)
+		return fmt.Errorf("%s in %s by hand: %w", what, file, err)
 	}
 	owner, _ := info.Sys().(*syscall.Stat_t)
 	return errors.Join(Write(file, text, info.Mode().Perm()), os.Chown(file, int(owner.Uid), int(owner.Gid)))

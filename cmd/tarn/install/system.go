@@ -79,6 +79,26 @@ func Start(ctx context.Context, unit string) error {
 	return Systemctl(ctx, "restart", unit)
 }
 
+// StopAll stops and disables the units. The agent ends first, while its helper still unmounts for it.
+func StopAll(ctx context.Context) error {
+	if err := Systemctl(ctx, "disable", "--now", AgentUnit, NodeUnit, "tarn-backup.timer"); err != nil {
+		return err
+	}
+	return Systemctl(ctx, "stop", "tarn-helper.service", "tarn-deadman.service")
+}
+
+// ImportedPools returns the names of this machine's pools; none without ZFS.
+func ImportedPools(ctx context.Context) ([]string, error) {
+	if tool("zpool") == "" {
+		return nil, nil
+	}
+	out, err := output(ctx, toolTime, "zpool", "list", "-H", "-o", "name")
+	if err != nil && !Exists(AgentFile) && !Exists(moduleVersion) { // ZFS is installed and does not run
+		return nil, nil
+	}
+	return strings.FieldsFunc(out, func(r rune) bool { return r == '\n' }), err
+}
+
 // Write replaces a file, which every user may read unless mode says otherwise.
 func Write(path, text string, mode fs.FileMode) error {
 	err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), durable.Replace(path, []byte(text)))

@@ -23,6 +23,82 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// FailoverObstacle is why a replica cannot take a share over.
+type FailoverObstacle int32
+
+const (
+	FailoverObstacle_FAILOVER_OBSTACLE_UNSPECIFIED   FailoverObstacle = 0
+	FailoverObstacle_FAILOVER_OBSTACLE_NO_REPLICA    FailoverObstacle = 1
+	FailoverObstacle_FAILOVER_OBSTACLE_IS_ACTIVE     FailoverObstacle = 2
+	FailoverObstacle_FAILOVER_OBSTACLE_BEING_REMOVED FailoverObstacle = 3
+	FailoverObstacle_FAILOVER_OBSTACLE_HOST_DOWN     FailoverObstacle = 4
+	// Its host has not reported on it to this leader yet.
+	FailoverObstacle_FAILOVER_OBSTACLE_NOT_REPORTED FailoverObstacle = 5
+	FailoverObstacle_FAILOVER_OBSTACLE_NO_DATA      FailoverObstacle = 6
+	FailoverObstacle_FAILOVER_OBSTACLE_KEY_MISSING  FailoverObstacle = 7
+	FailoverObstacle_FAILOVER_OBSTACLE_DATA_DAMAGED FailoverObstacle = 8
+	// It lacks a user's snapshot that another replica has.
+	FailoverObstacle_FAILOVER_OBSTACLE_SNAPSHOT_MISSING FailoverObstacle = 9
+	FailoverObstacle_FAILOVER_OBSTACLE_POOL_LOST        FailoverObstacle = 10
+)
+
+// Enum value maps for FailoverObstacle.
+var (
+	FailoverObstacle_name = map[int32]string{
+		0:  "FAILOVER_OBSTACLE_UNSPECIFIED",
+		1:  "FAILOVER_OBSTACLE_NO_REPLICA",
+		2:  "FAILOVER_OBSTACLE_IS_ACTIVE",
+		3:  "FAILOVER_OBSTACLE_BEING_REMOVED",
+		4:  "FAILOVER_OBSTACLE_HOST_DOWN",
+		5:  "FAILOVER_OBSTACLE_NOT_REPORTED",
+		6:  "FAILOVER_OBSTACLE_NO_DATA",
+		7:  "FAILOVER_OBSTACLE_KEY_MISSING",
+		8:  "FAILOVER_OBSTACLE_DATA_DAMAGED",
+		9:  "FAILOVER_OBSTACLE_SNAPSHOT_MISSING",
+		10: "FAILOVER_OBSTACLE_POOL_LOST",
+	}
+	FailoverObstacle_value = map[string]int32{
+		"FAILOVER_OBSTACLE_UNSPECIFIED":      0,
+		"FAILOVER_OBSTACLE_NO_REPLICA":       1,
+		"FAILOVER_OBSTACLE_IS_ACTIVE":        2,
+		"FAILOVER_OBSTACLE_BEING_REMOVED":    3,
+		"FAILOVER_OBSTACLE_HOST_DOWN":        4,
+		"FAILOVER_OBSTACLE_NOT_REPORTED":     5,
+		"FAILOVER_OBSTACLE_NO_DATA":          6,
+		"FAILOVER_OBSTACLE_KEY_MISSING":      7,
+		"FAILOVER_OBSTACLE_DATA_DAMAGED":     8,
+		"FAILOVER_OBSTACLE_SNAPSHOT_MISSING": 9,
+		"FAILOVER_OBSTACLE_POOL_LOST":        10,
+	}
+)
+
+func (x FailoverObstacle) Enum() *FailoverObstacle {
+	p := new(FailoverObstacle)
+	*p = x
+	return p
+}
+
+func (x FailoverObstacle) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (FailoverObstacle) Descriptor() protoreflect.EnumDescriptor {
+	return file_tarn_v1_operator_proto_enumTypes[0].Descriptor()
+}
+
+func (FailoverObstacle) Type() protoreflect.EnumType {
+	return &file_tarn_v1_operator_proto_enumTypes[0]
+}
+
+func (x FailoverObstacle) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use FailoverObstacle.Descriptor instead.
+func (FailoverObstacle) EnumDescriptor() ([]byte, []int) {
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{0}
+}
+
 type ListHostsRequest struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Consistency      Consistency            `protobuf:"varint,1,opt,name=consistency,proto3,enum=tarn.v1.Consistency" json:"consistency,omitempty"`
@@ -141,7 +217,11 @@ type DisableHostRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// 1-255 bytes, shown to people.
-	Reason        string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	// DrainHost only: shares may move into a subnet to which their service address cannot follow.
+	EndAddresses bool `protobuf:"varint,270,opt,name=end_addresses,json=endAddresses,proto3" json:"end_addresses,omitempty"`
+	// DrainHost only: nothing changes, and drain_blockers says what the drain would wait for.
+	DryRun        bool `protobuf:"varint,271,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -188,6 +268,20 @@ func (x *DisableHostRequest) GetReason() string {
 		return x.Reason
 	}
 	return ""
+}
+
+func (x *DisableHostRequest) GetEndAddresses() bool {
+	if x != nil {
+		return x.EndAddresses
+	}
+	return false
+}
+
+func (x *DisableHostRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
 }
 
 type PreviewFailoverRequest struct {
@@ -239,7 +333,7 @@ type PreviewFailoverResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	HostId   string                 `protobuf:"bytes,1,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
 	HostName string                 `protobuf:"bytes,2,opt,name=host_name,json=hostName,proto3" json:"host_name,omitempty"`
-	// Nothing comes from the host. If it is false, DrainHost moves its shares without loss.
+	// Nothing comes from the host, or it has lost_pools. If it is false, DrainHost moves its shares without loss.
 	Silent bool `protobuf:"varint,3,opt,name=silent,proto3" json:"silent,omitempty"`
 	// How long ago the host was last heard of, at the least.
 	SilentFor *durationpb.Duration `protobuf:"bytes,4,opt,name=silent_for,json=silentFor,proto3" json:"silent_for,omitempty"`
@@ -248,7 +342,10 @@ type PreviewFailoverResponse struct {
 	// The host's silence proves too little.
 	MissingProof MissingProof `protobuf:"varint,6,opt,name=missing_proof,json=missingProof,proto3,enum=tarn.v1.MissingProof" json:"missing_proof,omitempty"`
 	// By name.
-	Shares        []*ShareFailover `protobuf:"bytes,7,rep,name=shares,proto3" json:"shares,omitempty"`
+	Shares []*ShareFailover `protobuf:"bytes,7,rep,name=shares,proto3" json:"shares,omitempty"`
+	// Set if the host is heard of: its pools that are gone or suspended. Only their shares are listed,
+	// and silent_for is the time since the last of them was lost.
+	LostPools     []string `protobuf:"bytes,270,rep,name=lost_pools,json=lostPools,proto3" json:"lost_pools,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -332,6 +429,13 @@ func (x *PreviewFailoverResponse) GetShares() []*ShareFailover {
 	return nil
 }
 
+func (x *PreviewFailoverResponse) GetLostPools() []string {
+	if x != nil {
+		return x.LostPools
+	}
+	return nil
+}
+
 // ShareFailover is what becomes of one share of a lost host.
 type ShareFailover struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -344,13 +448,16 @@ type ShareFailover struct {
 	AvailabilityZone string `protobuf:"bytes,6,opt,name=availability_zone,json=availabilityZone,proto3" json:"availability_zone,omitempty"`
 	// Why none can, in one sentence.
 	Obstacle string `protobuf:"bytes,7,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
+	// The same for programs: one for each replica that cannot.
+	Obstacles []FailoverObstacle `protobuf:"varint,270,rep,packed,name=obstacles,proto3,enum=tarn.v1.FailoverObstacle" json:"obstacles,omitempty"`
 	// How far the replica was behind when the host was last heard of, at the most.
 	Behind *durationpb.Duration `protobuf:"bytes,8,opt,name=behind,proto3" json:"behind,omitempty"`
 	// What a promotion that begins now would report.
 	Loss *LossReport `protobuf:"bytes,9,opt,name=loss,proto3" json:"loss,omitempty"`
 	// A promotion that runs already, for this replica, and what it waits for.
-	OpId          string `protobuf:"bytes,10,opt,name=op_id,json=opId,proto3" json:"op_id,omitempty"`
-	WaitingFor    string `protobuf:"bytes,11,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
+	OpId          string     `protobuf:"bytes,10,opt,name=op_id,json=opId,proto3" json:"op_id,omitempty"`
+	WaitingFor    string     `protobuf:"bytes,11,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
+	WaitReason    WaitReason `protobuf:"varint,271,opt,name=wait_reason,json=waitReason,proto3,enum=tarn.v1.WaitReason" json:"wait_reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -434,6 +541,13 @@ func (x *ShareFailover) GetObstacle() string {
 	return ""
 }
 
+func (x *ShareFailover) GetObstacles() []FailoverObstacle {
+	if x != nil {
+		return x.Obstacles
+	}
+	return nil
+}
+
 func (x *ShareFailover) GetBehind() *durationpb.Duration {
 	if x != nil {
 		return x.Behind
@@ -460,6 +574,13 @@ func (x *ShareFailover) GetWaitingFor() string {
 		return x.WaitingFor
 	}
 	return ""
+}
+
+func (x *ShareFailover) GetWaitReason() WaitReason {
+	if x != nil {
+		return x.WaitReason
+	}
+	return WaitReason_WAIT_REASON_UNSPECIFIED
 }
 
 type ListPoolsRequest struct {
@@ -813,8 +934,14 @@ type ClusterStatus struct {
 	Orphans    int32  `protobuf:"varint,155,opt,name=orphans,proto3" json:"orphans,omitempty"`
 	AnsweredBy string `protobuf:"bytes,22,opt,name=answered_by,json=answeredBy,proto3" json:"answered_by,omitempty"`
 	Version    string `protobuf:"bytes,23,opt,name=version,proto3" json:"version,omitempty"`
-	// Sentences for people: what is wrong and what to do.
+	// The texts of problem_details, and a last line that says how many were left out.
 	Problems []string `protobuf:"bytes,24,rep,name=problems,proto3" json:"problems,omitempty"`
+	// The 50 most important problems, the worst first.
+	ProblemDetails []*Problem `protobuf:"bytes,270,rep,name=problem_details,json=problemDetails,proto3" json:"problem_details,omitempty"`
+	// All problems by kind, in the same order.
+	ProblemCounts []*ProblemCount `protobuf:"bytes,271,rep,name=problem_counts,json=problemCounts,proto3" json:"problem_counts,omitempty"`
+	// Shares that no other replica could take over.
+	SharesWithoutCopy int32 `protobuf:"varint,272,opt,name=shares_without_copy,json=sharesWithoutCopy,proto3" json:"shares_without_copy,omitempty"`
 	// Version of the log's commands that every control-plane node can apply.
 	CommandVersion uint32 `protobuf:"varint,25,opt,name=command_version,json=commandVersion,proto3" json:"command_version,omitempty"`
 	// How long after its last possible grant a lease may still be held, by the log. Absent
@@ -1070,6 +1197,27 @@ func (x *ClusterStatus) GetProblems() []string {
 		return x.Problems
 	}
 	return nil
+}
+
+func (x *ClusterStatus) GetProblemDetails() []*Problem {
+	if x != nil {
+		return x.ProblemDetails
+	}
+	return nil
+}
+
+func (x *ClusterStatus) GetProblemCounts() []*ProblemCount {
+	if x != nil {
+		return x.ProblemCounts
+	}
+	return nil
+}
+
+func (x *ClusterStatus) GetSharesWithoutCopy() int32 {
+	if x != nil {
+		return x.SharesWithoutCopy
+	}
+	return 0
 }
 
 func (x *ClusterStatus) GetCommandVersion() uint32 {
@@ -3493,19 +3641,21 @@ var File_tarn_v1_operator_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\n" +
-	"\x16tarn/v1/operator.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x14tarn/v1/gossip.proto\x1a\x15tarn/v1/options.proto\x1a\x14tarn/v1/shares.proto\x1a\x13tarn/v1/types.proto\"\xa1\x01\n" +
+	"\x16tarn/v1/operator.proto\x12\atarn.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x14tarn/v1/gossip.proto\x1a\x15tarn/v1/options.proto\x1a\x16tarn/v1/problems.proto\x1a\x14tarn/v1/shares.proto\x1a\x13tarn/v1/types.proto\"\xa1\x01\n" +
 	"\x10ListHostsRequest\x126\n" +
 	"\vconsistency\x18\x01 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\x12+\n" +
 	"\x11availability_zone\x18\x02 \x01(\tR\x10availabilityZone\x12(\n" +
 	"\x05state\x18\x03 \x01(\x0e2\x12.tarn.v1.HostStateR\x05state\"m\n" +
 	"\x11ListHostsResponse\x12#\n" +
 	"\x05hosts\x18\x01 \x03(\v2\r.tarn.v1.HostR\x05hosts\x123\n" +
-	"\rrefused_hosts\x18\x96\x01 \x03(\v2\r.tarn.v1.HostR\frefusedHosts\"<\n" +
+	"\rrefused_hosts\x18\x96\x01 \x03(\v2\r.tarn.v1.HostR\frefusedHosts\"|\n" +
 	"\x12DisableHostRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
-	"\x06reason\x18\x02 \x01(\tR\x06reason\"(\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12$\n" +
+	"\rend_addresses\x18\x8e\x02 \x01(\bR\fendAddresses\x12\x18\n" +
+	"\adry_run\x18\x8f\x02 \x01(\bR\x06dryRun\"(\n" +
 	"\x16PreviewFailoverRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xc9\x02\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xe9\x02\n" +
 	"\x17PreviewFailoverResponse\x12\x17\n" +
 	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x1b\n" +
 	"\thost_name\x18\x02 \x01(\tR\bhostName\x12\x16\n" +
@@ -3515,7 +3665,9 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\vtakeover_in\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\n" +
 	"takeoverIn\x12:\n" +
 	"\rmissing_proof\x18\x06 \x01(\x0e2\x15.tarn.v1.MissingProofR\fmissingProof\x12.\n" +
-	"\x06shares\x18\a \x03(\v2\x16.tarn.v1.ShareFailoverR\x06shares\"\xff\x02\n" +
+	"\x06shares\x18\a \x03(\v2\x16.tarn.v1.ShareFailoverR\x06shares\x12\x1e\n" +
+	"\n" +
+	"lost_pools\x18\x8e\x02 \x03(\tR\tlostPools\"\xf0\x03\n" +
 	"\rShareFailover\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x1d\n" +
 	"\n" +
@@ -3526,13 +3678,16 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"replica_id\x18\x04 \x01(\tR\treplicaId\x12\x1b\n" +
 	"\thost_name\x18\x05 \x01(\tR\bhostName\x12+\n" +
 	"\x11availability_zone\x18\x06 \x01(\tR\x10availabilityZone\x12\x1a\n" +
-	"\bobstacle\x18\a \x01(\tR\bobstacle\x121\n" +
+	"\bobstacle\x18\a \x01(\tR\bobstacle\x128\n" +
+	"\tobstacles\x18\x8e\x02 \x03(\x0e2\x19.tarn.v1.FailoverObstacleR\tobstacles\x121\n" +
 	"\x06behind\x18\b \x01(\v2\x19.google.protobuf.DurationR\x06behind\x12'\n" +
 	"\x04loss\x18\t \x01(\v2\x13.tarn.v1.LossReportR\x04loss\x12\x13\n" +
 	"\x05op_id\x18\n" +
 	" \x01(\tR\x04opId\x12\x1f\n" +
 	"\vwaiting_for\x18\v \x01(\tR\n" +
-	"waitingFor\"i\n" +
+	"waitingFor\x125\n" +
+	"\vwait_reason\x18\x8f\x02 \x01(\x0e2\x13.tarn.v1.WaitReasonR\n" +
+	"waitReason\"i\n" +
 	"\x10ListPoolsRequest\x126\n" +
 	"\vconsistency\x18\x01 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\x12\x1d\n" +
 	"\n" +
@@ -3552,8 +3707,7 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x1dListAvailabilityZonesResponse\x12H\n" +
 	"\x12availability_zones\x18\x01 \x03(\v2\x19.tarn.v1.AvailabilityZoneR\x11availabilityZones\"J\n" +
 	"\x10GetStatusRequest\x126\n" +
-	"\vconsistency\x18\x01 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\"\xea\n" +
-	"\n" +
+	"\vconsistency\x18\x01 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\"\x96\f\n" +
 	"\rClusterStatus\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x1b\n" +
@@ -3589,7 +3743,10 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\vanswered_by\x18\x16 \x01(\tR\n" +
 	"answeredBy\x12\x18\n" +
 	"\aversion\x18\x17 \x01(\tR\aversion\x12\x1a\n" +
-	"\bproblems\x18\x18 \x03(\tR\bproblems\x12'\n" +
+	"\bproblems\x18\x18 \x03(\tR\bproblems\x12:\n" +
+	"\x0fproblem_details\x18\x8e\x02 \x03(\v2\x10.tarn.v1.ProblemR\x0eproblemDetails\x12=\n" +
+	"\x0eproblem_counts\x18\x8f\x02 \x03(\v2\x15.tarn.v1.ProblemCountR\rproblemCounts\x12/\n" +
+	"\x13shares_without_copy\x18\x90\x02 \x01(\x05R\x11sharesWithoutCopy\x12'\n" +
 	"\x0fcommand_version\x18\x19 \x01(\rR\x0ecommandVersion\x128\n" +
 	"\n" +
 	"lease_wait\x18\x1a \x01(\v2\x19.google.protobuf.DurationR\tleaseWait\x12\x1e\n" +
@@ -3774,7 +3931,20 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\vsaid_off_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tsaidOffAt\x12(\n" +
 	"\x10said_before_boot\x18\x06 \x01(\bR\x0esaidBeforeBoot\"#\n" +
 	"\x0fTakeOverRequest\x12\x10\n" +
-	"\x03off\x18\x01 \x03(\tR\x03off2\xdb\x04\n" +
+	"\x03off\x18\x01 \x03(\tR\x03off*\x91\x03\n" +
+	"\x10FailoverObstacle\x12!\n" +
+	"\x1dFAILOVER_OBSTACLE_UNSPECIFIED\x10\x00\x12 \n" +
+	"\x1cFAILOVER_OBSTACLE_NO_REPLICA\x10\x01\x12\x1f\n" +
+	"\x1bFAILOVER_OBSTACLE_IS_ACTIVE\x10\x02\x12#\n" +
+	"\x1fFAILOVER_OBSTACLE_BEING_REMOVED\x10\x03\x12\x1f\n" +
+	"\x1bFAILOVER_OBSTACLE_HOST_DOWN\x10\x04\x12\"\n" +
+	"\x1eFAILOVER_OBSTACLE_NOT_REPORTED\x10\x05\x12\x1d\n" +
+	"\x19FAILOVER_OBSTACLE_NO_DATA\x10\x06\x12!\n" +
+	"\x1dFAILOVER_OBSTACLE_KEY_MISSING\x10\a\x12\"\n" +
+	"\x1eFAILOVER_OBSTACLE_DATA_DAMAGED\x10\b\x12&\n" +
+	"\"FAILOVER_OBSTACLE_SNAPSHOT_MISSING\x10\t\x12\x1f\n" +
+	"\x1bFAILOVER_OBSTACLE_POOL_LOST\x10\n" +
+	"2\xdb\x04\n" +
 	"\vHostService\x12-\n" +
 	"\aGetHost\x12\x13.tarn.v1.GetRequest\x1a\r.tarn.v1.Host\x12B\n" +
 	"\tListHosts\x12\x19.tarn.v1.ListHostsRequest\x1a\x1a.tarn.v1.ListHostsResponse\x120\n" +
@@ -3829,197 +3999,206 @@ func file_tarn_v1_operator_proto_rawDescGZIP() []byte {
 	return file_tarn_v1_operator_proto_rawDescData
 }
 
+var file_tarn_v1_operator_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_tarn_v1_operator_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
 var file_tarn_v1_operator_proto_goTypes = []any{
-	(*ListHostsRequest)(nil),              // 0: tarn.v1.ListHostsRequest
-	(*ListHostsResponse)(nil),             // 1: tarn.v1.ListHostsResponse
-	(*DisableHostRequest)(nil),            // 2: tarn.v1.DisableHostRequest
-	(*PreviewFailoverRequest)(nil),        // 3: tarn.v1.PreviewFailoverRequest
-	(*PreviewFailoverResponse)(nil),       // 4: tarn.v1.PreviewFailoverResponse
-	(*ShareFailover)(nil),                 // 5: tarn.v1.ShareFailover
-	(*ListPoolsRequest)(nil),              // 6: tarn.v1.ListPoolsRequest
-	(*ListPoolsResponse)(nil),             // 7: tarn.v1.ListPoolsResponse
-	(*PoolView)(nil),                      // 8: tarn.v1.PoolView
-	(*ListAvailabilityZonesRequest)(nil),  // 9: tarn.v1.ListAvailabilityZonesRequest
-	(*ListAvailabilityZonesResponse)(nil), // 10: tarn.v1.ListAvailabilityZonesResponse
-	(*GetStatusRequest)(nil),              // 11: tarn.v1.GetStatusRequest
-	(*ClusterStatus)(nil),                 // 12: tarn.v1.ClusterStatus
-	(*RaftServer)(nil),                    // 13: tarn.v1.RaftServer
-	(*ListRaftServersRequest)(nil),        // 14: tarn.v1.ListRaftServersRequest
-	(*ListRaftServersResponse)(nil),       // 15: tarn.v1.ListRaftServersResponse
-	(*AddRaftServerRequest)(nil),          // 16: tarn.v1.AddRaftServerRequest
-	(*RemoveRaftServerRequest)(nil),       // 17: tarn.v1.RemoveRaftServerRequest
-	(*CreateJoinTokenRequest)(nil),        // 18: tarn.v1.CreateJoinTokenRequest
-	(*CreateJoinTokenResponse)(nil),       // 19: tarn.v1.CreateJoinTokenResponse
-	(*ReadBackupRequest)(nil),             // 20: tarn.v1.ReadBackupRequest
-	(*ReadBackupResponse)(nil),            // 21: tarn.v1.ReadBackupResponse
-	(*ListAuditRecordsRequest)(nil),       // 22: tarn.v1.ListAuditRecordsRequest
-	(*ListAuditRecordsResponse)(nil),      // 23: tarn.v1.ListAuditRecordsResponse
-	(*CreateUserRequest)(nil),             // 24: tarn.v1.CreateUserRequest
-	(*RenewUserRequest)(nil),              // 25: tarn.v1.RenewUserRequest
-	(*ListJoinTokensRequest)(nil),         // 26: tarn.v1.ListJoinTokensRequest
-	(*ListJoinTokensResponse)(nil),        // 27: tarn.v1.ListJoinTokensResponse
-	(*JoinTokenInfo)(nil),                 // 28: tarn.v1.JoinTokenInfo
-	(*TestPolicyRequest)(nil),             // 29: tarn.v1.TestPolicyRequest
-	(*TestPolicyResponse)(nil),            // 30: tarn.v1.TestPolicyResponse
-	(*CreateUserResponse)(nil),            // 31: tarn.v1.CreateUserResponse
-	(*GetCurrentUserRequest)(nil),         // 32: tarn.v1.GetCurrentUserRequest
-	(*ListUsersRequest)(nil),              // 33: tarn.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),             // 34: tarn.v1.ListUsersResponse
-	(*RevokeUserRequest)(nil),             // 35: tarn.v1.RevokeUserRequest
-	(*HelloRequest)(nil),                  // 36: tarn.v1.HelloRequest
-	(*HelloResponse)(nil),                 // 37: tarn.v1.HelloResponse
-	(*GetGossipKeysRequest)(nil),          // 38: tarn.v1.GetGossipKeysRequest
-	(*RotateGossipKeyRequest)(nil),        // 39: tarn.v1.RotateGossipKeyRequest
-	(*ExchangeGossipRequest)(nil),         // 40: tarn.v1.ExchangeGossipRequest
-	(*ExchangeGossipResponse)(nil),        // 41: tarn.v1.ExchangeGossipResponse
-	(*JoinRequest)(nil),                   // 42: tarn.v1.JoinRequest
-	(*RenewRequest)(nil),                  // 43: tarn.v1.RenewRequest
-	(*RenewResponse)(nil),                 // 44: tarn.v1.RenewResponse
-	(*JoinResponse)(nil),                  // 45: tarn.v1.JoinResponse
-	(*GetNodeRequest)(nil),                // 46: tarn.v1.GetNodeRequest
-	(*ControlNode)(nil),                   // 47: tarn.v1.ControlNode
-	(*OtherNode)(nil),                     // 48: tarn.v1.OtherNode
-	(*TakeOverRequest)(nil),               // 49: tarn.v1.TakeOverRequest
-	(Consistency)(0),                      // 50: tarn.v1.Consistency
-	(HostState)(0),                        // 51: tarn.v1.HostState
-	(*Host)(nil),                          // 52: tarn.v1.Host
-	(*durationpb.Duration)(nil),           // 53: google.protobuf.Duration
-	(MissingProof)(0),                     // 54: tarn.v1.MissingProof
-	(*LossReport)(nil),                    // 55: tarn.v1.LossReport
-	(*Pool)(nil),                          // 56: tarn.v1.Pool
-	(HostAdminState)(0),                   // 57: tarn.v1.HostAdminState
-	(*AvailabilityZone)(nil),              // 58: tarn.v1.AvailabilityZone
-	(*timestamppb.Timestamp)(nil),         // 59: google.protobuf.Timestamp
-	(*AuditRecord)(nil),                   // 60: tarn.v1.AuditRecord
-	(*AuditLink)(nil),                     // 61: tarn.v1.AuditLink
-	(*User)(nil),                          // 62: tarn.v1.User
-	(*GossipKeyring)(nil),                 // 63: tarn.v1.GossipKeyring
-	(*GossipRoster)(nil),                  // 64: tarn.v1.GossipRoster
-	(*GossipState)(nil),                   // 65: tarn.v1.GossipState
-	(*GetRequest)(nil),                    // 66: tarn.v1.GetRequest
-	(*Empty)(nil),                         // 67: tarn.v1.Empty
-	(*GossipKeys)(nil),                    // 68: tarn.v1.GossipKeys
+	(FailoverObstacle)(0),                 // 0: tarn.v1.FailoverObstacle
+	(*ListHostsRequest)(nil),              // 1: tarn.v1.ListHostsRequest
+	(*ListHostsResponse)(nil),             // 2: tarn.v1.ListHostsResponse
+	(*DisableHostRequest)(nil),            // 3: tarn.v1.DisableHostRequest
+	(*PreviewFailoverRequest)(nil),        // 4: tarn.v1.PreviewFailoverRequest
+	(*PreviewFailoverResponse)(nil),       // 5: tarn.v1.PreviewFailoverResponse
+	(*ShareFailover)(nil),                 // 6: tarn.v1.ShareFailover
+	(*ListPoolsRequest)(nil),              // 7: tarn.v1.ListPoolsRequest
+	(*ListPoolsResponse)(nil),             // 8: tarn.v1.ListPoolsResponse
+	(*PoolView)(nil),                      // 9: tarn.v1.PoolView
+	(*ListAvailabilityZonesRequest)(nil),  // 10: tarn.v1.ListAvailabilityZonesRequest
+	(*ListAvailabilityZonesResponse)(nil), // 11: tarn.v1.ListAvailabilityZonesResponse
+	(*GetStatusRequest)(nil),              // 12: tarn.v1.GetStatusRequest
+	(*ClusterStatus)(nil),                 // 13: tarn.v1.ClusterStatus
+	(*RaftServer)(nil),                    // 14: tarn.v1.RaftServer
+	(*ListRaftServersRequest)(nil),        // 15: tarn.v1.ListRaftServersRequest
+	(*ListRaftServersResponse)(nil),       // 16: tarn.v1.ListRaftServersResponse
+	(*AddRaftServerRequest)(nil),          // 17: tarn.v1.AddRaftServerRequest
+	(*RemoveRaftServerRequest)(nil),       // 18: tarn.v1.RemoveRaftServerRequest
+	(*CreateJoinTokenRequest)(nil),        // 19: tarn.v1.CreateJoinTokenRequest
+	(*CreateJoinTokenResponse)(nil),       // 20: tarn.v1.CreateJoinTokenResponse
+	(*ReadBackupRequest)(nil),             // 21: tarn.v1.ReadBackupRequest
+	(*ReadBackupResponse)(nil),            // 22: tarn.v1.ReadBackupResponse
+	(*ListAuditRecordsRequest)(nil),       // 23: tarn.v1.ListAuditRecordsRequest
+	(*ListAuditRecordsResponse)(nil),      // 24: tarn.v1.ListAuditRecordsResponse
+	(*CreateUserRequest)(nil),             // 25: tarn.v1.CreateUserRequest
+	(*RenewUserRequest)(nil),              // 26: tarn.v1.RenewUserRequest
+	(*ListJoinTokensRequest)(nil),         // 27: tarn.v1.ListJoinTokensRequest
+	(*ListJoinTokensResponse)(nil),        // 28: tarn.v1.ListJoinTokensResponse
+	(*JoinTokenInfo)(nil),                 // 29: tarn.v1.JoinTokenInfo
+	(*TestPolicyRequest)(nil),             // 30: tarn.v1.TestPolicyRequest
+	(*TestPolicyResponse)(nil),            // 31: tarn.v1.TestPolicyResponse
+	(*CreateUserResponse)(nil),            // 32: tarn.v1.CreateUserResponse
+	(*GetCurrentUserRequest)(nil),         // 33: tarn.v1.GetCurrentUserRequest
+	(*ListUsersRequest)(nil),              // 34: tarn.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),             // 35: tarn.v1.ListUsersResponse
+	(*RevokeUserRequest)(nil),             // 36: tarn.v1.RevokeUserRequest
+	(*HelloRequest)(nil),                  // 37: tarn.v1.HelloRequest
+	(*HelloResponse)(nil),                 // 38: tarn.v1.HelloResponse
+	(*GetGossipKeysRequest)(nil),          // 39: tarn.v1.GetGossipKeysRequest
+	(*RotateGossipKeyRequest)(nil),        // 40: tarn.v1.RotateGossipKeyRequest
+	(*ExchangeGossipRequest)(nil),         // 41: tarn.v1.ExchangeGossipRequest
+	(*ExchangeGossipResponse)(nil),        // 42: tarn.v1.ExchangeGossipResponse
+	(*JoinRequest)(nil),                   // 43: tarn.v1.JoinRequest
+	(*RenewRequest)(nil),                  // 44: tarn.v1.RenewRequest
+	(*RenewResponse)(nil),                 // 45: tarn.v1.RenewResponse
+	(*JoinResponse)(nil),                  // 46: tarn.v1.JoinResponse
+	(*GetNodeRequest)(nil),                // 47: tarn.v1.GetNodeRequest
+	(*ControlNode)(nil),                   // 48: tarn.v1.ControlNode
+	(*OtherNode)(nil),                     // 49: tarn.v1.OtherNode
+	(*TakeOverRequest)(nil),               // 50: tarn.v1.TakeOverRequest
+	(Consistency)(0),                      // 51: tarn.v1.Consistency
+	(HostState)(0),                        // 52: tarn.v1.HostState
+	(*Host)(nil),                          // 53: tarn.v1.Host
+	(*durationpb.Duration)(nil),           // 54: google.protobuf.Duration
+	(MissingProof)(0),                     // 55: tarn.v1.MissingProof
+	(*LossReport)(nil),                    // 56: tarn.v1.LossReport
+	(WaitReason)(0),                       // 57: tarn.v1.WaitReason
+	(*Pool)(nil),                          // 58: tarn.v1.Pool
+	(HostAdminState)(0),                   // 59: tarn.v1.HostAdminState
+	(*AvailabilityZone)(nil),              // 60: tarn.v1.AvailabilityZone
+	(*Problem)(nil),                       // 61: tarn.v1.Problem
+	(*ProblemCount)(nil),                  // 62: tarn.v1.ProblemCount
+	(*timestamppb.Timestamp)(nil),         // 63: google.protobuf.Timestamp
+	(*AuditRecord)(nil),                   // 64: tarn.v1.AuditRecord
+	(*AuditLink)(nil),                     // 65: tarn.v1.AuditLink
+	(*User)(nil),                          // 66: tarn.v1.User
+	(*GossipKeyring)(nil),                 // 67: tarn.v1.GossipKeyring
+	(*GossipRoster)(nil),                  // 68: tarn.v1.GossipRoster
+	(*GossipState)(nil),                   // 69: tarn.v1.GossipState
+	(*GetRequest)(nil),                    // 70: tarn.v1.GetRequest
+	(*Empty)(nil),                         // 71: tarn.v1.Empty
+	(*GossipKeys)(nil),                    // 72: tarn.v1.GossipKeys
 }
 var file_tarn_v1_operator_proto_depIdxs = []int32{
-	50, // 0: tarn.v1.ListHostsRequest.consistency:type_name -> tarn.v1.Consistency
-	51, // 1: tarn.v1.ListHostsRequest.state:type_name -> tarn.v1.HostState
-	52, // 2: tarn.v1.ListHostsResponse.hosts:type_name -> tarn.v1.Host
-	52, // 3: tarn.v1.ListHostsResponse.refused_hosts:type_name -> tarn.v1.Host
-	53, // 4: tarn.v1.PreviewFailoverResponse.silent_for:type_name -> google.protobuf.Duration
-	53, // 5: tarn.v1.PreviewFailoverResponse.takeover_in:type_name -> google.protobuf.Duration
-	54, // 6: tarn.v1.PreviewFailoverResponse.missing_proof:type_name -> tarn.v1.MissingProof
-	5,  // 7: tarn.v1.PreviewFailoverResponse.shares:type_name -> tarn.v1.ShareFailover
-	53, // 8: tarn.v1.ShareFailover.behind:type_name -> google.protobuf.Duration
-	55, // 9: tarn.v1.ShareFailover.loss:type_name -> tarn.v1.LossReport
-	50, // 10: tarn.v1.ListPoolsRequest.consistency:type_name -> tarn.v1.Consistency
-	8,  // 11: tarn.v1.ListPoolsResponse.pools:type_name -> tarn.v1.PoolView
-	56, // 12: tarn.v1.PoolView.pool:type_name -> tarn.v1.Pool
-	51, // 13: tarn.v1.PoolView.state:type_name -> tarn.v1.HostState
-	57, // 14: tarn.v1.PoolView.admin_state:type_name -> tarn.v1.HostAdminState
-	50, // 15: tarn.v1.ListAvailabilityZonesRequest.consistency:type_name -> tarn.v1.Consistency
-	58, // 16: tarn.v1.ListAvailabilityZonesResponse.availability_zones:type_name -> tarn.v1.AvailabilityZone
-	50, // 17: tarn.v1.GetStatusRequest.consistency:type_name -> tarn.v1.Consistency
-	13, // 18: tarn.v1.ClusterStatus.raft_servers:type_name -> tarn.v1.RaftServer
-	53, // 19: tarn.v1.ClusterStatus.worst_lag:type_name -> google.protobuf.Duration
-	53, // 20: tarn.v1.ClusterStatus.lease_wait:type_name -> google.protobuf.Duration
-	47, // 21: tarn.v1.ClusterStatus.node:type_name -> tarn.v1.ControlNode
-	53, // 22: tarn.v1.RaftServer.last_contact:type_name -> google.protobuf.Duration
-	13, // 23: tarn.v1.ListRaftServersResponse.servers:type_name -> tarn.v1.RaftServer
-	53, // 24: tarn.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
-	59, // 25: tarn.v1.CreateJoinTokenResponse.expires_at:type_name -> google.protobuf.Timestamp
-	50, // 26: tarn.v1.ListAuditRecordsRequest.consistency:type_name -> tarn.v1.Consistency
-	60, // 27: tarn.v1.ListAuditRecordsResponse.records:type_name -> tarn.v1.AuditRecord
-	61, // 28: tarn.v1.ListAuditRecordsResponse.links:type_name -> tarn.v1.AuditLink
-	53, // 29: tarn.v1.CreateUserRequest.ttl:type_name -> google.protobuf.Duration
-	53, // 30: tarn.v1.RenewUserRequest.ttl:type_name -> google.protobuf.Duration
-	50, // 31: tarn.v1.ListJoinTokensRequest.consistency:type_name -> tarn.v1.Consistency
-	28, // 32: tarn.v1.ListJoinTokensResponse.join_tokens:type_name -> tarn.v1.JoinTokenInfo
-	59, // 33: tarn.v1.JoinTokenInfo.expires_at:type_name -> google.protobuf.Timestamp
-	59, // 34: tarn.v1.JoinTokenInfo.created_at:type_name -> google.protobuf.Timestamp
-	62, // 35: tarn.v1.CreateUserResponse.user:type_name -> tarn.v1.User
-	50, // 36: tarn.v1.ListUsersRequest.consistency:type_name -> tarn.v1.Consistency
-	62, // 37: tarn.v1.ListUsersResponse.users:type_name -> tarn.v1.User
-	13, // 38: tarn.v1.HelloRequest.known:type_name -> tarn.v1.RaftServer
-	13, // 39: tarn.v1.HelloRequest.founders:type_name -> tarn.v1.RaftServer
-	13, // 40: tarn.v1.HelloResponse.known:type_name -> tarn.v1.RaftServer
-	63, // 41: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
-	64, // 42: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
-	65, // 43: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
-	63, // 44: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
-	59, // 45: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
-	13, // 46: tarn.v1.ControlNode.members:type_name -> tarn.v1.RaftServer
-	48, // 47: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
-	59, // 48: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
-	66, // 49: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
-	0,  // 50: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
-	66, // 51: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
-	2,  // 52: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
-	2,  // 53: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
-	3,  // 54: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
-	66, // 55: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
-	6,  // 56: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
-	9,  // 57: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
-	11, // 58: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
-	14, // 59: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
-	16, // 60: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
-	17, // 61: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
-	18, // 62: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
-	26, // 63: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
-	66, // 64: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
-	20, // 65: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
-	22, // 66: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
-	24, // 67: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
-	33, // 68: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
-	25, // 69: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
-	29, // 70: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
-	32, // 71: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
-	35, // 72: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
-	36, // 73: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
-	38, // 74: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
-	39, // 75: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
-	40, // 76: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
-	46, // 77: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
-	49, // 78: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
-	42, // 79: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
-	43, // 80: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
-	52, // 81: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
-	1,  // 82: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
-	52, // 83: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
-	52, // 84: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
-	52, // 85: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
-	4,  // 86: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
-	67, // 87: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
-	7,  // 88: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
-	10, // 89: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
-	12, // 90: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
-	15, // 91: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
-	15, // 92: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	15, // 93: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	19, // 94: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
-	27, // 95: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
-	67, // 96: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
-	21, // 97: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
-	23, // 98: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
-	31, // 99: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
-	34, // 100: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
-	31, // 101: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
-	30, // 102: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
-	62, // 103: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
-	62, // 104: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
-	37, // 105: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
-	68, // 106: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
-	68, // 107: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
-	41, // 108: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
-	47, // 109: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
-	47, // 110: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
-	45, // 111: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
-	44, // 112: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
-	81, // [81:113] is the sub-list for method output_type
-	49, // [49:81] is the sub-list for method input_type
-	49, // [49:49] is the sub-list for extension type_name
-	49, // [49:49] is the sub-list for extension extendee
-	0,  // [0:49] is the sub-list for field type_name
+	51, // 0: tarn.v1.ListHostsRequest.consistency:type_name -> tarn.v1.Consistency
+	52, // 1: tarn.v1.ListHostsRequest.state:type_name -> tarn.v1.HostState
+	53, // 2: tarn.v1.ListHostsResponse.hosts:type_name -> tarn.v1.Host
+	53, // 3: tarn.v1.ListHostsResponse.refused_hosts:type_name -> tarn.v1.Host
+	54, // 4: tarn.v1.PreviewFailoverResponse.silent_for:type_name -> google.protobuf.Duration
+	54, // 5: tarn.v1.PreviewFailoverResponse.takeover_in:type_name -> google.protobuf.Duration
+	55, // 6: tarn.v1.PreviewFailoverResponse.missing_proof:type_name -> tarn.v1.MissingProof
+	6,  // 7: tarn.v1.PreviewFailoverResponse.shares:type_name -> tarn.v1.ShareFailover
+	0,  // 8: tarn.v1.ShareFailover.obstacles:type_name -> tarn.v1.FailoverObstacle
+	54, // 9: tarn.v1.ShareFailover.behind:type_name -> google.protobuf.Duration
+	56, // 10: tarn.v1.ShareFailover.loss:type_name -> tarn.v1.LossReport
+	57, // 11: tarn.v1.ShareFailover.wait_reason:type_name -> tarn.v1.WaitReason
+	51, // 12: tarn.v1.ListPoolsRequest.consistency:type_name -> tarn.v1.Consistency
+	9,  // 13: tarn.v1.ListPoolsResponse.pools:type_name -> tarn.v1.PoolView
+	58, // 14: tarn.v1.PoolView.pool:type_name -> tarn.v1.Pool
+	52, // 15: tarn.v1.PoolView.state:type_name -> tarn.v1.HostState
+	59, // 16: tarn.v1.PoolView.admin_state:type_name -> tarn.v1.HostAdminState
+	51, // 17: tarn.v1.ListAvailabilityZonesRequest.consistency:type_name -> tarn.v1.Consistency
+	60, // 18: tarn.v1.ListAvailabilityZonesResponse.availability_zones:type_name -> tarn.v1.AvailabilityZone
+	51, // 19: tarn.v1.GetStatusRequest.consistency:type_name -> tarn.v1.Consistency
+	14, // 20: tarn.v1.ClusterStatus.raft_servers:type_name -> tarn.v1.RaftServer
+	54, // 21: tarn.v1.ClusterStatus.worst_lag:type_name -> google.protobuf.Duration
+	61, // 22: tarn.v1.ClusterStatus.problem_details:type_name -> tarn.v1.Problem
+	62, // 23: tarn.v1.ClusterStatus.problem_counts:type_name -> tarn.v1.ProblemCount
+	54, // 24: tarn.v1.ClusterStatus.lease_wait:type_name -> google.protobuf.Duration
+	48, // 25: tarn.v1.ClusterStatus.node:type_name -> tarn.v1.ControlNode
+	54, // 26: tarn.v1.RaftServer.last_contact:type_name -> google.protobuf.Duration
+	14, // 27: tarn.v1.ListRaftServersResponse.servers:type_name -> tarn.v1.RaftServer
+	54, // 28: tarn.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
+	63, // 29: tarn.v1.CreateJoinTokenResponse.expires_at:type_name -> google.protobuf.Timestamp
+	51, // 30: tarn.v1.ListAuditRecordsRequest.consistency:type_name -> tarn.v1.Consistency
+	64, // 31: tarn.v1.ListAuditRecordsResponse.records:type_name -> tarn.v1.AuditRecord
+	65, // 32: tarn.v1.ListAuditRecordsResponse.links:type_name -> tarn.v1.AuditLink
+	54, // 33: tarn.v1.CreateUserRequest.ttl:type_name -> google.protobuf.Duration
+	54, // 34: tarn.v1.RenewUserRequest.ttl:type_name -> google.protobuf.Duration
+	51, // 35: tarn.v1.ListJoinTokensRequest.consistency:type_name -> tarn.v1.Consistency
+	29, // 36: tarn.v1.ListJoinTokensResponse.join_tokens:type_name -> tarn.v1.JoinTokenInfo
+	63, // 37: tarn.v1.JoinTokenInfo.expires_at:type_name -> google.protobuf.Timestamp
+	63, // 38: tarn.v1.JoinTokenInfo.created_at:type_name -> google.protobuf.Timestamp
+	66, // 39: tarn.v1.CreateUserResponse.user:type_name -> tarn.v1.User
+	51, // 40: tarn.v1.ListUsersRequest.consistency:type_name -> tarn.v1.Consistency
+	66, // 41: tarn.v1.ListUsersResponse.users:type_name -> tarn.v1.User
+	14, // 42: tarn.v1.HelloRequest.known:type_name -> tarn.v1.RaftServer
+	14, // 43: tarn.v1.HelloRequest.founders:type_name -> tarn.v1.RaftServer
+	14, // 44: tarn.v1.HelloResponse.known:type_name -> tarn.v1.RaftServer
+	67, // 45: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
+	68, // 46: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
+	69, // 47: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
+	67, // 48: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
+	63, // 49: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
+	14, // 50: tarn.v1.ControlNode.members:type_name -> tarn.v1.RaftServer
+	49, // 51: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
+	63, // 52: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
+	70, // 53: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
+	1,  // 54: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
+	70, // 55: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
+	3,  // 56: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
+	3,  // 57: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
+	4,  // 58: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
+	70, // 59: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
+	7,  // 60: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
+	10, // 61: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
+	12, // 62: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
+	15, // 63: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
+	17, // 64: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
+	18, // 65: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
+	19, // 66: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
+	27, // 67: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
+	70, // 68: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
+	21, // 69: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
+	23, // 70: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
+	25, // 71: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
+	34, // 72: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
+	26, // 73: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
+	30, // 74: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
+	33, // 75: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
+	36, // 76: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
+	37, // 77: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
+	39, // 78: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
+	40, // 79: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
+	41, // 80: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
+	47, // 81: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
+	50, // 82: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
+	43, // 83: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
+	44, // 84: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
+	53, // 85: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
+	2,  // 86: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
+	53, // 87: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
+	53, // 88: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
+	53, // 89: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
+	5,  // 90: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
+	71, // 91: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
+	8,  // 92: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
+	11, // 93: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
+	13, // 94: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
+	16, // 95: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
+	16, // 96: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	16, // 97: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	20, // 98: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
+	28, // 99: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
+	71, // 100: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
+	22, // 101: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
+	24, // 102: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
+	32, // 103: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
+	35, // 104: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
+	32, // 105: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
+	31, // 106: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
+	66, // 107: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
+	66, // 108: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
+	38, // 109: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
+	72, // 110: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
+	72, // 111: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
+	42, // 112: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
+	48, // 113: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
+	48, // 114: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
+	46, // 115: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
+	45, // 116: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
+	85, // [85:117] is the sub-list for method output_type
+	53, // [53:85] is the sub-list for method input_type
+	53, // [53:53] is the sub-list for extension type_name
+	53, // [53:53] is the sub-list for extension extendee
+	0,  // [0:53] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_operator_proto_init() }
@@ -4029,6 +4208,7 @@ func file_tarn_v1_operator_proto_init() {
 	}
 	file_tarn_v1_gossip_proto_init()
 	file_tarn_v1_options_proto_init()
+	file_tarn_v1_problems_proto_init()
 	file_tarn_v1_shares_proto_init()
 	file_tarn_v1_types_proto_init()
 	type x struct{}
@@ -4036,13 +4216,14 @@ func file_tarn_v1_operator_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_operator_proto_rawDesc), len(file_tarn_v1_operator_proto_rawDesc)),
-			NumEnums:      0,
+			NumEnums:      1,
 			NumMessages:   50,
 			NumExtensions: 0,
 			NumServices:   3,
 		},
 		GoTypes:           file_tarn_v1_operator_proto_goTypes,
 		DependencyIndexes: file_tarn_v1_operator_proto_depIdxs,
+		EnumInfos:         file_tarn_v1_operator_proto_enumTypes,
 		MessageInfos:      file_tarn_v1_operator_proto_msgTypes,
 	}.Build()
 	File_tarn_v1_operator_proto = out.File

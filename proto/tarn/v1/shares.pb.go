@@ -892,7 +892,9 @@ type ManageSharePreviewRequest struct {
 	// How long to wait for the hosts' answers; 1 s to 20 s, default 8 s.
 	MaxWait *durationpb.Duration `protobuf:"bytes,2,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
 	// A host on which to look for a copy of the dataset.
-	CopyHost      string `protobuf:"bytes,240,opt,name=copy_host,json=copyHost,proto3" json:"copy_host,omitempty"`
+	CopyHost string `protobuf:"bytes,240,opt,name=copy_host,json=copyHost,proto3" json:"copy_host,omitempty"`
+	// The extra specs of share.share_type, if that type is still to be made.
+	TypeSpecs     map[string]string `protobuf:"bytes,270,rep,name=type_specs,json=typeSpecs,proto3" json:"type_specs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -946,6 +948,13 @@ func (x *ManageSharePreviewRequest) GetCopyHost() string {
 		return x.CopyHost
 	}
 	return ""
+}
+
+func (x *ManageSharePreviewRequest) GetTypeSpecs() map[string]string {
+	if x != nil {
+		return x.TypeSpecs
+	}
+	return nil
 }
 
 type ManageReplicaPreviewRequest struct {
@@ -5904,11 +5913,16 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	" \x01(\bR\bisPublic\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xa2\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb3\x02\n" +
 	"\x19ManageSharePreviewRequest\x121\n" +
 	"\x05share\x18\x01 \x01(\v2\x1b.tarn.v1.ManageShareRequestR\x05share\x124\n" +
 	"\bmax_wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\x12\x1c\n" +
-	"\tcopy_host\x18\xf0\x01 \x01(\tR\bcopyHost\"\xae\x01\n" +
+	"\tcopy_host\x18\xf0\x01 \x01(\tR\bcopyHost\x12Q\n" +
+	"\n" +
+	"type_specs\x18\x8e\x02 \x03(\v21.tarn.v1.ManageSharePreviewRequest.TypeSpecsEntryR\ttypeSpecs\x1a<\n" +
+	"\x0eTypeSpecsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xae\x01\n" +
 	"\x1bManageReplicaPreviewRequest\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x1b\n" +
 	"\tonly_host\x18\x02 \x01(\tR\bonlyHost\x12!\n" +
@@ -6436,7 +6450,7 @@ func file_tarn_v1_shares_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_shares_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 95)
+var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 96)
 var file_tarn_v1_shares_proto_goTypes = []any{
 	(Consistency)(0),                      // 0: tarn.v1.Consistency
 	(*Empty)(nil),                         // 1: tarn.v1.Empty
@@ -6526,294 +6540,296 @@ var file_tarn_v1_shares_proto_goTypes = []any{
 	nil,                                   // 85: tarn.v1.CreateShareRequest.MetadataEntry
 	nil,                                   // 86: tarn.v1.CreateShareRequest.ExtraSpecsEntry
 	nil,                                   // 87: tarn.v1.ManageShareRequest.MetadataEntry
-	nil,                                   // 88: tarn.v1.ListSharesRequest.MetadataEntry
-	nil,                                   // 89: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 90: tarn.v1.SetMetadataRequest.MetadataEntry
-	nil,                                   // 91: tarn.v1.CreateReplicaRequest.MetadataEntry
-	nil,                                   // 92: tarn.v1.CreateSnapshotRequest.MetadataEntry
-	nil,                                   // 93: tarn.v1.ManageSnapshotRequest.MetadataEntry
-	nil,                                   // 94: tarn.v1.AllowAccessRequest.MetadataEntry
-	nil,                                   // 95: tarn.v1.QuotaSet.QuotasEntry
-	(*ShareType)(nil),                     // 96: tarn.v1.ShareType
-	(*timestamppb.Timestamp)(nil),         // 97: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),           // 98: google.protobuf.Duration
-	(*ManageFinding)(nil),                 // 99: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),                   // 100: tarn.v1.BaseFinding
-	(Status)(0),                           // 101: tarn.v1.Status
-	(*Share)(nil),                         // 102: tarn.v1.Share
-	(*FieldViolation)(nil),                // 103: tarn.v1.FieldViolation
-	(ReplicaState)(0),                     // 104: tarn.v1.ReplicaState
-	(*ExportLocation)(nil),                // 105: tarn.v1.ExportLocation
-	(*Replica)(nil),                       // 106: tarn.v1.Replica
-	(*Consent)(nil),                       // 107: tarn.v1.Consent
-	(*Snapshot)(nil),                      // 108: tarn.v1.Snapshot
-	(*MetadataChange)(nil),                // 109: tarn.v1.MetadataChange
-	(*SnapshotInstance)(nil),              // 110: tarn.v1.SnapshotInstance
-	(AccessLevel)(0),                      // 111: tarn.v1.AccessLevel
-	(LockAction)(0),                       // 112: tarn.v1.LockAction
-	(*Lock)(nil),                          // 113: tarn.v1.Lock
-	(*AccessRule)(nil),                    // 114: tarn.v1.AccessRule
-	(*UserMessage)(nil),                   // 115: tarn.v1.UserMessage
-	(*Host)(nil),                          // 116: tarn.v1.Host
-	(*RetentionPreview)(nil),              // 117: tarn.v1.RetentionPreview
-	(*HistoryState)(nil),                  // 118: tarn.v1.HistoryState
-	(*DivergentCopy)(nil),                 // 119: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),                // 120: tarn.v1.UnknownReplica
-	(*QuotaUsage)(nil),                    // 121: tarn.v1.QuotaUsage
-	(*QuotaLimits)(nil),                   // 122: tarn.v1.QuotaLimits
-	(*DivergentDetail)(nil),               // 123: tarn.v1.DivergentDetail
+	nil,                                   // 88: tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	nil,                                   // 89: tarn.v1.ListSharesRequest.MetadataEntry
+	nil,                                   // 90: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 91: tarn.v1.SetMetadataRequest.MetadataEntry
+	nil,                                   // 92: tarn.v1.CreateReplicaRequest.MetadataEntry
+	nil,                                   // 93: tarn.v1.CreateSnapshotRequest.MetadataEntry
+	nil,                                   // 94: tarn.v1.ManageSnapshotRequest.MetadataEntry
+	nil,                                   // 95: tarn.v1.AllowAccessRequest.MetadataEntry
+	nil,                                   // 96: tarn.v1.QuotaSet.QuotasEntry
+	(*ShareType)(nil),                     // 97: tarn.v1.ShareType
+	(*timestamppb.Timestamp)(nil),         // 98: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),           // 99: google.protobuf.Duration
+	(*ManageFinding)(nil),                 // 100: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),                   // 101: tarn.v1.BaseFinding
+	(Status)(0),                           // 102: tarn.v1.Status
+	(*Share)(nil),                         // 103: tarn.v1.Share
+	(*FieldViolation)(nil),                // 104: tarn.v1.FieldViolation
+	(ReplicaState)(0),                     // 105: tarn.v1.ReplicaState
+	(*ExportLocation)(nil),                // 106: tarn.v1.ExportLocation
+	(*Replica)(nil),                       // 107: tarn.v1.Replica
+	(*Consent)(nil),                       // 108: tarn.v1.Consent
+	(*Snapshot)(nil),                      // 109: tarn.v1.Snapshot
+	(*MetadataChange)(nil),                // 110: tarn.v1.MetadataChange
+	(*SnapshotInstance)(nil),              // 111: tarn.v1.SnapshotInstance
+	(AccessLevel)(0),                      // 112: tarn.v1.AccessLevel
+	(LockAction)(0),                       // 113: tarn.v1.LockAction
+	(*Lock)(nil),                          // 114: tarn.v1.Lock
+	(*AccessRule)(nil),                    // 115: tarn.v1.AccessRule
+	(*UserMessage)(nil),                   // 116: tarn.v1.UserMessage
+	(*Host)(nil),                          // 117: tarn.v1.Host
+	(*RetentionPreview)(nil),              // 118: tarn.v1.RetentionPreview
+	(*HistoryState)(nil),                  // 119: tarn.v1.HistoryState
+	(*DivergentCopy)(nil),                 // 120: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),                // 121: tarn.v1.UnknownReplica
+	(*QuotaUsage)(nil),                    // 122: tarn.v1.QuotaUsage
+	(*QuotaLimits)(nil),                   // 123: tarn.v1.QuotaLimits
+	(*DivergentDetail)(nil),               // 124: tarn.v1.DivergentDetail
 }
 var file_tarn_v1_shares_proto_depIdxs = []int32{
 	0,   // 0: tarn.v1.GetRequest.consistency:type_name -> tarn.v1.Consistency
 	83,  // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
 	0,   // 2: tarn.v1.ListShareTypesRequest.consistency:type_name -> tarn.v1.Consistency
-	96,  // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
+	97,  // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
 	84,  // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
 	85,  // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
 	86,  // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	97,  // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
+	98,  // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
 	87,  // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
 	11,  // 9: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
-	98,  // 10: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	98,  // 11: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	99,  // 12: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
-	100, // 13: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
-	99,  // 14: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
-	0,   // 15: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
-	101, // 16: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
-	88,  // 17: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
-	102, // 18: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
-	89,  // 19: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	102, // 20: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
-	21,  // 21: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
-	22,  // 22: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
-	103, // 23: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
-	23,  // 24: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
-	0,   // 25: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
-	21,  // 26: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
-	97,  // 27: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
-	90,  // 28: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
-	101, // 29: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
-	104, // 30: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	105, // 31: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
-	91,  // 32: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
-	0,   // 33: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	104, // 34: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	101, // 35: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
-	106, // 36: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
-	107, // 37: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
-	98,  // 38: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
-	106, // 39: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
-	92,  // 40: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
-	97,  // 41: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
-	93,  // 42: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
-	0,   // 43: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
-	101, // 44: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
-	108, // 45: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
-	109, // 46: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
-	0,   // 47: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
-	110, // 48: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
-	111, // 49: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
-	94,  // 50: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
-	112, // 51: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
-	112, // 52: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 53: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
-	113, // 54: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
-	112, // 55: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 56: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
-	114, // 57: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
-	111, // 58: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
-	109, // 59: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
-	95,  // 60: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
-	0,   // 61: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
-	115, // 62: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
-	98,  // 63: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
-	68,  // 64: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
-	97,  // 65: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
-	102, // 66: tarn.v1.Event.share:type_name -> tarn.v1.Share
-	106, // 67: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
-	108, // 68: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
-	115, // 69: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
-	116, // 70: tarn.v1.Event.host:type_name -> tarn.v1.Host
-	98,  // 71: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
-	71,  // 72: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
-	104, // 73: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
-	117, // 74: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
-	97,  // 75: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
-	98,  // 76: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
-	118, // 77: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
-	74,  // 78: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
-	0,   // 79: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
-	119, // 80: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	0,   // 81: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	120, // 82: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	98,  // 83: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
-	121, // 84: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
-	3,   // 85: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
-	2,   // 86: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
-	4,   // 87: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
-	6,   // 88: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
-	2,   // 89: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
-	7,   // 90: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
-	8,   // 91: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
-	9,   // 92: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	9,   // 93: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	24,  // 94: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	10,  // 95: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
-	2,   // 96: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
-	16,  // 97: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
-	18,  // 98: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
-	19,  // 99: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
-	26,  // 100: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
-	27,  // 101: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
-	2,   // 102: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
-	28,  // 103: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
-	29,  // 104: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
-	29,  // 105: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
-	31,  // 106: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
-	32,  // 107: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	11,  // 108: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
-	12,  // 109: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
-	15,  // 110: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
-	33,  // 111: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
-	30,  // 112: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
-	2,   // 113: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
-	69,  // 114: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
-	72,  // 115: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
-	36,  // 116: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
-	2,   // 117: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
-	38,  // 118: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
-	40,  // 119: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
-	42,  // 120: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
-	2,   // 121: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
-	33,  // 122: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
-	34,  // 123: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
-	43,  // 124: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
-	13,  // 125: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
-	44,  // 126: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
-	31,  // 127: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
-	32,  // 128: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	37,  // 129: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
-	2,   // 130: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
-	75,  // 131: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
-	81,  // 132: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
-	82,  // 133: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
-	77,  // 134: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
-	79,  // 135: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	79,  // 136: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	80,  // 137: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
-	45,  // 138: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
-	2,   // 139: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
-	48,  // 140: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
-	50,  // 141: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
-	51,  // 142: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
-	46,  // 143: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
-	47,  // 144: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
-	33,  // 145: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
-	2,   // 146: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
-	52,  // 147: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
-	54,  // 148: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
-	2,   // 149: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
-	59,  // 150: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
-	61,  // 151: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
-	2,   // 152: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
-	55,  // 153: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
-	2,   // 154: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
-	56,  // 155: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
-	58,  // 156: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
-	2,   // 157: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
-	62,  // 158: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
-	122, // 159: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
-	62,  // 160: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
-	2,   // 161: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
-	64,  // 162: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
-	2,   // 163: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
-	66,  // 164: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
-	96,  // 165: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
-	96,  // 166: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
-	5,   // 167: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
-	96,  // 168: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
-	1,   // 169: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
-	96,  // 170: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
-	96,  // 171: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
-	96,  // 172: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
-	96,  // 173: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
-	25,  // 174: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	102, // 175: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
-	102, // 176: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
-	17,  // 177: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
-	102, // 178: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
-	20,  // 179: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
-	1,   // 180: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
-	102, // 181: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
-	102, // 182: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
-	102, // 183: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
-	102, // 184: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
-	102, // 185: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
-	102, // 186: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
-	102, // 187: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
-	102, // 188: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
-	14,  // 189: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
-	102, // 190: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
-	102, // 191: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
-	102, // 192: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
-	35,  // 193: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	70,  // 194: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
-	73,  // 195: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
-	106, // 196: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
-	106, // 197: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
-	39,  // 198: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
-	41,  // 199: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
-	106, // 200: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
-	106, // 201: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
-	106, // 202: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
-	106, // 203: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
-	1,   // 204: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
-	14,  // 205: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
-	106, // 206: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
-	106, // 207: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
-	106, // 208: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
-	106, // 209: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
-	35,  // 210: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	76,  // 211: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
-	123, // 212: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
-	119, // 213: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
-	78,  // 214: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
-	106, // 215: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
-	102, // 216: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
-	120, // 217: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
-	108, // 218: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
-	108, // 219: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
-	49,  // 220: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
-	108, // 221: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
-	1,   // 222: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
-	108, // 223: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
-	108, // 224: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
-	108, // 225: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
-	110, // 226: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
-	53,  // 227: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
-	114, // 228: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
-	114, // 229: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
-	60,  // 230: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
-	114, // 231: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
-	1,   // 232: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
-	113, // 233: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
-	113, // 234: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
-	57,  // 235: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
-	113, // 236: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
-	1,   // 237: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
-	63,  // 238: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
-	63,  // 239: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
-	1,   // 240: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
-	115, // 241: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
-	65,  // 242: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
-	1,   // 243: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
-	67,  // 244: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
-	165, // [165:245] is the sub-list for method output_type
-	85,  // [85:165] is the sub-list for method input_type
-	85,  // [85:85] is the sub-list for extension type_name
-	85,  // [85:85] is the sub-list for extension extendee
-	0,   // [0:85] is the sub-list for field type_name
+	99,  // 10: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	88,  // 11: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	99,  // 12: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	100, // 13: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
+	101, // 14: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
+	100, // 15: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
+	0,   // 16: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
+	102, // 17: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
+	89,  // 18: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
+	103, // 19: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
+	90,  // 20: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	103, // 21: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
+	21,  // 22: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
+	22,  // 23: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
+	104, // 24: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
+	23,  // 25: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
+	0,   // 26: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
+	21,  // 27: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
+	98,  // 28: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
+	91,  // 29: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
+	102, // 30: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
+	105, // 31: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	106, // 32: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
+	92,  // 33: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
+	0,   // 34: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	105, // 35: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	102, // 36: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
+	107, // 37: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
+	108, // 38: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
+	99,  // 39: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
+	107, // 40: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
+	93,  // 41: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
+	98,  // 42: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
+	94,  // 43: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
+	0,   // 44: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
+	102, // 45: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
+	109, // 46: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
+	110, // 47: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
+	0,   // 48: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
+	111, // 49: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
+	112, // 50: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
+	95,  // 51: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
+	113, // 52: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
+	113, // 53: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 54: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
+	114, // 55: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
+	113, // 56: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 57: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
+	115, // 58: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
+	112, // 59: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
+	110, // 60: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
+	96,  // 61: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
+	0,   // 62: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
+	116, // 63: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
+	99,  // 64: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
+	68,  // 65: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
+	98,  // 66: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
+	103, // 67: tarn.v1.Event.share:type_name -> tarn.v1.Share
+	107, // 68: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
+	109, // 69: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
+	116, // 70: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
+	117, // 71: tarn.v1.Event.host:type_name -> tarn.v1.Host
+	99,  // 72: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
+	71,  // 73: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
+	105, // 74: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
+	118, // 75: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
+	98,  // 76: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
+	99,  // 77: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
+	119, // 78: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
+	74,  // 79: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
+	0,   // 80: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
+	120, // 81: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	0,   // 82: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	121, // 83: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	99,  // 84: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
+	122, // 85: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
+	3,   // 86: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
+	2,   // 87: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
+	4,   // 88: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
+	6,   // 89: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
+	2,   // 90: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
+	7,   // 91: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
+	8,   // 92: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
+	9,   // 93: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	9,   // 94: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	24,  // 95: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	10,  // 96: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
+	2,   // 97: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
+	16,  // 98: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
+	18,  // 99: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
+	19,  // 100: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
+	26,  // 101: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
+	27,  // 102: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
+	2,   // 103: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
+	28,  // 104: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
+	29,  // 105: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
+	29,  // 106: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
+	31,  // 107: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
+	32,  // 108: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	11,  // 109: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
+	12,  // 110: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
+	15,  // 111: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
+	33,  // 112: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
+	30,  // 113: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
+	2,   // 114: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
+	69,  // 115: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
+	72,  // 116: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
+	36,  // 117: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
+	2,   // 118: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
+	38,  // 119: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
+	40,  // 120: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
+	42,  // 121: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
+	2,   // 122: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
+	33,  // 123: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
+	34,  // 124: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
+	43,  // 125: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
+	13,  // 126: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
+	44,  // 127: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
+	31,  // 128: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
+	32,  // 129: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	37,  // 130: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
+	2,   // 131: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
+	75,  // 132: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
+	81,  // 133: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
+	82,  // 134: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
+	77,  // 135: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
+	79,  // 136: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	79,  // 137: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	80,  // 138: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
+	45,  // 139: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
+	2,   // 140: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
+	48,  // 141: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
+	50,  // 142: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
+	51,  // 143: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
+	46,  // 144: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
+	47,  // 145: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
+	33,  // 146: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
+	2,   // 147: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
+	52,  // 148: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
+	54,  // 149: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
+	2,   // 150: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
+	59,  // 151: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
+	61,  // 152: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
+	2,   // 153: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
+	55,  // 154: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
+	2,   // 155: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
+	56,  // 156: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
+	58,  // 157: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
+	2,   // 158: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
+	62,  // 159: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
+	123, // 160: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
+	62,  // 161: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
+	2,   // 162: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
+	64,  // 163: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
+	2,   // 164: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
+	66,  // 165: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
+	97,  // 166: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
+	97,  // 167: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
+	5,   // 168: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
+	97,  // 169: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
+	1,   // 170: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
+	97,  // 171: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
+	97,  // 172: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
+	97,  // 173: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
+	97,  // 174: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
+	25,  // 175: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	103, // 176: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
+	103, // 177: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
+	17,  // 178: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
+	103, // 179: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
+	20,  // 180: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
+	1,   // 181: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
+	103, // 182: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
+	103, // 183: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
+	103, // 184: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
+	103, // 185: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
+	103, // 186: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
+	103, // 187: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
+	103, // 188: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
+	103, // 189: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
+	14,  // 190: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
+	103, // 191: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
+	103, // 192: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
+	103, // 193: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
+	35,  // 194: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	70,  // 195: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
+	73,  // 196: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
+	107, // 197: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
+	107, // 198: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
+	39,  // 199: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
+	41,  // 200: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
+	107, // 201: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
+	107, // 202: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
+	107, // 203: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
+	107, // 204: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
+	1,   // 205: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
+	14,  // 206: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
+	107, // 207: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
+	107, // 208: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
+	107, // 209: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
+	107, // 210: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
+	35,  // 211: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	76,  // 212: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
+	124, // 213: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
+	120, // 214: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
+	78,  // 215: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
+	107, // 216: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
+	103, // 217: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
+	121, // 218: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
+	109, // 219: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
+	109, // 220: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
+	49,  // 221: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
+	109, // 222: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
+	1,   // 223: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
+	109, // 224: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
+	109, // 225: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
+	109, // 226: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
+	111, // 227: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
+	53,  // 228: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
+	115, // 229: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
+	115, // 230: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
+	60,  // 231: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
+	115, // 232: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
+	1,   // 233: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
+	114, // 234: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
+	114, // 235: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
+	57,  // 236: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
+	114, // 237: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
+	1,   // 238: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
+	63,  // 239: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
+	63,  // 240: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
+	1,   // 241: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
+	116, // 242: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
+	65,  // 243: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
+	1,   // 244: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
+	67,  // 245: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
+	166, // [166:246] is the sub-list for method output_type
+	86,  // [86:166] is the sub-list for method input_type
+	86,  // [86:86] is the sub-list for extension type_name
+	86,  // [86:86] is the sub-list for extension extendee
+	0,   // [0:86] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_shares_proto_init() }
@@ -6841,7 +6857,7 @@ func file_tarn_v1_shares_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_shares_proto_rawDesc), len(file_tarn_v1_shares_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   95,
+			NumMessages:   96,
 			NumExtensions: 0,
 			NumServices:   8,
 		},

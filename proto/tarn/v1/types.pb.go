@@ -386,21 +386,24 @@ const (
 	ServingCause_SERVING_CAUSE_NOT_EXPORTED ServingCause = 8
 	// The share was deleted softly.
 	ServingCause_SERVING_CAUSE_SOFT_DELETED ServingCause = 9
+	// The active replica's pool is gone or suspended.
+	ServingCause_SERVING_CAUSE_POOL_LOST ServingCause = 10
 )
 
 // Enum value maps for ServingCause.
 var (
 	ServingCause_name = map[int32]string{
-		0: "SERVING_CAUSE_UNSPECIFIED",
-		1: "SERVING_CAUSE_HOST_SILENT",
-		2: "SERVING_CAUSE_NO_LEASE",
-		3: "SERVING_CAUSE_PROMOTION",
-		4: "SERVING_CAUSE_CONSENT",
-		5: "SERVING_CAUSE_RESTORED",
-		6: "SERVING_CAUSE_ERROR",
-		7: "SERVING_CAUSE_NOT_MOUNTED",
-		8: "SERVING_CAUSE_NOT_EXPORTED",
-		9: "SERVING_CAUSE_SOFT_DELETED",
+		0:  "SERVING_CAUSE_UNSPECIFIED",
+		1:  "SERVING_CAUSE_HOST_SILENT",
+		2:  "SERVING_CAUSE_NO_LEASE",
+		3:  "SERVING_CAUSE_PROMOTION",
+		4:  "SERVING_CAUSE_CONSENT",
+		5:  "SERVING_CAUSE_RESTORED",
+		6:  "SERVING_CAUSE_ERROR",
+		7:  "SERVING_CAUSE_NOT_MOUNTED",
+		8:  "SERVING_CAUSE_NOT_EXPORTED",
+		9:  "SERVING_CAUSE_SOFT_DELETED",
+		10: "SERVING_CAUSE_POOL_LOST",
 	}
 	ServingCause_value = map[string]int32{
 		"SERVING_CAUSE_UNSPECIFIED":  0,
@@ -413,6 +416,7 @@ var (
 		"SERVING_CAUSE_NOT_MOUNTED":  7,
 		"SERVING_CAUSE_NOT_EXPORTED": 8,
 		"SERVING_CAUSE_SOFT_DELETED": 9,
+		"SERVING_CAUSE_POOL_LOST":    10,
 	}
 )
 
@@ -599,6 +603,99 @@ func (FencingProof) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{8}
 }
 
+// WaitReason is what a promotion, or a share after a restore, waits for.
+type WaitReason int32
+
+const (
+	WaitReason_WAIT_REASON_UNSPECIFIED WaitReason = 0
+	// Hosts or an operator have to say which replica has the newest data.
+	WaitReason_WAIT_REASON_RESTORE       WaitReason = 1
+	WaitReason_WAIT_REASON_SECOND_PERSON WaitReason = 2
+	// An operator has to attest that the active replica's host is off.
+	WaitReason_WAIT_REASON_ATTESTATION WaitReason = 3
+	// Somebody has to agree to the loss.
+	WaitReason_WAIT_REASON_CONSENT WaitReason = 4
+	// The target cannot take over as it is.
+	WaitReason_WAIT_REASON_TARGET_UNFIT WaitReason = 5
+	WaitReason_WAIT_REASON_CATCH_UP     WaitReason = 6
+	// Processes on the active replica's host have files open.
+	WaitReason_WAIT_REASON_OPEN_FILES WaitReason = 7
+	// The active replica's host stops other shares first.
+	WaitReason_WAIT_REASON_TURN WaitReason = 8
+	// The leader's next round.
+	WaitReason_WAIT_REASON_LEADER        WaitReason = 9
+	WaitReason_WAIT_REASON_OWNER_STOP    WaitReason = 10
+	WaitReason_WAIT_REASON_LAST_SNAPSHOT WaitReason = 11
+	WaitReason_WAIT_REASON_SEAL          WaitReason = 12
+	WaitReason_WAIT_REASON_LEASE_END     WaitReason = 13
+	WaitReason_WAIT_REASON_STONITH       WaitReason = 14
+)
+
+// Enum value maps for WaitReason.
+var (
+	WaitReason_name = map[int32]string{
+		0:  "WAIT_REASON_UNSPECIFIED",
+		1:  "WAIT_REASON_RESTORE",
+		2:  "WAIT_REASON_SECOND_PERSON",
+		3:  "WAIT_REASON_ATTESTATION",
+		4:  "WAIT_REASON_CONSENT",
+		5:  "WAIT_REASON_TARGET_UNFIT",
+		6:  "WAIT_REASON_CATCH_UP",
+		7:  "WAIT_REASON_OPEN_FILES",
+		8:  "WAIT_REASON_TURN",
+		9:  "WAIT_REASON_LEADER",
+		10: "WAIT_REASON_OWNER_STOP",
+		11: "WAIT_REASON_LAST_SNAPSHOT",
+		12: "WAIT_REASON_SEAL",
+		13: "WAIT_REASON_LEASE_END",
+		14: "WAIT_REASON_STONITH",
+	}
+	WaitReason_value = map[string]int32{
+		"WAIT_REASON_UNSPECIFIED":   0,
+		"WAIT_REASON_RESTORE":       1,
+		"WAIT_REASON_SECOND_PERSON": 2,
+		"WAIT_REASON_ATTESTATION":   3,
+		"WAIT_REASON_CONSENT":       4,
+		"WAIT_REASON_TARGET_UNFIT":  5,
+		"WAIT_REASON_CATCH_UP":      6,
+		"WAIT_REASON_OPEN_FILES":    7,
+		"WAIT_REASON_TURN":          8,
+		"WAIT_REASON_LEADER":        9,
+		"WAIT_REASON_OWNER_STOP":    10,
+		"WAIT_REASON_LAST_SNAPSHOT": 11,
+		"WAIT_REASON_SEAL":          12,
+		"WAIT_REASON_LEASE_END":     13,
+		"WAIT_REASON_STONITH":       14,
+	}
+)
+
+func (x WaitReason) Enum() *WaitReason {
+	p := new(WaitReason)
+	*p = x
+	return p
+}
+
+func (x WaitReason) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (WaitReason) Descriptor() protoreflect.EnumDescriptor {
+	return file_tarn_v1_types_proto_enumTypes[9].Descriptor()
+}
+
+func (WaitReason) Type() protoreflect.EnumType {
+	return &file_tarn_v1_types_proto_enumTypes[9]
+}
+
+func (x WaitReason) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use WaitReason.Descriptor instead.
+func (WaitReason) EnumDescriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{9}
+}
+
 // WriteState is what the leader knows of an owner's lease and clients.
 type WriteState int32
 
@@ -639,11 +736,11 @@ func (x WriteState) String() string {
 }
 
 func (WriteState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[9].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[10].Descriptor()
 }
 
 func (WriteState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[9]
+	return &file_tarn_v1_types_proto_enumTypes[10]
 }
 
 func (x WriteState) Number() protoreflect.EnumNumber {
@@ -652,7 +749,7 @@ func (x WriteState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use WriteState.Descriptor instead.
 func (WriteState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{9}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{10}
 }
 
 // KeyState says whether a host has the key of an encrypted replica. The control plane
@@ -693,11 +790,11 @@ func (x KeyState) String() string {
 }
 
 func (KeyState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[10].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[11].Descriptor()
 }
 
 func (KeyState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[10]
+	return &file_tarn_v1_types_proto_enumTypes[11]
 }
 
 func (x KeyState) Number() protoreflect.EnumNumber {
@@ -706,7 +803,7 @@ func (x KeyState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use KeyState.Descriptor instead.
 func (KeyState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{10}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{11}
 }
 
 // ReplicaErrorCode is the bounded class of a storage or replication failure.
@@ -809,11 +906,11 @@ func (x ReplicaErrorCode) String() string {
 }
 
 func (ReplicaErrorCode) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[11].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[12].Descriptor()
 }
 
 func (ReplicaErrorCode) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[11]
+	return &file_tarn_v1_types_proto_enumTypes[12]
 }
 
 func (x ReplicaErrorCode) Number() protoreflect.EnumNumber {
@@ -822,7 +919,7 @@ func (x ReplicaErrorCode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReplicaErrorCode.Descriptor instead.
 func (ReplicaErrorCode) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{11}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{12}
 }
 
 // RetentionReason is why retention leaves a snapshot alone.
@@ -901,11 +998,11 @@ func (x RetentionReason) String() string {
 }
 
 func (RetentionReason) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[12].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[13].Descriptor()
 }
 
 func (RetentionReason) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[12]
+	return &file_tarn_v1_types_proto_enumTypes[13]
 }
 
 func (x RetentionReason) Number() protoreflect.EnumNumber {
@@ -914,7 +1011,7 @@ func (x RetentionReason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RetentionReason.Descriptor instead.
 func (RetentionReason) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{12}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{13}
 }
 
 type AccessLevel int32
@@ -950,11 +1047,11 @@ func (x AccessLevel) String() string {
 }
 
 func (AccessLevel) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[13].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[14].Descriptor()
 }
 
 func (AccessLevel) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[13]
+	return &file_tarn_v1_types_proto_enumTypes[14]
 }
 
 func (x AccessLevel) Number() protoreflect.EnumNumber {
@@ -963,7 +1060,7 @@ func (x AccessLevel) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessLevel.Descriptor instead.
 func (AccessLevel) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{13}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{14}
 }
 
 type AccessRuleState int32
@@ -1017,11 +1114,11 @@ func (x AccessRuleState) String() string {
 }
 
 func (AccessRuleState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[14].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[15].Descriptor()
 }
 
 func (AccessRuleState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[14]
+	return &file_tarn_v1_types_proto_enumTypes[15]
 }
 
 func (x AccessRuleState) Number() protoreflect.EnumNumber {
@@ -1030,7 +1127,7 @@ func (x AccessRuleState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessRuleState.Descriptor instead.
 func (AccessRuleState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{14}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{15}
 }
 
 type AccessRulesStatus int32
@@ -1069,11 +1166,11 @@ func (x AccessRulesStatus) String() string {
 }
 
 func (AccessRulesStatus) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[15].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[16].Descriptor()
 }
 
 func (AccessRulesStatus) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[15]
+	return &file_tarn_v1_types_proto_enumTypes[16]
 }
 
 func (x AccessRulesStatus) Number() protoreflect.EnumNumber {
@@ -1082,7 +1179,7 @@ func (x AccessRulesStatus) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessRulesStatus.Descriptor instead.
 func (AccessRulesStatus) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{15}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
 }
 
 // Role is what a replica's agent is to do with its dataset.
@@ -1133,11 +1230,11 @@ func (x Role) String() string {
 }
 
 func (Role) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[16].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[17].Descriptor()
 }
 
 func (Role) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[16]
+	return &file_tarn_v1_types_proto_enumTypes[17]
 }
 
 func (x Role) Number() protoreflect.EnumNumber {
@@ -1146,7 +1243,7 @@ func (x Role) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Role.Descriptor instead.
 func (Role) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{17}
 }
 
 type HostState int32
@@ -1183,11 +1280,11 @@ func (x HostState) String() string {
 }
 
 func (HostState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[17].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[18].Descriptor()
 }
 
 func (HostState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[17]
+	return &file_tarn_v1_types_proto_enumTypes[18]
 }
 
 func (x HostState) Number() protoreflect.EnumNumber {
@@ -1196,7 +1293,7 @@ func (x HostState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use HostState.Descriptor instead.
 func (HostState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{17}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
 }
 
 type HostAdminState int32
@@ -1237,11 +1334,11 @@ func (x HostAdminState) String() string {
 }
 
 func (HostAdminState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[18].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[19].Descriptor()
 }
 
 func (HostAdminState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[18]
+	return &file_tarn_v1_types_proto_enumTypes[19]
 }
 
 func (x HostAdminState) Number() protoreflect.EnumNumber {
@@ -1250,7 +1347,7 @@ func (x HostAdminState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use HostAdminState.Descriptor instead.
 func (HostAdminState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
 }
 
 // FenceClass says what enforces the end of a lease when the agent cannot.
@@ -1297,11 +1394,11 @@ func (x FenceClass) String() string {
 }
 
 func (FenceClass) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[19].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[20].Descriptor()
 }
 
 func (FenceClass) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[19]
+	return &file_tarn_v1_types_proto_enumTypes[20]
 }
 
 func (x FenceClass) Number() protoreflect.EnumNumber {
@@ -1310,7 +1407,7 @@ func (x FenceClass) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FenceClass.Descriptor instead.
 func (FenceClass) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
 }
 
 // MissingProof is what a forced promotion needs beside the silence of the owner's host.
@@ -1350,11 +1447,11 @@ func (x MissingProof) String() string {
 }
 
 func (MissingProof) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[20].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[21].Descriptor()
 }
 
 func (MissingProof) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[20]
+	return &file_tarn_v1_types_proto_enumTypes[21]
 }
 
 func (x MissingProof) Number() protoreflect.EnumNumber {
@@ -1363,7 +1460,7 @@ func (x MissingProof) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MissingProof.Descriptor instead.
 func (MissingProof) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
 }
 
 // LockAction is what a lock prevents.
@@ -1403,11 +1500,11 @@ func (x LockAction) String() string {
 }
 
 func (LockAction) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[21].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[22].Descriptor()
 }
 
 func (LockAction) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[21]
+	return &file_tarn_v1_types_proto_enumTypes[22]
 }
 
 func (x LockAction) Number() protoreflect.EnumNumber {
@@ -1416,7 +1513,7 @@ func (x LockAction) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LockAction.Descriptor instead.
 func (LockAction) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
 }
 
 // OnIsolation is what an owner does while it cannot reach the control plane.
@@ -1456,11 +1553,11 @@ func (x OnIsolation) String() string {
 }
 
 func (OnIsolation) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[22].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[23].Descriptor()
 }
 
 func (OnIsolation) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[22]
+	return &file_tarn_v1_types_proto_enumTypes[23]
 }
 
 func (x OnIsolation) Number() protoreflect.EnumNumber {
@@ -1469,7 +1566,7 @@ func (x OnIsolation) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use OnIsolation.Descriptor instead.
 func (OnIsolation) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
 }
 
 // ShareType is a named set of extra specs that the scheduler and the share follow.
@@ -1669,7 +1766,10 @@ type Share struct {
 	// The state of another share's history that this share was created from, if any.
 	Origin *ShareOrigin `protobuf:"bytes,260,opt,name=origin,proto3" json:"origin,omitempty"`
 	// Output only, in GetShare: the history that each replica keeps.
-	Histories     []*ReplicaHistory `protobuf:"bytes,261,rep,name=histories,proto3" json:"histories,omitempty"`
+	Histories []*ReplicaHistory `protobuf:"bytes,261,rep,name=histories,proto3" json:"histories,omitempty"`
+	// With tarn:replicas: the zone of the active replica when the share got that spec. Manila's API
+	// shows it in place of availability_zone.
+	HomeZone      string `protobuf:"bytes,270,opt,name=home_zone,json=homeZone,proto3" json:"home_zone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2010,6 +2110,13 @@ func (x *Share) GetHistories() []*ReplicaHistory {
 		return x.Histories
 	}
 	return nil
+}
+
+func (x *Share) GetHomeZone() string {
+	if x != nil {
+		return x.HomeZone
+	}
+	return ""
 }
 
 // ShareOrigin is the state that a share was cloned from.
@@ -3026,7 +3133,8 @@ type WriteRight struct {
 	// Whether the right is being used; absent in stale reads of other nodes.
 	State WriteState `protobuf:"varint,7,opt,name=state,proto3,enum=tarn.v1.WriteState" json:"state,omitempty"`
 	// What nobody-may-write waits for, one sentence; empty while somebody may.
-	WaitingFor string `protobuf:"bytes,8,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
+	WaitingFor string     `protobuf:"bytes,8,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
+	WaitReason WaitReason `protobuf:"varint,270,opt,name=wait_reason,json=waitReason,proto3,enum=tarn.v1.WaitReason" json:"wait_reason,omitempty"`
 	// What ends the owner's right if its host falls silent.
 	FenceClass    FenceClass `protobuf:"varint,9,opt,name=fence_class,json=fenceClass,proto3,enum=tarn.v1.FenceClass" json:"fence_class,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3117,6 +3225,13 @@ func (x *WriteRight) GetWaitingFor() string {
 		return x.WaitingFor
 	}
 	return ""
+}
+
+func (x *WriteRight) GetWaitReason() WaitReason {
+	if x != nil {
+		return x.WaitReason
+	}
+	return WaitReason_WAIT_REASON_UNSPECIFIED
 }
 
 func (x *WriteRight) GetFenceClass() FenceClass {
@@ -3598,7 +3713,11 @@ type Replica struct {
 	// This replica's own retention policy, as in tarn:keep, or "none". Empty: the share's.
 	Keep string `protobuf:"bytes,260,opt,name=keep,proto3" json:"keep,omitempty"`
 	// The replica is not sent the history from before its creation.
-	NoHistory     bool `protobuf:"varint,261,opt,name=no_history,json=noHistory,proto3" json:"no_history,omitempty"`
+	NoHistory bool `protobuf:"varint,261,opt,name=no_history,json=noHistory,proto3" json:"no_history,omitempty"`
+	// Since when a copy that is not in sync is behind, at the least.
+	BehindSince *timestamppb.Timestamp `protobuf:"bytes,270,opt,name=behind_since,json=behindSince,proto3" json:"behind_since,omitempty"`
+	// Values that an operator has set by hand. Answers show them in status and replica_state.
+	ManualReset   *ManualReset `protobuf:"bytes,271,opt,name=manual_reset,json=manualReset,proto3" json:"manual_reset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3843,6 +3962,83 @@ func (x *Replica) GetNoHistory() bool {
 	return false
 }
 
+func (x *Replica) GetBehindSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.BehindSince
+	}
+	return nil
+}
+
+func (x *Replica) GetManualReset() *ManualReset {
+	if x != nil {
+		return x.ManualReset
+	}
+	return nil
+}
+
+// ManualReset is shown, and refuses requests, in place of the measured values. Hosts never act on it.
+type ManualReset struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Stays until another reset, a resync, a promotion or the deletion.
+	Status Status `protobuf:"varint,1,opt,name=status,proto3,enum=tarn.v1.Status" json:"status,omitempty"`
+	// out_of_sync or error. Stays until replica_state_until at the latest.
+	ReplicaState      ReplicaState           `protobuf:"varint,2,opt,name=replica_state,json=replicaState,proto3,enum=tarn.v1.ReplicaState" json:"replica_state,omitempty"`
+	ReplicaStateUntil *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=replica_state_until,json=replicaStateUntil,proto3" json:"replica_state_until,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
+}
+
+func (x *ManualReset) Reset() {
+	*x = ManualReset{}
+	mi := &file_tarn_v1_types_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ManualReset) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ManualReset) ProtoMessage() {}
+
+func (x *ManualReset) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ManualReset.ProtoReflect.Descriptor instead.
+func (*ManualReset) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *ManualReset) GetStatus() Status {
+	if x != nil {
+		return x.Status
+	}
+	return Status_STATUS_UNSPECIFIED
+}
+
+func (x *ManualReset) GetReplicaState() ReplicaState {
+	if x != nil {
+		return x.ReplicaState
+	}
+	return ReplicaState_REPLICA_STATE_UNSPECIFIED
+}
+
+func (x *ManualReset) GetReplicaStateUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.ReplicaStateUntil
+	}
+	return nil
+}
+
 // ReplicaObservation is what the replica's agent last said. Never in the Raft log.
 type ReplicaObservation struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -3880,7 +4076,7 @@ type ReplicaObservation struct {
 
 func (x *ReplicaObservation) Reset() {
 	*x = ReplicaObservation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[18]
+	mi := &file_tarn_v1_types_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3892,7 +4088,7 @@ func (x *ReplicaObservation) String() string {
 func (*ReplicaObservation) ProtoMessage() {}
 
 func (x *ReplicaObservation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[18]
+	mi := &file_tarn_v1_types_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3905,7 +4101,7 @@ func (x *ReplicaObservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaObservation.ProtoReflect.Descriptor instead.
 func (*ReplicaObservation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ReplicaObservation) GetReportedAt() *timestamppb.Timestamp {
@@ -4060,7 +4256,7 @@ type TransferProgress struct {
 
 func (x *TransferProgress) Reset() {
 	*x = TransferProgress{}
-	mi := &file_tarn_v1_types_proto_msgTypes[19]
+	mi := &file_tarn_v1_types_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4072,7 +4268,7 @@ func (x *TransferProgress) String() string {
 func (*TransferProgress) ProtoMessage() {}
 
 func (x *TransferProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[19]
+	mi := &file_tarn_v1_types_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4085,7 +4281,7 @@ func (x *TransferProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferProgress.ProtoReflect.Descriptor instead.
 func (*TransferProgress) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TransferProgress) GetKind() string {
@@ -4158,7 +4354,7 @@ type ReplicaError struct {
 
 func (x *ReplicaError) Reset() {
 	*x = ReplicaError{}
-	mi := &file_tarn_v1_types_proto_msgTypes[20]
+	mi := &file_tarn_v1_types_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4170,7 +4366,7 @@ func (x *ReplicaError) String() string {
 func (*ReplicaError) ProtoMessage() {}
 
 func (x *ReplicaError) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[20]
+	mi := &file_tarn_v1_types_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4183,7 +4379,7 @@ func (x *ReplicaError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaError.ProtoReflect.Descriptor instead.
 func (*ReplicaError) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ReplicaError) GetCode() ReplicaErrorCode {
@@ -4228,7 +4424,7 @@ type KeepPolicy struct {
 
 func (x *KeepPolicy) Reset() {
 	*x = KeepPolicy{}
-	mi := &file_tarn_v1_types_proto_msgTypes[21]
+	mi := &file_tarn_v1_types_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4240,7 +4436,7 @@ func (x *KeepPolicy) String() string {
 func (*KeepPolicy) ProtoMessage() {}
 
 func (x *KeepPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[21]
+	mi := &file_tarn_v1_types_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4253,7 +4449,7 @@ func (x *KeepPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPolicy.ProtoReflect.Descriptor instead.
 func (*KeepPolicy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *KeepPolicy) GetRules() []*KeepRule {
@@ -4283,7 +4479,7 @@ type KeepRule struct {
 
 func (x *KeepRule) Reset() {
 	*x = KeepRule{}
-	mi := &file_tarn_v1_types_proto_msgTypes[22]
+	mi := &file_tarn_v1_types_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4295,7 +4491,7 @@ func (x *KeepRule) String() string {
 func (*KeepRule) ProtoMessage() {}
 
 func (x *KeepRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[22]
+	mi := &file_tarn_v1_types_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4308,7 +4504,7 @@ func (x *KeepRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepRule.ProtoReflect.Descriptor instead.
 func (*KeepRule) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *KeepRule) GetUpTo() *durationpb.Duration {
@@ -4336,7 +4532,7 @@ type RetentionCause struct {
 
 func (x *RetentionCause) Reset() {
 	*x = RetentionCause{}
-	mi := &file_tarn_v1_types_proto_msgTypes[23]
+	mi := &file_tarn_v1_types_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4348,7 +4544,7 @@ func (x *RetentionCause) String() string {
 func (*RetentionCause) ProtoMessage() {}
 
 func (x *RetentionCause) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[23]
+	mi := &file_tarn_v1_types_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4361,7 +4557,7 @@ func (x *RetentionCause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionCause.ProtoReflect.Descriptor instead.
 func (*RetentionCause) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RetentionCause) GetReason() RetentionReason {
@@ -4393,7 +4589,7 @@ type RetentionVerdict struct {
 
 func (x *RetentionVerdict) Reset() {
 	*x = RetentionVerdict{}
-	mi := &file_tarn_v1_types_proto_msgTypes[24]
+	mi := &file_tarn_v1_types_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4405,7 +4601,7 @@ func (x *RetentionVerdict) String() string {
 func (*RetentionVerdict) ProtoMessage() {}
 
 func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[24]
+	mi := &file_tarn_v1_types_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4418,7 +4614,7 @@ func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionVerdict.ProtoReflect.Descriptor instead.
 func (*RetentionVerdict) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{24}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RetentionVerdict) GetName() string {
@@ -4477,7 +4673,7 @@ type RetentionPreview struct {
 
 func (x *RetentionPreview) Reset() {
 	*x = RetentionPreview{}
-	mi := &file_tarn_v1_types_proto_msgTypes[25]
+	mi := &file_tarn_v1_types_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4489,7 +4685,7 @@ func (x *RetentionPreview) String() string {
 func (*RetentionPreview) ProtoMessage() {}
 
 func (x *RetentionPreview) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[25]
+	mi := &file_tarn_v1_types_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4502,7 +4698,7 @@ func (x *RetentionPreview) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionPreview.ProtoReflect.Descriptor instead.
 func (*RetentionPreview) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{25}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RetentionPreview) GetKeep() string {
@@ -4581,7 +4777,7 @@ type DivergentCopy struct {
 
 func (x *DivergentCopy) Reset() {
 	*x = DivergentCopy{}
-	mi := &file_tarn_v1_types_proto_msgTypes[26]
+	mi := &file_tarn_v1_types_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4593,7 +4789,7 @@ func (x *DivergentCopy) String() string {
 func (*DivergentCopy) ProtoMessage() {}
 
 func (x *DivergentCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[26]
+	mi := &file_tarn_v1_types_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4606,7 +4802,7 @@ func (x *DivergentCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentCopy.ProtoReflect.Descriptor instead.
 func (*DivergentCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{26}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *DivergentCopy) GetDataset() string {
@@ -4720,7 +4916,7 @@ type PurgeOrder struct {
 
 func (x *PurgeOrder) Reset() {
 	*x = PurgeOrder{}
-	mi := &file_tarn_v1_types_proto_msgTypes[27]
+	mi := &file_tarn_v1_types_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4732,7 +4928,7 @@ func (x *PurgeOrder) String() string {
 func (*PurgeOrder) ProtoMessage() {}
 
 func (x *PurgeOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[27]
+	mi := &file_tarn_v1_types_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4745,7 +4941,7 @@ func (x *PurgeOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeOrder.ProtoReflect.Descriptor instead.
 func (*PurgeOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{27}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *PurgeOrder) GetHostId() string {
@@ -4849,7 +5045,7 @@ type DivergentDetail struct {
 
 func (x *DivergentDetail) Reset() {
 	*x = DivergentDetail{}
-	mi := &file_tarn_v1_types_proto_msgTypes[28]
+	mi := &file_tarn_v1_types_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4861,7 +5057,7 @@ func (x *DivergentDetail) String() string {
 func (*DivergentDetail) ProtoMessage() {}
 
 func (x *DivergentDetail) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[28]
+	mi := &file_tarn_v1_types_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4874,7 +5070,7 @@ func (x *DivergentDetail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentDetail.ProtoReflect.Descriptor instead.
 func (*DivergentDetail) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{28}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DivergentDetail) GetCopy() *DivergentCopy {
@@ -4928,7 +5124,7 @@ type DivergentSnapshot struct {
 
 func (x *DivergentSnapshot) Reset() {
 	*x = DivergentSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[29]
+	mi := &file_tarn_v1_types_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4940,7 +5136,7 @@ func (x *DivergentSnapshot) String() string {
 func (*DivergentSnapshot) ProtoMessage() {}
 
 func (x *DivergentSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[29]
+	mi := &file_tarn_v1_types_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4953,7 +5149,7 @@ func (x *DivergentSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentSnapshot.ProtoReflect.Descriptor instead.
 func (*DivergentSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{29}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *DivergentSnapshot) GetName() string {
@@ -5018,13 +5214,15 @@ type ManageFinding struct {
 	AclType string `protobuf:"bytes,242,opt,name=acl_type,json=aclType,proto3" json:"acl_type,omitempty"`
 	// setuid and devices, if they are on and would be off until the dataset is given back.
 	SuspendedProperties []string `protobuf:"bytes,260,rep,name=suspended_properties,json=suspendedProperties,proto3" json:"suspended_properties,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// Processes that have files of it open, as "pid 7 (rsync)". It cannot be taken over before they close them.
+	OpenBy        []string `protobuf:"bytes,270,rep,name=open_by,json=openBy,proto3" json:"open_by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ManageFinding) Reset() {
 	*x = ManageFinding{}
-	mi := &file_tarn_v1_types_proto_msgTypes[30]
+	mi := &file_tarn_v1_types_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5036,7 +5234,7 @@ func (x *ManageFinding) String() string {
 func (*ManageFinding) ProtoMessage() {}
 
 func (x *ManageFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[30]
+	mi := &file_tarn_v1_types_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5049,7 +5247,7 @@ func (x *ManageFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManageFinding.ProtoReflect.Descriptor instead.
 func (*ManageFinding) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{30}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ManageFinding) GetObstacle() string {
@@ -5157,6 +5355,13 @@ func (x *ManageFinding) GetSuspendedProperties() []string {
 	return nil
 }
 
+func (x *ManageFinding) GetOpenBy() []string {
+	if x != nil {
+		return x.OpenBy
+	}
+	return nil
+}
+
 // BaseFinding is how a copy would go on from a source.
 type BaseFinding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5175,7 +5380,7 @@ type BaseFinding struct {
 
 func (x *BaseFinding) Reset() {
 	*x = BaseFinding{}
-	mi := &file_tarn_v1_types_proto_msgTypes[31]
+	mi := &file_tarn_v1_types_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5187,7 +5392,7 @@ func (x *BaseFinding) String() string {
 func (*BaseFinding) ProtoMessage() {}
 
 func (x *BaseFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[31]
+	mi := &file_tarn_v1_types_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5200,7 +5405,7 @@ func (x *BaseFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFinding.ProtoReflect.Descriptor instead.
 func (*BaseFinding) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{31}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *BaseFinding) GetKind() string {
@@ -5261,7 +5466,7 @@ type ExportLocation struct {
 
 func (x *ExportLocation) Reset() {
 	*x = ExportLocation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[32]
+	mi := &file_tarn_v1_types_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5273,7 +5478,7 @@ func (x *ExportLocation) String() string {
 func (*ExportLocation) ProtoMessage() {}
 
 func (x *ExportLocation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[32]
+	mi := &file_tarn_v1_types_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5286,7 +5491,7 @@ func (x *ExportLocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportLocation.ProtoReflect.Descriptor instead.
 func (*ExportLocation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{32}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ExportLocation) GetId() string {
@@ -5395,6 +5600,10 @@ type Snapshot struct {
 	// It was made of a state of the share's history. managed_from is the name that the state had,
 	// and gets back when the snapshot is deleted.
 	FromHistory bool `protobuf:"varint,260,opt,name=from_history,json=fromHistory,proto3" json:"from_history,omitempty"`
+	// Set by an operator, and shown in status until another reset or the deletion.
+	ManualStatus Status `protobuf:"varint,270,opt,name=manual_status,json=manualStatus,proto3,enum=tarn.v1.Status" json:"manual_status,omitempty"`
+	// Output only, for operators: that of the instance on the active replica.
+	ProviderLocation string `protobuf:"bytes,271,opt,name=provider_location,json=providerLocation,proto3" json:"provider_location,omitempty"`
 	// Output only: aggregate over instances on active and in_sync replicas.
 	Status        Status `protobuf:"varint,40,opt,name=status,proto3,enum=tarn.v1.Status" json:"status,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -5403,7 +5612,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[33]
+	mi := &file_tarn_v1_types_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5415,7 +5624,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[33]
+	mi := &file_tarn_v1_types_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5428,7 +5637,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{33}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Snapshot) GetId() string {
@@ -5557,6 +5766,20 @@ func (x *Snapshot) GetFromHistory() bool {
 	return false
 }
 
+func (x *Snapshot) GetManualStatus() Status {
+	if x != nil {
+		return x.ManualStatus
+	}
+	return Status_STATUS_UNSPECIFIED
+}
+
+func (x *Snapshot) GetProviderLocation() string {
+	if x != nil {
+		return x.ProviderLocation
+	}
+	return ""
+}
+
 func (x *Snapshot) GetStatus() Status {
 	if x != nil {
 		return x.Status
@@ -5584,7 +5807,7 @@ type SnapshotInstance struct {
 
 func (x *SnapshotInstance) Reset() {
 	*x = SnapshotInstance{}
-	mi := &file_tarn_v1_types_proto_msgTypes[34]
+	mi := &file_tarn_v1_types_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5596,7 +5819,7 @@ func (x *SnapshotInstance) String() string {
 func (*SnapshotInstance) ProtoMessage() {}
 
 func (x *SnapshotInstance) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[34]
+	mi := &file_tarn_v1_types_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5609,7 +5832,7 @@ func (x *SnapshotInstance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotInstance.ProtoReflect.Descriptor instead.
 func (*SnapshotInstance) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{34}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SnapshotInstance) GetId() string {
@@ -5706,7 +5929,7 @@ type AccessRule struct {
 
 func (x *AccessRule) Reset() {
 	*x = AccessRule{}
-	mi := &file_tarn_v1_types_proto_msgTypes[35]
+	mi := &file_tarn_v1_types_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5718,7 +5941,7 @@ func (x *AccessRule) String() string {
 func (*AccessRule) ProtoMessage() {}
 
 func (x *AccessRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[35]
+	mi := &file_tarn_v1_types_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5731,7 +5954,7 @@ func (x *AccessRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRule.ProtoReflect.Descriptor instead.
 func (*AccessRule) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{35}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *AccessRule) GetId() string {
@@ -5845,7 +6068,7 @@ type MetadataChange struct {
 
 func (x *MetadataChange) Reset() {
 	*x = MetadataChange{}
-	mi := &file_tarn_v1_types_proto_msgTypes[36]
+	mi := &file_tarn_v1_types_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5857,7 +6080,7 @@ func (x *MetadataChange) String() string {
 func (*MetadataChange) ProtoMessage() {}
 
 func (x *MetadataChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[36]
+	mi := &file_tarn_v1_types_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5870,7 +6093,7 @@ func (x *MetadataChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetadataChange.ProtoReflect.Descriptor instead.
 func (*MetadataChange) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{36}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *MetadataChange) GetSet() map[string]string {
@@ -5904,7 +6127,7 @@ type RuleError struct {
 
 func (x *RuleError) Reset() {
 	*x = RuleError{}
-	mi := &file_tarn_v1_types_proto_msgTypes[37]
+	mi := &file_tarn_v1_types_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5916,7 +6139,7 @@ func (x *RuleError) String() string {
 func (*RuleError) ProtoMessage() {}
 
 func (x *RuleError) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[37]
+	mi := &file_tarn_v1_types_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5929,7 +6152,7 @@ func (x *RuleError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RuleError.ProtoReflect.Descriptor instead.
 func (*RuleError) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{37}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *RuleError) GetAccessRuleId() string {
@@ -5959,7 +6182,7 @@ type RefusedRegistration struct {
 
 func (x *RefusedRegistration) Reset() {
 	*x = RefusedRegistration{}
-	mi := &file_tarn_v1_types_proto_msgTypes[38]
+	mi := &file_tarn_v1_types_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5971,7 +6194,7 @@ func (x *RefusedRegistration) String() string {
 func (*RefusedRegistration) ProtoMessage() {}
 
 func (x *RefusedRegistration) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[38]
+	mi := &file_tarn_v1_types_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5984,7 +6207,7 @@ func (x *RefusedRegistration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedRegistration.ProtoReflect.Descriptor instead.
 func (*RefusedRegistration) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{38}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RefusedRegistration) GetAt() *timestamppb.Timestamp {
@@ -6059,14 +6282,16 @@ type Host struct {
 	UnreachableAt *timestamppb.Timestamp `protobuf:"bytes,46,opt,name=unreachable_at,json=unreachableAt,proto3" json:"unreachable_at,omitempty"`
 	// What the host's configuration says and what is not in force yet, because the host has
 	// replicas: it goes on as before.
-	HeldSettings  []*HeldSetting `protobuf:"bytes,140,rep,name=held_settings,json=heldSettings,proto3" json:"held_settings,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	HeldSettings []*HeldSetting `protobuf:"bytes,140,rep,name=held_settings,json=heldSettings,proto3" json:"held_settings,omitempty"`
+	// An operator has agreed that the drain moves shares away from their service addresses.
+	DrainEndsAddresses bool `protobuf:"varint,270,opt,name=drain_ends_addresses,json=drainEndsAddresses,proto3" json:"drain_ends_addresses,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Host) Reset() {
 	*x = Host{}
-	mi := &file_tarn_v1_types_proto_msgTypes[39]
+	mi := &file_tarn_v1_types_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6078,7 +6303,7 @@ func (x *Host) String() string {
 func (*Host) ProtoMessage() {}
 
 func (x *Host) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[39]
+	mi := &file_tarn_v1_types_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6091,7 +6316,7 @@ func (x *Host) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Host.ProtoReflect.Descriptor instead.
 func (*Host) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{39}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Host) GetId() string {
@@ -6290,6 +6515,13 @@ func (x *Host) GetHeldSettings() []*HeldSetting {
 	return nil
 }
 
+func (x *Host) GetDrainEndsAddresses() bool {
+	if x != nil {
+		return x.DrainEndsAddresses
+	}
+	return false
+}
+
 // HeldSetting is a key of a host's configuration that waits.
 type HeldSetting struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -6305,7 +6537,7 @@ type HeldSetting struct {
 
 func (x *HeldSetting) Reset() {
 	*x = HeldSetting{}
-	mi := &file_tarn_v1_types_proto_msgTypes[40]
+	mi := &file_tarn_v1_types_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6317,7 +6549,7 @@ func (x *HeldSetting) String() string {
 func (*HeldSetting) ProtoMessage() {}
 
 func (x *HeldSetting) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[40]
+	mi := &file_tarn_v1_types_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6330,7 +6562,7 @@ func (x *HeldSetting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldSetting.ProtoReflect.Descriptor instead.
 func (*HeldSetting) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{40}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *HeldSetting) GetKey() string {
@@ -6395,7 +6627,7 @@ type Pool struct {
 
 func (x *Pool) Reset() {
 	*x = Pool{}
-	mi := &file_tarn_v1_types_proto_msgTypes[41]
+	mi := &file_tarn_v1_types_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6407,7 +6639,7 @@ func (x *Pool) String() string {
 func (*Pool) ProtoMessage() {}
 
 func (x *Pool) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[41]
+	mi := &file_tarn_v1_types_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6420,7 +6652,7 @@ func (x *Pool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pool.ProtoReflect.Descriptor instead.
 func (*Pool) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{41}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Pool) GetName() string {
@@ -6546,7 +6778,7 @@ type AvailabilityZone struct {
 
 func (x *AvailabilityZone) Reset() {
 	*x = AvailabilityZone{}
-	mi := &file_tarn_v1_types_proto_msgTypes[42]
+	mi := &file_tarn_v1_types_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6558,7 +6790,7 @@ func (x *AvailabilityZone) String() string {
 func (*AvailabilityZone) ProtoMessage() {}
 
 func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[42]
+	mi := &file_tarn_v1_types_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6571,7 +6803,7 @@ func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AvailabilityZone.ProtoReflect.Descriptor instead.
 func (*AvailabilityZone) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{42}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *AvailabilityZone) GetName() string {
@@ -6602,17 +6834,19 @@ type QuotaLimits struct {
 	// "" is the class default; otherwise a project.
 	ProjectId string `protobuf:"bytes,1,opt,name=project_id,json=projectId,proto3" json:"project_id,omitempty"`
 	// At most one of the two narrows the project's limits.
-	UserId        string           `protobuf:"bytes,2,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
-	ShareTypeId   string           `protobuf:"bytes,3,opt,name=share_type_id,json=shareTypeId,proto3" json:"share_type_id,omitempty"`
-	Limits        map[string]int64 `protobuf:"bytes,4,rep,name=limits,proto3" json:"limits,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	Revision      uint64           `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
+	UserId      string           `protobuf:"bytes,2,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
+	ShareTypeId string           `protobuf:"bytes,3,opt,name=share_type_id,json=shareTypeId,proto3" json:"share_type_id,omitempty"`
+	Limits      map[string]int64 `protobuf:"bytes,4,rep,name=limits,proto3" json:"limits,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Revision    uint64           `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
+	// Input only: the limits of a user or a share type may be above the project's, which still hold.
+	Force         bool `protobuf:"varint,270,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QuotaLimits) Reset() {
 	*x = QuotaLimits{}
-	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	mi := &file_tarn_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6624,7 +6858,7 @@ func (x *QuotaLimits) String() string {
 func (*QuotaLimits) ProtoMessage() {}
 
 func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	mi := &file_tarn_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6637,7 +6871,7 @@ func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaLimits.ProtoReflect.Descriptor instead.
 func (*QuotaLimits) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *QuotaLimits) GetProjectId() string {
@@ -6675,6 +6909,13 @@ func (x *QuotaLimits) GetRevision() uint64 {
 	return 0
 }
 
+func (x *QuotaLimits) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
 type QuotaUsage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Limit         int64                  `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
@@ -6685,7 +6926,7 @@ type QuotaUsage struct {
 
 func (x *QuotaUsage) Reset() {
 	*x = QuotaUsage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[44]
+	mi := &file_tarn_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6697,7 +6938,7 @@ func (x *QuotaUsage) String() string {
 func (*QuotaUsage) ProtoMessage() {}
 
 func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[44]
+	mi := &file_tarn_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6710,7 +6951,7 @@ func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaUsage.ProtoReflect.Descriptor instead.
 func (*QuotaUsage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *QuotaUsage) GetLimit() int64 {
@@ -6751,7 +6992,7 @@ type UserMessage struct {
 
 func (x *UserMessage) Reset() {
 	*x = UserMessage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[45]
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6763,7 +7004,7 @@ func (x *UserMessage) String() string {
 func (*UserMessage) ProtoMessage() {}
 
 func (x *UserMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[45]
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6776,7 +7017,7 @@ func (x *UserMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserMessage.ProtoReflect.Descriptor instead.
 func (*UserMessage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *UserMessage) GetId() string {
@@ -6874,7 +7115,7 @@ type FieldViolation struct {
 
 func (x *FieldViolation) Reset() {
 	*x = FieldViolation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6886,7 +7127,7 @@ func (x *FieldViolation) String() string {
 func (*FieldViolation) ProtoMessage() {}
 
 func (x *FieldViolation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6899,7 +7140,7 @@ func (x *FieldViolation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FieldViolation.ProtoReflect.Descriptor instead.
 func (*FieldViolation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *FieldViolation) GetField() string {
@@ -6928,7 +7169,7 @@ type NotLeader struct {
 
 func (x *NotLeader) Reset() {
 	*x = NotLeader{}
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6940,7 +7181,7 @@ func (x *NotLeader) String() string {
 func (*NotLeader) ProtoMessage() {}
 
 func (x *NotLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6953,7 +7194,7 @@ func (x *NotLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotLeader.ProtoReflect.Descriptor instead.
 func (*NotLeader) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *NotLeader) GetLeaderId() string {
@@ -6977,6 +7218,43 @@ func (x *NotLeader) GetTerm() uint64 {
 	return 0
 }
 
+// IdentityRevoked is attached when the caller's certificate was revoked.
+type IdentityRevoked struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *IdentityRevoked) Reset() {
+	*x = IdentityRevoked{}
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IdentityRevoked) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IdentityRevoked) ProtoMessage() {}
+
+func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IdentityRevoked.ProtoReflect.Descriptor instead.
+func (*IdentityRevoked) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
+}
+
 // OwnerSilent is attached when a planned promotion is refused because nothing comes from
 // the host of the active replica: nobody there can stop and send the last changes.
 type OwnerSilent struct {
@@ -6998,7 +7276,7 @@ type OwnerSilent struct {
 
 func (x *OwnerSilent) Reset() {
 	*x = OwnerSilent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7010,7 +7288,7 @@ func (x *OwnerSilent) String() string {
 func (*OwnerSilent) ProtoMessage() {}
 
 func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7023,7 +7301,7 @@ func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerSilent.ProtoReflect.Descriptor instead.
 func (*OwnerSilent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *OwnerSilent) GetHost() string {
@@ -7081,7 +7359,7 @@ type PlacementFailure struct {
 
 func (x *PlacementFailure) Reset() {
 	*x = PlacementFailure{}
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7093,7 +7371,7 @@ func (x *PlacementFailure) String() string {
 func (*PlacementFailure) ProtoMessage() {}
 
 func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7106,7 +7384,7 @@ func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementFailure.ProtoReflect.Descriptor instead.
 func (*PlacementFailure) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *PlacementFailure) GetRefusals() []*PoolRefusal {
@@ -7136,7 +7414,7 @@ type PoolRefusal struct {
 
 func (x *PoolRefusal) Reset() {
 	*x = PoolRefusal{}
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7148,7 +7426,7 @@ func (x *PoolRefusal) String() string {
 func (*PoolRefusal) ProtoMessage() {}
 
 func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7161,7 +7439,7 @@ func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolRefusal.ProtoReflect.Descriptor instead.
 func (*PoolRefusal) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *PoolRefusal) GetPool() string {
@@ -7198,7 +7476,7 @@ type QuotaExceeded struct {
 
 func (x *QuotaExceeded) Reset() {
 	*x = QuotaExceeded{}
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7210,7 +7488,7 @@ func (x *QuotaExceeded) String() string {
 func (*QuotaExceeded) ProtoMessage() {}
 
 func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7223,7 +7501,7 @@ func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaExceeded.ProtoReflect.Descriptor instead.
 func (*QuotaExceeded) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *QuotaExceeded) GetKey() string {
@@ -7291,7 +7569,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7303,7 +7581,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7316,7 +7594,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *AuditRecord) GetSeq() uint64 {
@@ -7461,7 +7739,7 @@ type AuditLink struct {
 
 func (x *AuditLink) Reset() {
 	*x = AuditLink{}
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7473,7 +7751,7 @@ func (x *AuditLink) String() string {
 func (*AuditLink) ProtoMessage() {}
 
 func (x *AuditLink) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7486,7 +7764,7 @@ func (x *AuditLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLink.ProtoReflect.Descriptor instead.
 func (*AuditLink) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *AuditLink) GetSeq() uint64 {
@@ -7539,7 +7817,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7551,7 +7829,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7564,7 +7842,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *User) GetId() string {
@@ -7667,7 +7945,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7679,7 +7957,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7692,7 +7970,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Lock) GetId() string {
@@ -7778,7 +8056,7 @@ type ServiceAddress struct {
 
 func (x *ServiceAddress) Reset() {
 	*x = ServiceAddress{}
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7790,7 +8068,7 @@ func (x *ServiceAddress) String() string {
 func (*ServiceAddress) ProtoMessage() {}
 
 func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7803,7 +8081,7 @@ func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceAddress.ProtoReflect.Descriptor instead.
 func (*ServiceAddress) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ServiceAddress) GetPoolId() string {
@@ -7842,7 +8120,7 @@ type ReplicaServer struct {
 
 func (x *ReplicaServer) Reset() {
 	*x = ReplicaServer{}
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7854,7 +8132,7 @@ func (x *ReplicaServer) String() string {
 func (*ReplicaServer) ProtoMessage() {}
 
 func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7867,7 +8145,7 @@ func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaServer.ProtoReflect.Descriptor instead.
 func (*ReplicaServer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ReplicaServer) GetId() string {
@@ -7928,7 +8206,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	" \x01(\x04R\brevision\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb3\x10\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd1\x10\n" +
 	"\x05Share\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
@@ -7980,7 +8258,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x0fshare_server_id\x18\xfc\x01 \x01(\tR\rshareServerId\x12*\n" +
 	"\x10former_addresses\x18\xfd\x01 \x03(\tR\x0fformerAddresses\x12-\n" +
 	"\x06origin\x18\x84\x02 \x01(\v2\x14.tarn.v1.ShareOriginR\x06origin\x126\n" +
-	"\thistories\x18\x85\x02 \x03(\v2\x17.tarn.v1.ReplicaHistoryR\thistories\x1a;\n" +
+	"\thistories\x18\x85\x02 \x03(\v2\x17.tarn.v1.ReplicaHistoryR\thistories\x12\x1c\n" +
+	"\thome_zone\x18\x8e\x02 \x01(\tR\bhomeZone\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
@@ -8084,7 +8363,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05until\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12*\n" +
 	"\aconsent\x18x \x01(\v2\x10.tarn.v1.ConsentR\aconsent\x12 \n" +
 	"\vattestation\x18y \x01(\tR\vattestation\x12.\n" +
-	"\x06second\x18z \x01(\v2\x16.tarn.v1.SecondConsentR\x06second\"\xe3\x02\n" +
+	"\x06second\x18z \x01(\v2\x16.tarn.v1.SecondConsentR\x06second\"\x9a\x03\n" +
 	"\n" +
 	"WriteRight\x12\x1d\n" +
 	"\n" +
@@ -8096,7 +8375,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x05since\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x05since\x12)\n" +
 	"\x05state\x18\a \x01(\x0e2\x13.tarn.v1.WriteStateR\x05state\x12\x1f\n" +
 	"\vwaiting_for\x18\b \x01(\tR\n" +
-	"waitingFor\x124\n" +
+	"waitingFor\x125\n" +
+	"\vwait_reason\x18\x8e\x02 \x01(\x0e2\x13.tarn.v1.WaitReasonR\n" +
+	"waitReason\x124\n" +
 	"\vfence_class\x18\t \x01(\x0e2\x13.tarn.v1.FenceClassR\n" +
 	"fenceClass\"\xf3\x01\n" +
 	"\fLineageEntry\x12\x14\n" +
@@ -8138,8 +8419,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x04guid\x18\x03 \x01(\x06R\x04guid\x12\x1e\n" +
 	"\n" +
 	"replicated\x18\x04 \x01(\bR\n" +
-	"replicated\"\xec\n" +
-	"\n" +
+	"replicated\"\xe6\v\n" +
 	"\aReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
@@ -8177,10 +8457,16 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\fshare_server\x18\xfa\x01 \x01(\v2\x16.tarn.v1.ReplicaServerR\vshareServer\x12\x13\n" +
 	"\x04keep\x18\x84\x02 \x01(\tR\x04keep\x12\x1e\n" +
 	"\n" +
-	"no_history\x18\x85\x02 \x01(\bR\tnoHistory\x1a;\n" +
+	"no_history\x18\x85\x02 \x01(\bR\tnoHistory\x12>\n" +
+	"\fbehind_since\x18\x8e\x02 \x01(\v2\x1a.google.protobuf.TimestampR\vbehindSince\x128\n" +
+	"\fmanual_reset\x18\x8f\x02 \x01(\v2\x14.tarn.v1.ManualResetR\vmanualReset\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb6\x06\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbe\x01\n" +
+	"\vManualReset\x12'\n" +
+	"\x06status\x18\x01 \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\x12:\n" +
+	"\rreplica_state\x18\x02 \x01(\x0e2\x15.tarn.v1.ReplicaStateR\freplicaState\x12J\n" +
+	"\x13replica_state_until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11replicaStateUntil\"\xb6\x06\n" +
 	"\x12ReplicaObservation\x12;\n" +
 	"\vreported_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"reportedAt\x12+\n" +
@@ -8292,7 +8578,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"created_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x14\n" +
 	"\x05holds\x18\x04 \x03(\tR\x05holds\x12\x16\n" +
-	"\x06clones\x18\x05 \x03(\tR\x06clones\"\x95\x04\n" +
+	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xaf\x04\n" +
 	"\rManageFinding\x12\x1a\n" +
 	"\bobstacle\x18\x01 \x01(\tR\bobstacle\x12\x1d\n" +
 	"\n" +
@@ -8312,7 +8598,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\thas_quota\x18\xf0\x01 \x01(\bR\bhasQuota\x12\x19\n" +
 	"\adataset\x18\xf1\x01 \x01(\tR\adataset\x12\x1a\n" +
 	"\bacl_type\x18\xf2\x01 \x01(\tR\aaclType\x122\n" +
-	"\x14suspended_properties\x18\x84\x02 \x03(\tR\x13suspendedProperties\"\xb6\x01\n" +
+	"\x14suspended_properties\x18\x84\x02 \x03(\tR\x13suspendedProperties\x12\x18\n" +
+	"\aopen_by\x18\x8e\x02 \x03(\tR\x06openBy\"\xb6\x01\n" +
 	"\vBaseFinding\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\tR\x04base\x12B\n" +
@@ -8335,7 +8622,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x11availability_zone\x18\n" +
 	" \x01(\tR\x10availabilityZone\x12)\n" +
 	"\rmount_options\x18\x82\x01 \x01(\tH\x00R\fmountOptions\x88\x01\x01B\x10\n" +
-	"\x0e_mount_options\"\xe2\x05\n" +
+	"\x0e_mount_options\"\xc7\x06\n" +
 	"\bSnapshot\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
@@ -8361,7 +8648,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"unmanaging\x18\x11 \x01(\bR\n" +
 	"unmanaging\x12\"\n" +
-	"\ffrom_history\x18\x84\x02 \x01(\bR\vfromHistory\x12'\n" +
+	"\ffrom_history\x18\x84\x02 \x01(\bR\vfromHistory\x125\n" +
+	"\rmanual_status\x18\x8e\x02 \x01(\x0e2\x0f.tarn.v1.StatusR\fmanualStatus\x12,\n" +
+	"\x11provider_location\x18\x8f\x02 \x01(\tR\x10providerLocation\x12'\n" +
 	"\x06status\x18( \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -8417,7 +8706,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x13RefusedRegistration\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\"\x9e\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xd1\n" +
 	"\n" +
 	"\x04Host\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
@@ -8453,7 +8742,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x0fanother_life_at\x18- \x01(\v2\x1a.google.protobuf.TimestampR\ranotherLifeAt\x127\n" +
 	"\arefused\x18\x96\x01 \x01(\v2\x1c.tarn.v1.RefusedRegistrationR\arefused\x12A\n" +
 	"\x0eunreachable_at\x18. \x01(\v2\x1a.google.protobuf.TimestampR\runreachableAt\x12:\n" +
-	"\rheld_settings\x18\x8c\x01 \x03(\v2\x14.tarn.v1.HeldSettingR\fheldSettings\x1a?\n" +
+	"\rheld_settings\x18\x8c\x01 \x03(\v2\x14.tarn.v1.HeldSettingR\fheldSettings\x121\n" +
+	"\x14drain_ends_addresses\x18\x8e\x02 \x01(\bR\x12drainEndsAddresses\x1a?\n" +
 	"\x11CapabilitiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"p\n" +
@@ -8489,14 +8779,15 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05hosts\x18\x02 \x01(\x05R\x05hosts\x129\n" +
 	"\n" +
-	"created_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\"\xfa\x01\n" +
+	"created_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\"\x91\x02\n" +
 	"\vQuotaLimits\x12\x1d\n" +
 	"\n" +
 	"project_id\x18\x01 \x01(\tR\tprojectId\x12\x17\n" +
 	"\auser_id\x18\x02 \x01(\tR\x06userId\x12\"\n" +
 	"\rshare_type_id\x18\x03 \x01(\tR\vshareTypeId\x128\n" +
 	"\x06limits\x18\x04 \x03(\v2 .tarn.v1.QuotaLimits.LimitsEntryR\x06limits\x12\x1a\n" +
-	"\brevision\x18\x05 \x01(\x04R\brevision\x1a9\n" +
+	"\brevision\x18\x05 \x01(\x04R\brevision\x12\x15\n" +
+	"\x05force\x18\x8e\x02 \x01(\bR\x05force\x1a9\n" +
 	"\vLimitsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"9\n" +
@@ -8529,7 +8820,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\tNotLeader\x12\x1b\n" +
 	"\tleader_id\x18\x01 \x01(\tR\bleaderId\x12%\n" +
 	"\x0eleader_address\x18\x02 \x01(\tR\rleaderAddress\x12\x12\n" +
-	"\x04term\x18\x03 \x01(\x04R\x04term\"\xaf\x02\n" +
+	"\x04term\x18\x03 \x01(\x04R\x04term\"\x11\n" +
+	"\x0fIdentityRevoked\"\xaf\x02\n" +
 	"\vOwnerSilent\x12\x12\n" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x128\n" +
 	"\n" +
@@ -8676,7 +8968,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x19SERVING_STATE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14SERVING_STATE_SERVED\x10\x01\x12\x1a\n" +
 	"\x16SERVING_STATE_CHANGING\x10\x02\x12\x1c\n" +
-	"\x18SERVING_STATE_NOT_SERVED\x10\x03*\xb4\x02\n" +
+	"\x18SERVING_STATE_NOT_SERVED\x10\x03*\xd1\x02\n" +
 	"\fServingCause\x12\x1d\n" +
 	"\x19SERVING_CAUSE_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19SERVING_CAUSE_HOST_SILENT\x10\x01\x12\x1a\n" +
@@ -8687,7 +8979,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x13SERVING_CAUSE_ERROR\x10\x06\x12\x1d\n" +
 	"\x19SERVING_CAUSE_NOT_MOUNTED\x10\a\x12\x1e\n" +
 	"\x1aSERVING_CAUSE_NOT_EXPORTED\x10\b\x12\x1e\n" +
-	"\x1aSERVING_CAUSE_SOFT_DELETED\x10\t*b\n" +
+	"\x1aSERVING_CAUSE_SOFT_DELETED\x10\t\x12\x1b\n" +
+	"\x17SERVING_CAUSE_POOL_LOST\x10\n" +
+	"*b\n" +
 	"\fFencingPhase\x12\x1d\n" +
 	"\x19FENCING_PHASE_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14FENCING_PHASE_ACTIVE\x10\x01\x12\x19\n" +
@@ -8701,7 +8995,25 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x18FENCING_PROOF_DEMOTE_ACK\x10\x01\x12\x1f\n" +
 	"\x1bFENCING_PROOF_LEASE_EXPIRED\x10\x02\x12\x19\n" +
 	"\x15FENCING_PROOF_STONITH\x10\x03\x12#\n" +
-	"\x1fFENCING_PROOF_OPERATOR_ATTESTED\x10\x04*s\n" +
+	"\x1fFENCING_PROOF_OPERATOR_ATTESTED\x10\x04*\x9e\x03\n" +
+	"\n" +
+	"WaitReason\x12\x1b\n" +
+	"\x17WAIT_REASON_UNSPECIFIED\x10\x00\x12\x17\n" +
+	"\x13WAIT_REASON_RESTORE\x10\x01\x12\x1d\n" +
+	"\x19WAIT_REASON_SECOND_PERSON\x10\x02\x12\x1b\n" +
+	"\x17WAIT_REASON_ATTESTATION\x10\x03\x12\x17\n" +
+	"\x13WAIT_REASON_CONSENT\x10\x04\x12\x1c\n" +
+	"\x18WAIT_REASON_TARGET_UNFIT\x10\x05\x12\x18\n" +
+	"\x14WAIT_REASON_CATCH_UP\x10\x06\x12\x1a\n" +
+	"\x16WAIT_REASON_OPEN_FILES\x10\a\x12\x14\n" +
+	"\x10WAIT_REASON_TURN\x10\b\x12\x16\n" +
+	"\x12WAIT_REASON_LEADER\x10\t\x12\x1a\n" +
+	"\x16WAIT_REASON_OWNER_STOP\x10\n" +
+	"\x12\x1d\n" +
+	"\x19WAIT_REASON_LAST_SNAPSHOT\x10\v\x12\x14\n" +
+	"\x10WAIT_REASON_SEAL\x10\f\x12\x19\n" +
+	"\x15WAIT_REASON_LEASE_END\x10\r\x12\x17\n" +
+	"\x13WAIT_REASON_STONITH\x10\x0e*s\n" +
 	"\n" +
 	"WriteState\x12\x1b\n" +
 	"\x17WRITE_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
@@ -8819,8 +9131,8 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 	return file_tarn_v1_types_proto_rawDescData
 }
 
-var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 23)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 69)
+var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 24)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 71)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -8831,255 +9143,265 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(FencingPhase)(0),             // 6: tarn.v1.FencingPhase
 	(PromotionMode)(0),            // 7: tarn.v1.PromotionMode
 	(FencingProof)(0),             // 8: tarn.v1.FencingProof
-	(WriteState)(0),               // 9: tarn.v1.WriteState
-	(KeyState)(0),                 // 10: tarn.v1.KeyState
-	(ReplicaErrorCode)(0),         // 11: tarn.v1.ReplicaErrorCode
-	(RetentionReason)(0),          // 12: tarn.v1.RetentionReason
-	(AccessLevel)(0),              // 13: tarn.v1.AccessLevel
-	(AccessRuleState)(0),          // 14: tarn.v1.AccessRuleState
-	(AccessRulesStatus)(0),        // 15: tarn.v1.AccessRulesStatus
-	(Role)(0),                     // 16: tarn.v1.Role
-	(HostState)(0),                // 17: tarn.v1.HostState
-	(HostAdminState)(0),           // 18: tarn.v1.HostAdminState
-	(FenceClass)(0),               // 19: tarn.v1.FenceClass
-	(MissingProof)(0),             // 20: tarn.v1.MissingProof
-	(LockAction)(0),               // 21: tarn.v1.LockAction
-	(OnIsolation)(0),              // 22: tarn.v1.OnIsolation
-	(*ShareType)(nil),             // 23: tarn.v1.ShareType
-	(*Share)(nil),                 // 24: tarn.v1.Share
-	(*ShareOrigin)(nil),           // 25: tarn.v1.ShareOrigin
-	(*ReplicaHistory)(nil),        // 26: tarn.v1.ReplicaHistory
-	(*HistoryExtent)(nil),         // 27: tarn.v1.HistoryExtent
-	(*HistoryState)(nil),          // 28: tarn.v1.HistoryState
-	(*Serving)(nil),               // 29: tarn.v1.Serving
-	(*Fencing)(nil),               // 30: tarn.v1.Fencing
-	(*UnknownReplica)(nil),        // 31: tarn.v1.UnknownReplica
-	(*SecondConsent)(nil),         // 32: tarn.v1.SecondConsent
-	(*Preparation)(nil),           // 33: tarn.v1.Preparation
-	(*WriteRight)(nil),            // 34: tarn.v1.WriteRight
-	(*LineageEntry)(nil),          // 35: tarn.v1.LineageEntry
-	(*Consent)(nil),               // 36: tarn.v1.Consent
-	(*LossReport)(nil),            // 37: tarn.v1.LossReport
-	(*Loss)(nil),                  // 38: tarn.v1.Loss
-	(*LostSnapshot)(nil),          // 39: tarn.v1.LostSnapshot
-	(*Replica)(nil),               // 40: tarn.v1.Replica
-	(*ReplicaObservation)(nil),    // 41: tarn.v1.ReplicaObservation
-	(*TransferProgress)(nil),      // 42: tarn.v1.TransferProgress
-	(*ReplicaError)(nil),          // 43: tarn.v1.ReplicaError
-	(*KeepPolicy)(nil),            // 44: tarn.v1.KeepPolicy
-	(*KeepRule)(nil),              // 45: tarn.v1.KeepRule
-	(*RetentionCause)(nil),        // 46: tarn.v1.RetentionCause
-	(*RetentionVerdict)(nil),      // 47: tarn.v1.RetentionVerdict
-	(*RetentionPreview)(nil),      // 48: tarn.v1.RetentionPreview
-	(*DivergentCopy)(nil),         // 49: tarn.v1.DivergentCopy
-	(*PurgeOrder)(nil),            // 50: tarn.v1.PurgeOrder
-	(*DivergentDetail)(nil),       // 51: tarn.v1.DivergentDetail
-	(*DivergentSnapshot)(nil),     // 52: tarn.v1.DivergentSnapshot
-	(*ManageFinding)(nil),         // 53: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 54: tarn.v1.BaseFinding
-	(*ExportLocation)(nil),        // 55: tarn.v1.ExportLocation
-	(*Snapshot)(nil),              // 56: tarn.v1.Snapshot
-	(*SnapshotInstance)(nil),      // 57: tarn.v1.SnapshotInstance
-	(*AccessRule)(nil),            // 58: tarn.v1.AccessRule
-	(*MetadataChange)(nil),        // 59: tarn.v1.MetadataChange
-	(*RuleError)(nil),             // 60: tarn.v1.RuleError
-	(*RefusedRegistration)(nil),   // 61: tarn.v1.RefusedRegistration
-	(*Host)(nil),                  // 62: tarn.v1.Host
-	(*HeldSetting)(nil),           // 63: tarn.v1.HeldSetting
-	(*Pool)(nil),                  // 64: tarn.v1.Pool
-	(*AvailabilityZone)(nil),      // 65: tarn.v1.AvailabilityZone
-	(*QuotaLimits)(nil),           // 66: tarn.v1.QuotaLimits
-	(*QuotaUsage)(nil),            // 67: tarn.v1.QuotaUsage
-	(*UserMessage)(nil),           // 68: tarn.v1.UserMessage
-	(*FieldViolation)(nil),        // 69: tarn.v1.FieldViolation
-	(*NotLeader)(nil),             // 70: tarn.v1.NotLeader
-	(*OwnerSilent)(nil),           // 71: tarn.v1.OwnerSilent
-	(*PlacementFailure)(nil),      // 72: tarn.v1.PlacementFailure
-	(*PoolRefusal)(nil),           // 73: tarn.v1.PoolRefusal
-	(*QuotaExceeded)(nil),         // 74: tarn.v1.QuotaExceeded
-	(*AuditRecord)(nil),           // 75: tarn.v1.AuditRecord
-	(*AuditLink)(nil),             // 76: tarn.v1.AuditLink
-	(*User)(nil),                  // 77: tarn.v1.User
-	(*Lock)(nil),                  // 78: tarn.v1.Lock
-	(*ServiceAddress)(nil),        // 79: tarn.v1.ServiceAddress
-	(*ReplicaServer)(nil),         // 80: tarn.v1.ReplicaServer
-	nil,                           // 81: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 82: tarn.v1.Share.MetadataEntry
-	nil,                           // 83: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 84: tarn.v1.Replica.MetadataEntry
-	nil,                           // 85: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 86: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 87: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 88: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 89: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 90: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 91: tarn.v1.PlacementFailure.RefusedByEntry
-	(*timestamppb.Timestamp)(nil), // 92: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 93: google.protobuf.Duration
+	(WaitReason)(0),               // 9: tarn.v1.WaitReason
+	(WriteState)(0),               // 10: tarn.v1.WriteState
+	(KeyState)(0),                 // 11: tarn.v1.KeyState
+	(ReplicaErrorCode)(0),         // 12: tarn.v1.ReplicaErrorCode
+	(RetentionReason)(0),          // 13: tarn.v1.RetentionReason
+	(AccessLevel)(0),              // 14: tarn.v1.AccessLevel
+	(AccessRuleState)(0),          // 15: tarn.v1.AccessRuleState
+	(AccessRulesStatus)(0),        // 16: tarn.v1.AccessRulesStatus
+	(Role)(0),                     // 17: tarn.v1.Role
+	(HostState)(0),                // 18: tarn.v1.HostState
+	(HostAdminState)(0),           // 19: tarn.v1.HostAdminState
+	(FenceClass)(0),               // 20: tarn.v1.FenceClass
+	(MissingProof)(0),             // 21: tarn.v1.MissingProof
+	(LockAction)(0),               // 22: tarn.v1.LockAction
+	(OnIsolation)(0),              // 23: tarn.v1.OnIsolation
+	(*ShareType)(nil),             // 24: tarn.v1.ShareType
+	(*Share)(nil),                 // 25: tarn.v1.Share
+	(*ShareOrigin)(nil),           // 26: tarn.v1.ShareOrigin
+	(*ReplicaHistory)(nil),        // 27: tarn.v1.ReplicaHistory
+	(*HistoryExtent)(nil),         // 28: tarn.v1.HistoryExtent
+	(*HistoryState)(nil),          // 29: tarn.v1.HistoryState
+	(*Serving)(nil),               // 30: tarn.v1.Serving
+	(*Fencing)(nil),               // 31: tarn.v1.Fencing
+	(*UnknownReplica)(nil),        // 32: tarn.v1.UnknownReplica
+	(*SecondConsent)(nil),         // 33: tarn.v1.SecondConsent
+	(*Preparation)(nil),           // 34: tarn.v1.Preparation
+	(*WriteRight)(nil),            // 35: tarn.v1.WriteRight
+	(*LineageEntry)(nil),          // 36: tarn.v1.LineageEntry
+	(*Consent)(nil),               // 37: tarn.v1.Consent
+	(*LossReport)(nil),            // 38: tarn.v1.LossReport
+	(*Loss)(nil),                  // 39: tarn.v1.Loss
+	(*LostSnapshot)(nil),          // 40: tarn.v1.LostSnapshot
+	(*Replica)(nil),               // 41: tarn.v1.Replica
+	(*ManualReset)(nil),           // 42: tarn.v1.ManualReset
+	(*ReplicaObservation)(nil),    // 43: tarn.v1.ReplicaObservation
+	(*TransferProgress)(nil),      // 44: tarn.v1.TransferProgress
+	(*ReplicaError)(nil),          // 45: tarn.v1.ReplicaError
+	(*KeepPolicy)(nil),            // 46: tarn.v1.KeepPolicy
+	(*KeepRule)(nil),              // 47: tarn.v1.KeepRule
+	(*RetentionCause)(nil),        // 48: tarn.v1.RetentionCause
+	(*RetentionVerdict)(nil),      // 49: tarn.v1.RetentionVerdict
+	(*RetentionPreview)(nil),      // 50: tarn.v1.RetentionPreview
+	(*DivergentCopy)(nil),         // 51: tarn.v1.DivergentCopy
+	(*PurgeOrder)(nil),            // 52: tarn.v1.PurgeOrder
+	(*DivergentDetail)(nil),       // 53: tarn.v1.DivergentDetail
+	(*DivergentSnapshot)(nil),     // 54: tarn.v1.DivergentSnapshot
+	(*ManageFinding)(nil),         // 55: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 56: tarn.v1.BaseFinding
+	(*ExportLocation)(nil),        // 57: tarn.v1.ExportLocation
+	(*Snapshot)(nil),              // 58: tarn.v1.Snapshot
+	(*SnapshotInstance)(nil),      // 59: tarn.v1.SnapshotInstance
+	(*AccessRule)(nil),            // 60: tarn.v1.AccessRule
+	(*MetadataChange)(nil),        // 61: tarn.v1.MetadataChange
+	(*RuleError)(nil),             // 62: tarn.v1.RuleError
+	(*RefusedRegistration)(nil),   // 63: tarn.v1.RefusedRegistration
+	(*Host)(nil),                  // 64: tarn.v1.Host
+	(*HeldSetting)(nil),           // 65: tarn.v1.HeldSetting
+	(*Pool)(nil),                  // 66: tarn.v1.Pool
+	(*AvailabilityZone)(nil),      // 67: tarn.v1.AvailabilityZone
+	(*QuotaLimits)(nil),           // 68: tarn.v1.QuotaLimits
+	(*QuotaUsage)(nil),            // 69: tarn.v1.QuotaUsage
+	(*UserMessage)(nil),           // 70: tarn.v1.UserMessage
+	(*FieldViolation)(nil),        // 71: tarn.v1.FieldViolation
+	(*NotLeader)(nil),             // 72: tarn.v1.NotLeader
+	(*IdentityRevoked)(nil),       // 73: tarn.v1.IdentityRevoked
+	(*OwnerSilent)(nil),           // 74: tarn.v1.OwnerSilent
+	(*PlacementFailure)(nil),      // 75: tarn.v1.PlacementFailure
+	(*PoolRefusal)(nil),           // 76: tarn.v1.PoolRefusal
+	(*QuotaExceeded)(nil),         // 77: tarn.v1.QuotaExceeded
+	(*AuditRecord)(nil),           // 78: tarn.v1.AuditRecord
+	(*AuditLink)(nil),             // 79: tarn.v1.AuditLink
+	(*User)(nil),                  // 80: tarn.v1.User
+	(*Lock)(nil),                  // 81: tarn.v1.Lock
+	(*ServiceAddress)(nil),        // 82: tarn.v1.ServiceAddress
+	(*ReplicaServer)(nil),         // 83: tarn.v1.ReplicaServer
+	nil,                           // 84: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 85: tarn.v1.Share.MetadataEntry
+	nil,                           // 86: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 87: tarn.v1.Replica.MetadataEntry
+	nil,                           // 88: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 89: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 90: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 91: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 92: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 93: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 94: tarn.v1.PlacementFailure.RefusedByEntry
+	(*timestamppb.Timestamp)(nil), // 95: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 96: google.protobuf.Duration
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	81,  // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	92,  // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	92,  // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	84,  // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	95,  // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	95,  // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	82,  // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	93,  // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	92,  // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	92,  // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
-	30,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
+	85,  // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	96,  // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	95,  // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	95,  // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	31,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	83,  // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
-	38,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	92,  // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	86,  // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	39,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
+	95,  // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
-	15,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
-	55,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
-	29,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
-	79,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
-	25,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
-	26,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
-	92,  // 20: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
-	27,  // 21: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
-	92,  // 22: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	92,  // 23: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	16,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
+	57,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
+	30,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
+	82,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
+	26,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
+	27,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
+	95,  // 20: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	28,  // 21: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
+	95,  // 22: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	95,  // 23: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
 	3,   // 24: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
 	4,   // 25: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
 	5,   // 26: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	92,  // 27: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	95,  // 27: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
 	6,   // 28: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
 	7,   // 29: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
 	8,   // 30: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	36,  // 31: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	37,  // 32: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	92,  // 33: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	35,  // 34: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	33,  // 35: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	32,  // 36: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	92,  // 37: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	31,  // 38: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	34,  // 39: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
-	22,  // 40: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	92,  // 41: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	50,  // 42: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	92,  // 43: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	92,  // 44: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	92,  // 45: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	36,  // 46: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	32,  // 47: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	37,  // 31: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	38,  // 32: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	95,  // 33: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	36,  // 34: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	34,  // 35: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	33,  // 36: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	95,  // 37: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	32,  // 38: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	35,  // 39: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	23,  // 40: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
+	95,  // 41: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	52,  // 42: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	95,  // 43: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	95,  // 44: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	95,  // 45: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	37,  // 46: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	33,  // 47: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
 	8,   // 48: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	92,  // 49: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
-	9,   // 50: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
-	19,  // 51: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	92,  // 52: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	92,  // 53: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	93,  // 54: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	92,  // 55: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	93,  // 56: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	39,  // 57: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	92,  // 58: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	92,  // 59: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	37,  // 60: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	49,  // 61: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
-	0,   // 62: tarn.v1.Replica.status:type_name -> tarn.v1.Status
-	1,   // 63: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	92,  // 64: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	92,  // 65: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	92,  // 66: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	84,  // 67: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	55,  // 68: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	60,  // 69: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	92,  // 70: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	43,  // 71: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	49,  // 72: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	41,  // 73: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	80,  // 74: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	92,  // 75: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	93,  // 76: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	42,  // 77: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	16,  // 78: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	92,  // 79: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	43,  // 80: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	10,  // 81: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	27,  // 82: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	93,  // 83: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	93,  // 84: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	11,  // 85: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	92,  // 86: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	45,  // 87: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	93,  // 88: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	93,  // 89: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	12,  // 90: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	92,  // 91: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	46,  // 92: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	92,  // 93: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	47,  // 94: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	92,  // 95: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	92,  // 96: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	50,  // 97: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	92,  // 98: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	49,  // 99: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	52,  // 100: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	92,  // 101: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	92,  // 102: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	92,  // 103: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	92,  // 104: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	92,  // 105: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 106: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	85,  // 107: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	92,  // 108: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	92,  // 109: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	92,  // 110: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 111: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 112: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	92,  // 113: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	92,  // 114: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	13,  // 115: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	86,  // 116: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	92,  // 117: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	92,  // 118: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	14,  // 119: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	87,  // 120: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	92,  // 121: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	64,  // 122: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	19,  // 123: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	17,  // 124: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	18,  // 125: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	92,  // 126: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	92,  // 127: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	88,  // 128: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	50,  // 129: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	92,  // 130: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	19,  // 131: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	92,  // 132: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	61,  // 133: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	92,  // 134: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	63,  // 135: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	2,   // 136: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	89,  // 137: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	92,  // 138: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	90,  // 139: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	92,  // 140: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	92,  // 141: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	93,  // 142: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	93,  // 143: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	20,  // 144: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	93,  // 145: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	37,  // 146: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	73,  // 147: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	91,  // 148: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	92,  // 149: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	92,  // 150: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	92,  // 151: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	92,  // 152: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	21,  // 153: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	92,  // 154: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	92,  // 155: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	92,  // 156: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	157, // [157:157] is the sub-list for method output_type
-	157, // [157:157] is the sub-list for method input_type
-	157, // [157:157] is the sub-list for extension type_name
-	157, // [157:157] is the sub-list for extension extendee
-	0,   // [0:157] is the sub-list for field type_name
+	95,  // 49: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	10,  // 50: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
+	9,   // 51: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
+	20,  // 52: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
+	95,  // 53: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	95,  // 54: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	96,  // 55: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	95,  // 56: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	96,  // 57: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	40,  // 58: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	95,  // 59: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	95,  // 60: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	38,  // 61: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	51,  // 62: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	0,   // 63: tarn.v1.Replica.status:type_name -> tarn.v1.Status
+	1,   // 64: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
+	95,  // 65: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	95,  // 66: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	95,  // 67: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	87,  // 68: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	57,  // 69: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	62,  // 70: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	95,  // 71: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	45,  // 72: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	51,  // 73: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	43,  // 74: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	83,  // 75: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	95,  // 76: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	42,  // 77: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	0,   // 78: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
+	1,   // 79: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
+	95,  // 80: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	95,  // 81: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	96,  // 82: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	44,  // 83: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	17,  // 84: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	95,  // 85: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	45,  // 86: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	11,  // 87: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	28,  // 88: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	96,  // 89: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	96,  // 90: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	12,  // 91: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	95,  // 92: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	47,  // 93: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	96,  // 94: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	96,  // 95: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	13,  // 96: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	95,  // 97: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	48,  // 98: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	95,  // 99: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	49,  // 100: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	95,  // 101: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	95,  // 102: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	52,  // 103: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	95,  // 104: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	51,  // 105: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	54,  // 106: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	95,  // 107: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	95,  // 108: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	95,  // 109: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	95,  // 110: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	95,  // 111: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 112: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	88,  // 113: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	95,  // 114: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	95,  // 115: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	95,  // 116: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 117: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 118: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 119: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	95,  // 120: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	95,  // 121: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	14,  // 122: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	89,  // 123: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	95,  // 124: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	95,  // 125: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	15,  // 126: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	90,  // 127: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	95,  // 128: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	66,  // 129: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	20,  // 130: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	18,  // 131: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	19,  // 132: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	95,  // 133: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	95,  // 134: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	91,  // 135: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	52,  // 136: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	95,  // 137: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	20,  // 138: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	95,  // 139: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	63,  // 140: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	95,  // 141: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	65,  // 142: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	2,   // 143: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	92,  // 144: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	95,  // 145: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	93,  // 146: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	95,  // 147: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	95,  // 148: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	96,  // 149: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	96,  // 150: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	21,  // 151: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	96,  // 152: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	38,  // 153: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	76,  // 154: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	94,  // 155: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	95,  // 156: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	95,  // 157: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	95,  // 158: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	95,  // 159: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	22,  // 160: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	95,  // 161: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	95,  // 162: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	95,  // 163: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	164, // [164:164] is the sub-list for method output_type
+	164, // [164:164] is the sub-list for method input_type
+	164, // [164:164] is the sub-list for extension type_name
+	164, // [164:164] is the sub-list for extension extendee
+	0,   // [0:164] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -9087,14 +9409,14 @@ func file_tarn_v1_types_proto_init() {
 	if File_tarn_v1_types_proto != nil {
 		return
 	}
-	file_tarn_v1_types_proto_msgTypes[32].OneofWrappers = []any{}
+	file_tarn_v1_types_proto_msgTypes[33].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
-			NumEnums:      23,
-			NumMessages:   69,
+			NumEnums:      24,
+			NumMessages:   71,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

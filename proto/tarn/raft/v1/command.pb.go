@@ -3055,9 +3055,11 @@ func (x *ResetReplicaStatus) GetStatus() v1.Status {
 }
 
 type ResetReplicaState struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	ReplicaState  v1.ReplicaState        `protobuf:"varint,2,opt,name=replica_state,json=replicaState,proto3,enum=tarn.v1.ReplicaState" json:"replica_state,omitempty"`
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Id           string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	ReplicaState v1.ReplicaState        `protobuf:"varint,2,opt,name=replica_state,json=replicaState,proto3,enum=tarn.v1.ReplicaState" json:"replica_state,omitempty"`
+	// How long the value stays. From command version 8 on.
+	Hold          *durationpb.Duration `protobuf:"bytes,3,opt,name=hold,proto3" json:"hold,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3104,6 +3106,13 @@ func (x *ResetReplicaState) GetReplicaState() v1.ReplicaState {
 		return x.ReplicaState
 	}
 	return v1.ReplicaState(0)
+}
+
+func (x *ResetReplicaState) GetHold() *durationpb.Duration {
+	if x != nil {
+		return x.Hold
+	}
+	return nil
 }
 
 type CreateSnapshot struct {
@@ -3703,8 +3712,10 @@ func (x *DeleteLock) GetId() string {
 }
 
 type PutQuota struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Limits        *v1.QuotaLimits        `protobuf:"bytes,1,opt,name=limits,proto3" json:"limits,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Limits *v1.QuotaLimits        `protobuf:"bytes,1,opt,name=limits,proto3" json:"limits,omitempty"`
+	// As QuotaLimits.force. From command version 8 on.
+	Force         bool `protobuf:"varint,2,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3744,6 +3755,13 @@ func (x *PutQuota) GetLimits() *v1.QuotaLimits {
 		return x.Limits
 	}
 	return nil
+}
+
+func (x *PutQuota) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
 }
 
 type ResetQuota struct {
@@ -3895,10 +3913,12 @@ func (x *RegisterHost) GetHost() *v1.Host {
 }
 
 type SetHostAdminState struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	AdminState    v1.HostAdminState      `protobuf:"varint,2,opt,name=admin_state,json=adminState,proto3,enum=tarn.v1.HostAdminState" json:"admin_state,omitempty"`
-	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Id         string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	AdminState v1.HostAdminState      `protobuf:"varint,2,opt,name=admin_state,json=adminState,proto3,enum=tarn.v1.HostAdminState" json:"admin_state,omitempty"`
+	Reason     string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	// Host.drain_ends_addresses. From command version 8 on.
+	EndAddresses  bool `protobuf:"varint,4,opt,name=end_addresses,json=endAddresses,proto3" json:"end_addresses,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3952,6 +3972,13 @@ func (x *SetHostAdminState) GetReason() string {
 		return x.Reason
 	}
 	return ""
+}
+
+func (x *SetHostAdminState) GetEndAddresses() bool {
+	if x != nil {
+		return x.EndAddresses
+	}
+	return false
 }
 
 type RemoveHost struct {
@@ -4614,8 +4641,12 @@ type ReplicaTransition struct {
 	Gone               bool                `protobuf:"varint,15,opt,name=gone,proto3" json:"gone,omitempty"`
 	DivergentCopies    []*v1.DivergentCopy `protobuf:"bytes,16,rep,name=divergent_copies,json=divergentCopies,proto3" json:"divergent_copies,omitempty"`
 	SetDivergentCopies bool                `protobuf:"varint,17,opt,name=set_divergent_copies,json=setDivergentCopies,proto3" json:"set_divergent_copies,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// From command version 8 on. With a replica_state other than in_sync: Replica.behind_since.
+	BehindSince *timestamppb.Timestamp `protobuf:"bytes,18,opt,name=behind_since,json=behindSince,proto3" json:"behind_since,omitempty"`
+	// The time of a replica_state that was set by hand is over.
+	EndManualState bool `protobuf:"varint,19,opt,name=end_manual_state,json=endManualState,proto3" json:"end_manual_state,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ReplicaTransition) Reset() {
@@ -4763,6 +4794,20 @@ func (x *ReplicaTransition) GetDivergentCopies() []*v1.DivergentCopy {
 func (x *ReplicaTransition) GetSetDivergentCopies() bool {
 	if x != nil {
 		return x.SetDivergentCopies
+	}
+	return false
+}
+
+func (x *ReplicaTransition) GetBehindSince() *timestamppb.Timestamp {
+	if x != nil {
+		return x.BehindSince
+	}
+	return nil
+}
+
+func (x *ReplicaTransition) GetEndManualState() bool {
+	if x != nil {
+		return x.EndManualState
 	}
 	return false
 }
@@ -6731,10 +6776,11 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"M\n" +
 	"\x12ResetReplicaStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12'\n" +
-	"\x06status\x18\x02 \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\"_\n" +
+	"\x06status\x18\x02 \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\"\x8e\x01\n" +
 	"\x11ResetReplicaState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
-	"\rreplica_state\x18\x02 \x01(\x0e2\x15.tarn.v1.ReplicaStateR\freplicaState\"\xd1\x01\n" +
+	"\rreplica_state\x18\x02 \x01(\x0e2\x15.tarn.v1.ReplicaStateR\freplicaState\x12-\n" +
+	"\x04hold\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04hold\"\xd1\x01\n" +
 	"\x0eCreateSnapshot\x12-\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x11.tarn.v1.SnapshotR\bsnapshot\x12P\n" +
 	"\finstance_ids\x18\x02 \x03(\v2-.tarn.raft.v1.CreateSnapshot.InstanceIdsEntryR\vinstanceIds\x1a>\n" +
@@ -6781,9 +6827,10 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\f_lock_reason\"\x1c\n" +
 	"\n" +
 	"DeleteLock\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"8\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"N\n" +
 	"\bPutQuota\x12,\n" +
-	"\x06limits\x18\x01 \x01(\v2\x14.tarn.v1.QuotaLimitsR\x06limits\"h\n" +
+	"\x06limits\x18\x01 \x01(\v2\x14.tarn.v1.QuotaLimitsR\x06limits\x12\x14\n" +
+	"\x05force\x18\x02 \x01(\bR\x05force\"h\n" +
 	"\n" +
 	"ResetQuota\x12\x1d\n" +
 	"\n" +
@@ -6793,12 +6840,13 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\rDeleteMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"1\n" +
 	"\fRegisterHost\x12!\n" +
-	"\x04host\x18\x01 \x01(\v2\r.tarn.v1.HostR\x04host\"u\n" +
+	"\x04host\x18\x01 \x01(\v2\r.tarn.v1.HostR\x04host\"\x9a\x01\n" +
 	"\x11SetHostAdminState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x128\n" +
 	"\vadmin_state\x18\x02 \x01(\x0e2\x17.tarn.v1.HostAdminStateR\n" +
 	"adminState\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"\x1c\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\x12#\n" +
+	"\rend_addresses\x18\x04 \x01(\bR\fendAddresses\"\x1c\n" +
 	"\n" +
 	"RemoveHost\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"?\n" +
@@ -6850,7 +6898,7 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x06shares\x18\x04 \x03(\v2\x1d.tarn.raft.v1.ShareTransitionR\x06shares\x120\n" +
 	"\bmessages\x18\x05 \x03(\v2\x14.tarn.v1.UserMessageR\bmessages\x125\n" +
 	"\x06purges\x18\x14 \x03(\v2\x1d.tarn.raft.v1.PurgeTransitionR\x06purges\x12<\n" +
-	"\bremovals\x18\x96\x01 \x03(\v2\x1f.tarn.raft.v1.RemovalTransitionR\bremovals\"\xf0\x06\n" +
+	"\bremovals\x18\x96\x01 \x03(\v2\x1f.tarn.raft.v1.RemovalTransitionR\bremovals\"\xd9\a\n" +
 	"\x11ReplicaTransition\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
 	"\x11expected_revision\x18\x02 \x01(\x04R\x10expectedRevision\x12'\n" +
@@ -6871,7 +6919,9 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"clearError\x12\x12\n" +
 	"\x04gone\x18\x0f \x01(\bR\x04gone\x12A\n" +
 	"\x10divergent_copies\x18\x10 \x03(\v2\x16.tarn.v1.DivergentCopyR\x0fdivergentCopies\x120\n" +
-	"\x14set_divergent_copies\x18\x11 \x01(\bR\x12setDivergentCopiesB\x1a\n" +
+	"\x14set_divergent_copies\x18\x11 \x01(\bR\x12setDivergentCopies\x12=\n" +
+	"\fbehind_since\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\vbehindSince\x12(\n" +
+	"\x10end_manual_state\x18\x13 \x01(\bR\x0eendManualStateB\x1a\n" +
 	"\x18_applied_access_revisionB\x13\n" +
 	"\x11_applied_size_gibB\f\n" +
 	"\n" +
@@ -7237,82 +7287,84 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	95,  // 94: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
 	96,  // 95: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
 	99,  // 96: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
-	87,  // 97: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
-	80,  // 98: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	100, // 99: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
-	96,  // 100: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
-	88,  // 101: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
-	93,  // 102: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
-	101, // 103: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
-	100, // 104: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
-	93,  // 105: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
-	102, // 106: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
-	89,  // 107: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
-	90,  // 108: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
-	103, // 109: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
-	91,  // 110: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
-	81,  // 111: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	81,  // 112: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	92,  // 113: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
-	92,  // 114: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
-	46,  // 115: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
-	54,  // 116: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
-	55,  // 117: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
-	56,  // 118: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
-	59,  // 119: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
-	104, // 120: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
-	57,  // 121: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
-	58,  // 122: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
-	96,  // 123: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
-	99,  // 124: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
-	105, // 125: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
-	106, // 126: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
-	81,  // 127: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
-	107, // 128: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
-	108, // 129: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	96,  // 130: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
-	81,  // 131: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
-	109, // 132: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
-	109, // 133: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
-	96,  // 134: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
-	60,  // 135: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
-	75,  // 136: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
-	110, // 137: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	81,  // 138: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	81,  // 139: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	111, // 140: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	112, // 141: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	104, // 142: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
-	95,  // 143: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	81,  // 144: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	95,  // 145: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	84,  // 146: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	85,  // 147: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	86,  // 148: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	87,  // 149: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	113, // 150: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	88,  // 151: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	89,  // 152: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	104, // 153: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	90,  // 154: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
-	46,  // 155: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	114, // 156: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
-	48,  // 157: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
-	2,   // 158: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
-	73,  // 159: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	91,  // 160: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	93,  // 161: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
-	82,  // 162: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
-	83,  // 163: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
-	114, // 164: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	115, // 165: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	91,  // 166: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	116, // 167: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
-	168, // [168:168] is the sub-list for method output_type
-	168, // [168:168] is the sub-list for method input_type
-	168, // [168:168] is the sub-list for extension type_name
-	168, // [168:168] is the sub-list for extension extendee
-	0,   // [0:168] is the sub-list for field type_name
+	95,  // 97: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
+	87,  // 98: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
+	80,  // 99: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	100, // 100: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
+	96,  // 101: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
+	88,  // 102: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
+	93,  // 103: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
+	101, // 104: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
+	100, // 105: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
+	93,  // 106: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
+	102, // 107: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
+	89,  // 108: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
+	90,  // 109: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
+	103, // 110: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
+	91,  // 111: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
+	81,  // 112: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	81,  // 113: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	92,  // 114: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
+	92,  // 115: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
+	46,  // 116: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
+	54,  // 117: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
+	55,  // 118: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
+	56,  // 119: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
+	59,  // 120: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
+	104, // 121: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
+	57,  // 122: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
+	58,  // 123: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
+	96,  // 124: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
+	99,  // 125: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
+	105, // 126: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
+	106, // 127: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
+	81,  // 128: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
+	107, // 129: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
+	108, // 130: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	81,  // 131: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
+	96,  // 132: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
+	81,  // 133: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
+	109, // 134: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
+	109, // 135: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
+	96,  // 136: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
+	60,  // 137: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
+	75,  // 138: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
+	110, // 139: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
+	81,  // 140: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	81,  // 141: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	111, // 142: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	112, // 143: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	104, // 144: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	95,  // 145: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	81,  // 146: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	95,  // 147: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	84,  // 148: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	85,  // 149: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	86,  // 150: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	87,  // 151: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	113, // 152: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	88,  // 153: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	89,  // 154: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	104, // 155: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	90,  // 156: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	46,  // 157: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
+	114, // 158: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	48,  // 159: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
+	2,   // 160: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
+	73,  // 161: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
+	91,  // 162: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	93,  // 163: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	82,  // 164: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
+	83,  // 165: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
+	114, // 166: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	115, // 167: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	91,  // 168: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	116, // 169: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
+	170, // [170:170] is the sub-list for method output_type
+	170, // [170:170] is the sub-list for method input_type
+	170, // [170:170] is the sub-list for extension type_name
+	170, // [170:170] is the sub-list for extension extendee
+	0,   // [0:170] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }

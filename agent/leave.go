@@ -1,0 +1,65 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"tarn/agent/replicate"
+	"tarn/zfs"
+)
+
+// Departure gives the replicas of a host back as plain datasets, without agent and control plane. It is for root.
+type Departure struct {
+	Datasets []replicate.Leaving
+	// Aside are divergent copies, which stay as they are.
+	Aside   []string
+	storage Storage
+}
+
+// PlanDeparture looks at pools of ZFS, and changes nothing. The caller closes the result.
+func PlanDeparture(ctx context.Context, pools []string) (*Departure, error) {
+	storage, err := zfs.New(zfs.Config{Pools: pools, UserProperties: replicate.Marks()})
+	if err != nil {
+		return nil, err
+	}
+	d := &Departure{storage: storage}
+	for _, pool := range pools {
+		all, aside, err := replicate.PlanLeave(ctx, storage, pool)
+		if err != nil {
+			return nil, errors.Join(err, storage.Close())
+		}
+		d.Datasets, d.Aside = append(d.Datasets, all...), append(d.Aside, aside...)
+	}
+	return d, nil
+}
+
+// OpenBy names the processes that have files of the datasets open, beside NFS servers.
+func (d *Departure) OpenBy(ctx context.Context) (all []string, err error) {
+	find := users{processes: zfs.NewUsers(), cfg: Config{Export: ExportConfig{Server: exportKernel}}}
+	for _, l := range d.Datasets {
+		if !l.Dataset.Mounted {
+			continue
+		}
+		by, failed := find.of(ctx, l.Dataset.Mountpoint, false)
+		for _, process := range by {
+			all = append(all, process+" in "+l.Dataset.Mountpoint)
+		}
+		err = errors.Join(err, failed)
+	}
+	return all, err
+}
+
+// Run gives each dataset back, also after another one has failed.
+func (d *Departure) Run(ctx context.Context) error {
+	var errs []error
+	for _, l := range d.Datasets {
+		if err := l.GiveBack(ctx, d.storage); err != nil {
+			errs = append(errs, fmt.Errorf("give %s back: %w", l.Dataset.Name, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// Close releases the storage.
+func (d *Departure) Close() error { return d.storage.Close() }

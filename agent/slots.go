@@ -1,0 +1,30 @@
+package agent
+
+import (
+	"context"
+	"time"
+)
+
+// slots limits how many replicas of a host do one kind of work at once.
+type slots chan struct{}
+
+const (
+	// Hundreds of new endpoints would keep the others from being renewed.
+	endpointsAtOnce = 8
+	// Hundreds of deletions would keep the storage from serving the other shares.
+	deletionsAtOnce = 3
+	// slotTime keeps a file system that hangs from holding up the others.
+	slotTime = 5 * time.Second
+)
+
+// take waits for a slot or the end of ctx, and returns the function that frees the slot.
+func (t slots) take(ctx context.Context) (end func()) {
+	select {
+	case t <- struct{}{}:
+	case <-ctx.Done():
+		return func() {}
+	}
+	held, end := context.WithTimeout(ctx, slotTime)
+	context.AfterFunc(held, func() { <-t })
+	return end
+}

@@ -1,0 +1,125 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"tarn/agent"
+	"tarn/cmd/tarn/install"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// leave ends tarn on this machine, and gives every replica back as a plain dataset. It needs no cluster,
+// and no configuration. After a failure the same command goes on.
+func (c *setupCmd) leave(ctx context.Context, a *app) error {
+	d, _ := readDaemons() // a damaged configuration must not block the way out
+	pools, err := d.pools(ctx)
+	if err != nil {
+		return err
+	}
+	if err := c.agreeToLeave(ctx, a, pools); err != nil {
+		return err
+	}
+	return c.takeSteps(ctx, a, []step{
+		{"tell the cluster, if it answers", func(ctx context.Context) error { a.sayGoodbye(ctx, d); return nil }},
+		{"stop and disable tarn's units", install.StopAll},
+		{"give the datasets back", func(ctx context.Context) error {
+			return withDeparture(ctx, pools, func(d *agent.Departure) error { return d.Run(ctx) })
+		}},
+		{"rename the configuration to *.left; `apt purge tarn` removes the rest", retireConfig},
+	})
+}
+
+// pools are those of the agent, or without one all that are imported.
+func (d daemons) pools(ctx context.Context) (names []string, err error) {
+	if d.agent == nil {
+		return install.ImportedPools(ctx)
+	}
+	for _, p := range d.agent.Pools {
+		names = append(names, p.Name)
+	}
+	return names, nil
+}
+
+func withDeparture(ctx context.Context, pools []string, use func(*agent.Departure) error) error {
+	if len(pools) == 0 {
+		return nil
+	}
+	d, err := agent.PlanDeparture(ctx, pools)
+	if err != nil {
+		return fail(exitFailure, "%w", err).next("import the pool, or take its [[pool]] out of %s; then repeat the command", install.AgentFile)
+	}
+	return errors.Join(use(d), d.Close())
+}
+
+// agreeToLeave prints the plan, and refuses while programs have files open.
+func (c *setupCmd) agreeToLeave(ctx context.Context, a *app, pools []string) error {
+	err := withDeparture(ctx, pools, func(d *agent.Departure) error {
+		printDeparture(a.stdout, d)
+		open, err := d.OpenBy(ctx)
+		if len(open) > 0 {
+			return fail(exitRefused, "nothing was changed: files are open, by %s", printable(strings.Join(open, ", "))).next("stop these programs, and repeat the command")
+		}
+		return err
+	})
+	if err != nil || c.DryRun {
+		return err
+	}
+	return a.confirm(ctx, c.Yes, "This ends replication and NFS exports on this machine. If other servers go on with its shares, what is written here stays here.")
+}
+
+func printDeparture(w io.Writer, d *agent.Departure) {
+	for _, l := range d.Datasets {
+		what := "a read-only copy"
+		if l.Active {
+			what = "writable"
+		}
+		if l.Name == l.Dataset.Name {
+			fmt.Fprintf(w, "%s stays at %s, %s\n", l.Name, cmp.Or(l.Dataset.Mountpoint, "no path"), what)
+		} else {
+			fmt.Fprintf(w, "%s becomes %s again, %s\n", l.Dataset.Name, l.Name, what)
+		}
+	}
+	for _, name := range d.Aside {
+		fmt.Fprintf(w, "%s is a divergent copy, and stays as it is\n", name)
+	}
+}
+
+// sayGoodbye takes this machine's node out of the vote, so that the others keep their majority.
+func (a *app) sayGoodbye(ctx context.Context, d daemons) {
+	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
+	defer cancel()
+	api, err := a.client()
+	var s *tarnv1.ClusterStatus
+	if err == nil {
+		s, err = (&statusCmd{}).ask(ctx, api)
+	}
+	if err == nil && d.node != nil && len(s.GetRaftServers()) > 1 {
+		if id := idIn(d.node.PKIDir); slices.ContainsFunc(s.GetRaftServers(), func(m *tarnv1.RaftServer) bool { return m.GetId() == id }) {
+			_, err = api.Operator.RemoveRaftServer(ctx, &tarnv1.RemoveRaftServerRequest{Id: id})
+		}
+	}
+	switch {
+	case err != nil:
+		fmt.Fprintln(a.stderr, "no cluster was told; if other servers go on, `tarn status` there says what to do about this one")
+	case d.agent != nil && s.GetHostsUp()+s.GetHostsDown() > 1:
+		fmt.Fprintf(a.stderr, "on the other servers: `tarn setup --leave`, or to go on without this one `tarn takeover --%s-is-off` and `tarn host remove %[1]s --yes`\n", d.agent.Name)
+	}
+}
+
+func retireConfig(context.Context) error {
+	var errs []error
+	for _, file := range []string{install.AgentFile, install.NodeFile, install.BackupFile, install.BegunFile} {
+		if install.Exists(file) {
+			errs = append(errs, os.Rename(file, file+".left"))
+		}
+	}
+	return errors.Join(errs...)
+}

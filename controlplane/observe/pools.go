@@ -1,0 +1,52 @@
+package observe
+
+import (
+	"cmp"
+	"time"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// lostPools returns the pools whose data cannot be used, and since when; nil for none.
+func lostPools(pools map[string]*tarnv1.PoolReport, old *HostSeen, now time.Time) map[string]time.Time {
+	var lost map[string]time.Time
+	for name, p := range pools {
+		if health := p.GetHealth(); health == "" || health == "ONLINE" || health == "DEGRADED" {
+			continue
+		}
+		if lost == nil {
+			lost = map[string]time.Time{}
+		}
+		since, _ := old.PoolLost(name)
+		lost[name] = cmp.Or(since, now)
+	}
+	return lost
+}
+
+// PoolLost returns since when the host reports that a pool is gone or suspended. h may be nil.
+func (h *HostSeen) PoolLost(pool string) (since time.Time, lost bool) {
+	if h != nil {
+		since, lost = h.LostPools[pool]
+	}
+	return since, lost
+}
+
+// fencedMoment stands in State.began for the time at which a promotion's share was seen fenced.
+const fencedMoment = -1
+
+// Fenced records that a view from before now had the share of a promotion in phase FENCING. No lease
+// for that share was granted after now. Only the first call counts.
+func (s *State) Fenced(opID string, now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if _, known := s.began[moment{opID, fencedMoment}]; !known {
+		s.began[moment{opID, fencedMoment}] = now
+	}
+}
+
+// ShareLeaseExpired reports that wait has passed since State.Fenced was called for a promotion. The
+// owner's host may still hold leases for other shares.
+func (s *Snapshot) ShareLeaseExpired(opID string, wait time.Duration) bool {
+	at, known := s.began[moment{opID, fencedMoment}]
+	return known && s.Now.Sub(at) >= wait
+}

@@ -1,0 +1,76 @@
+// Package problem has the table of all kinds of problems, and the list in which a status collects them.
+// Package api finds them.
+package problem
+
+import (
+	"slices"
+	"strings"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// Kind is one row of the table.
+type Kind struct {
+	Kind     tarnv1.ProblemKind
+	Severity tarnv1.Severity
+	// Alert is the rule of metrics/rules that fires when such a problem lasts.
+	Alert string
+	// Runbook is a heading of docs/operations.md.
+	Runbook string
+}
+
+// AnyAlert fires for the kinds that have no alert of their own.
+const AnyAlert = "TarnProblem"
+
+const (
+	critical = tarnv1.Severity_SEVERITY_CRITICAL
+	warning  = tarnv1.Severity_SEVERITY_WARNING
+)
+
+// kinds has the most important kind first.
+var kinds = []Kind{
+	{tarnv1.ProblemKind_PROBLEM_KIND_NO_LEADER, critical, "TarnNoLeader", "TarnNoLeader"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_UNKNOWN_REPLICAS, critical, "TarnUnknownReplicas", "TarnUnknownReplicas"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_SHARE_NOT_SERVED, critical, "TarnShareNotServed", "TarnShareNotServed"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_FAILOVER_BLOCKED, critical, "TarnAutoFailoverBlocked", "TarnAutoFailoverBlocked"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_CONSENT_AWAITED, critical, AnyAlert, "TarnNoPrimary"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_TWO_LIVES, critical, "TarnTwoLivesOfAHost", "TarnTwoLivesOfAHost"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_SOURCE_ROLLED_BACK, critical, "TarnPrimaryRolledBack", "TarnPrimaryRolledBack"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_DATA_DAMAGED, critical, AnyAlert, "Damaged data"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_HOST_DOWN, critical, "TarnHostDown", "TarnHostDown"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_POOL_UNHEALTHY, critical, "TarnPoolUnhealthy", "TarnPoolUnhealthy"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_SHARE_ERROR, critical, AnyAlert, "TarnReplicaError"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_REPLICA_ERROR, critical, "TarnReplicaError", "TarnReplicaError"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_CERTIFICATE_ENDS, critical, "TarnCertificateEnds", "TarnCertificateEnds"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_WRITES_LOST, warning, "TarnWritesLost", "TarnWritesLost"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_HOST_REFUSED, warning, "TarnHostRefused", "TarnHostRefused"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_HOST_UNREACHABLE, warning, AnyAlert, "TarnHostDown"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_NODE_DOWN, warning, AnyAlert, "Lost quorum"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_REPLICA_FAILING, warning, AnyAlert, "TarnReplicationFailing"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_NO_COPY, warning, AnyAlert, "Share without a copy"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_TOO_FEW_REPLICAS, warning, AnyAlert, "Share without a copy"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_RPO_MISSED, warning, "TarnReplicaLagging", "TarnReplicaLagging"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_POOL_NEARLY_FULL, warning, "TarnPoolNearlyFull", "TarnPoolNearlyFull"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_ACCESS_RULE_FAILED, warning, AnyAlert, "TarnProblem"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_SNAPSHOT_FAILED, warning, AnyAlert, "TarnProblem"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_PURGE_FAILED, warning, AnyAlert, "Divergent copy"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_NO_NFS_SERVER, warning, AnyAlert, "TarnProblem"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_FENCE_DEGRADED, warning, "TarnFenceDegraded", "TarnFenceDegraded"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_CLOCKS_DIFFER, warning, AnyAlert, "TarnProblem"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_GOSSIP_KEY_FAILED, warning, AnyAlert, "TarnGossipRotationStuck"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_SETTING_HELD, warning, AnyAlert, "TarnProblem"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_POLICY_MISMATCH, warning, AnyAlert, "TarnProblem"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_TOKEN_ENDS, warning, AnyAlert, "TarnProblem"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_STATUS_RESET, warning, AnyAlert, "TarnProblem"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_ORPHANS, warning, "TarnOrphanDatasets", "TarnOrphanDatasets"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_DIVERGENT_COPIES, warning, "TarnDivergentCopyWaits", "TarnDivergentCopyWaits"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_UPGRADE_DUE, warning, AnyAlert, "Upgrade"},
+}
+
+// Kinds returns the table, the most important kind first.
+func Kinds() []Kind { return slices.Clone(kinds) }
+
+// Name is how metrics and people call the kind, as in host_down.
+func (k Kind) Name() string {
+	return strings.ToLower(strings.TrimPrefix(k.Kind.String(), "PROBLEM_KIND_"))
+}

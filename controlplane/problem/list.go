@@ -1,0 +1,46 @@
+package problem
+
+import (
+	"fmt"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// maxListed bounds the problems that a status describes. All are counted.
+const maxListed = 50
+
+// List collects problems. The zero value is empty.
+type List struct {
+	listed map[tarnv1.ProblemKind][]*tarnv1.Problem
+	counts map[tarnv1.ProblemKind]int32
+}
+
+// Add takes a problem, and gives it its text. Severity and runbook come from the table.
+func (l *List) Add(p *tarnv1.Problem, format string, args ...any) {
+	if l.counts == nil {
+		l.listed, l.counts = map[tarnv1.ProblemKind][]*tarnv1.Problem{}, map[tarnv1.ProblemKind]int32{}
+	}
+	if l.counts[p.GetKind()]++; l.counts[p.GetKind()] <= maxListed {
+		p.Text = fmt.Sprintf(format, args...)
+		l.listed[p.GetKind()] = append(l.listed[p.GetKind()], p)
+	}
+}
+
+// Fill puts the problems into a status, the most important first.
+func (l *List) Fill(out *tarnv1.ClusterStatus) {
+	total := 0
+	for _, k := range kinds {
+		if l.counts[k.Kind] == 0 {
+			continue
+		}
+		total += int(l.counts[k.Kind])
+		out.ProblemCounts = append(out.ProblemCounts, &tarnv1.ProblemCount{Kind: k.Kind, Severity: k.Severity, Count: l.counts[k.Kind]})
+		for _, p := range l.listed[k.Kind][:min(len(l.listed[k.Kind]), maxListed-len(out.GetProblems()))] {
+			p.Severity, p.Runbook = k.Severity, k.Runbook
+			out.ProblemDetails, out.Problems = append(out.ProblemDetails, p), append(out.Problems, p.GetText())
+		}
+	}
+	if more := total - len(out.GetProblems()); more > 0 {
+		out.Problems = append(out.Problems, fmt.Sprintf("and %d more", more))
+	}
+}

@@ -1,0 +1,170 @@
+package reconcile
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"tarn/controlplane/observe"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// Wait is what a promotion waits for. The zero value is nothing.
+type Wait struct {
+	Reason tarnv1.WaitReason
+	// Text goes on after "waits for".
+	Text string
+}
+
+// WaitingFor says what the promotion of a share waits for. detail adds what only operators may see:
+// the output of their commands, and which processes on a host have files open.
+func WaitingFor(policy Policy, view *raftfsm.View, observed *observe.Snapshot, share *tarnv1.Share, detail bool) Wait {
+	r := &round{policy: policy, view: view, obs: observed, now: observed.Now}
+	s := r.facts(share)
+	f := s.fencing
+	switch {
+	case raftfsm.Unsettled(share) && !s.fenced():
+		return Wait{tarnv1.WaitReason_WAIT_REASON_RESTORE, r.unsettled(s, detail)}
+	case !s.fenced() && f.GetPreparing() != nil && !f.GetPreparing().GetCancelled():
+		return r.preparingFor(s, detail)
+	case !s.fenced():
+		return Wait{}
+	case f.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED && f.GetProof() == unproved:
+		return r.plannedWaitsFor(s)
+	case f.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED:
+		return Wait{tarnv1.WaitReason_WAIT_REASON_LAST_SNAPSHOT, "the target to receive the last snapshot"}
+	case !f.GetSealed():
+		return Wait{tarnv1.WaitReason_WAIT_REASON_SEAL, "the target to be sealed"}
+	}
+	return r.waitingForProof(s, detail)
+}
+
+var (
+	leaderBegins  = Wait{tarnv1.WaitReason_WAIT_REASON_LEADER, "the leader to begin"}
+	lastPoolLease = Wait{tarnv1.WaitReason_WAIT_REASON_LEASE_END, "the last lease of the active replica, whose pool is lost, to run out"}
+)
+
+// preparingFor says what a promotion that is being prepared waits for, and how long.
+func (r *round) preparingFor(s *shareFacts, detail bool) Wait {
+	target, ok := r.view.Replica(s.fencing.GetPreparing().GetTargetReplicaId())
+	if !ok {
+		return leaderBegins
+	}
+	w := r.forcedWaitsFor(s, target)
+	switch {
+	case w != Wait{}:
+	case !r.ready(s, target):
+		w = r.lacks(s, target, detail)
+	case !r.mayStop(s):
+		return Wait{tarnv1.WaitReason_WAIT_REASON_TURN, fmt.Sprintf("its turn: a host stops %d shares at a time", stopsAtOnce)}
+	default:
+		return leaderBegins
+	}
+	_, _, until := r.policy.Deadline(s.fencing)
+	w.Text += "; nothing was stopped, and it ends by itself at " + clock(until)
+	return w
+}
+
+// lacks says why the target of a prepared promotion is not ready.
+func (r *round) lacks(s *shareFacts, target *tarnv1.Replica, detail bool) Wait {
+	by, looked := r.openBy(s)
+	switch differing := s.report(target.GetId()).GetDifferingProperties(); {
+	case len(differing) > 0:
+		return Wait{tarnv1.WaitReason_WAIT_REASON_TARGET_UNFIT, "the target to get the share's " + strings.Join(differing, ", ")}
+	case by != "" && r.caughtUp(s, target):
+		w := Wait{tarnv1.WaitReason_WAIT_REASON_OPEN_FILES, "files of the share to be closed on the host of the active replica"}
+		if detail {
+			w.Text += ", which " + by + " has open"
+		}
+		return w
+	case !looked && r.caughtUp(s, target):
+		return Wait{tarnv1.WaitReason_WAIT_REASON_CATCH_UP, "the host of the active replica to say who has files of the share open there"}
+	}
+	return Wait{tarnv1.WaitReason_WAIT_REASON_CATCH_UP, r.behind(s, target)}
+}
+
+// behind says how far the target of a prepared promotion is behind.
+func (r *round) behind(s *shareFacts, target *tarnv1.Replica) string {
+	seen := s.heard(target.GetId())
+	lag, known := r.obs.Lag(seen)
+	switch {
+	case !known || r.obs.Now.Sub(seen.At) > r.obs.ReportInterval+overdue:
+		return "the target to say how far it is behind"
+	case r.stopsBriefly(s, target, lag):
+		return "the target to be in sync"
+	}
+	if takes, known := r.toSend(s, target); known && takes < endless {
+		return fmt.Sprintf("the target to catch up, for which the rest takes %s to send", takes.Round(100*time.Millisecond))
+	}
+	return fmt.Sprintf("the target to catch up, which is %s behind", lag.Round(100*time.Millisecond))
+}
+
+// forcedWaitsFor says what a prepared promotion waits for because it carries a consent; nothing if it
+// waits like any other.
+func (r *round) forcedWaitsFor(s *shareFacts, target *tarnv1.Replica) Wait {
+	p := s.fencing.GetPreparing()
+	owner, _ := r.view.Replica(s.owner())
+	switch obstacle := r.obstacle(s, target); {
+	case p.GetConsent() == nil:
+		return Wait{}
+	case awaitsSecond(p.GetSecond()):
+		return Wait{tarnv1.WaitReason_WAIT_REASON_SECOND_PERSON,
+			"a second person to agree, who types: " + Repetition(target.GetId(), p.GetOpId(), p.GetConsent(), p.GetAttestation() != "")}
+	case obstacle != noObstacle:
+		return Wait{tarnv1.WaitReason_WAIT_REASON_TARGET_UNFIT, "its target, which cannot take over: " + obstacleText[obstacle]}
+	case !r.ownerSilent(s):
+		return Wait{}
+	case r.ownerPoolLost(s) && r.leaseProves(owner.GetHostId()):
+		return lastPoolLease
+	case r.needsAttestation(s, p.GetAttestation()):
+		return wordOf(target.GetId(), p.GetOpId(), p.GetConsent())
+	}
+	return leaderBegins
+}
+
+// wordOf is what is waited for where silence proves nothing.
+func wordOf(replicaID, opID string, consent *tarnv1.Consent) Wait {
+	return Wait{tarnv1.WaitReason_WAIT_REASON_ATTESTATION,
+		"an operator, who makes sure that the silent host of the active replica is off, as nothing there ends its writes, and types: " +
+			Repetition(replicaID, opID, consent, true)}
+}
+
+// plannedWaitsFor says what a promotion waits for whose owner has not stopped.
+func (r *round) plannedWaitsFor(s *shareFacts) Wait {
+	f := s.fencing
+	switch {
+	case r.awaitsAttestation(s):
+		return wordOf(f.GetTargetReplicaId(), f.GetOpId(), f.GetConsent())
+	case f.GetConsent() != nil && r.ownerPoolLost(s):
+		return lastPoolLease
+	case f.GetConsent() != nil && r.ownerSilent(s):
+		return Wait{tarnv1.WaitReason_WAIT_REASON_LEASE_END, "the last lease of the active replica's silent host to run out"}
+	}
+	return Wait{tarnv1.WaitReason_WAIT_REASON_OWNER_STOP, "the active replica to stop writes and say so"}
+}
+
+func (r *round) waitingForProof(s *shareFacts, detail bool) Wait {
+	if proof, _ := r.proof(s); proof != unproved {
+		if objection := r.objection(s, r.loss(s, proof)); objection != "" {
+			return Wait{tarnv1.WaitReason_WAIT_REASON_CONSENT, "consent: " + objection}
+		}
+		return Wait{tarnv1.WaitReason_WAIT_REASON_LEADER, "the leader to commit the change of ownership"}
+	}
+	owner, _ := r.view.Replica(s.owner())
+	host := owner.GetHostId()
+	switch trouble := r.obs.Stonith[s.fencing.GetOpId()].Trouble; {
+	case trouble != "" && detail:
+		return Wait{tarnv1.WaitReason_WAIT_REASON_STONITH, "its host to be switched off, which failed: " + trouble}
+	case r.ownerPoolLost(s) && r.provable(s, host):
+		return lastPoolLease
+	case r.obs.Heard(host):
+		return Wait{tarnv1.WaitReason_WAIT_REASON_OWNER_STOP, "the active replica, whose host is heard of, to stop writes and say so"}
+	case r.leaseEnds(s) && r.leaseProves(host):
+		return Wait{tarnv1.WaitReason_WAIT_REASON_LEASE_END, "the last lease of the active replica's host to run out"}
+	case r.stonith(host) != nil:
+		return Wait{tarnv1.WaitReason_WAIT_REASON_STONITH, "the active replica's host to be switched off by the configured command"}
+	}
+	return Wait{tarnv1.WaitReason_WAIT_REASON_ATTESTATION,
+		"a proof that the active replica's host does not write: nothing there ends a lease, so an operator has to make sure that it is off and promote again with the same op_id and an attestation"}
+}

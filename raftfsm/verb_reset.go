@@ -1,0 +1,211 @@
+package raftfsm
+
+import (
+	"cmp"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// From Version8 on, a value that an operator sets is kept beside the measured one. Answers and the
+// rules of requests go by it. Hosts and the leader go by the measured value, so a reset neither stops
+// replication nor deletes data.
+
+// ShownStatus is the status of a replica that an operator has set, or else the measured one.
+func ShownStatus(r *tarnv1.Replica) tarnv1.Status {
+	if !atRest(r.GetStatus()) {
+		return r.GetStatus()
+	}
+	return cmp.Or(r.GetManualReset().GetStatus(), r.GetStatus())
+}
+
+// atRest reports that no deletion, promotion or takeover of the replica runs.
+func atRest(st tarnv1.Status) bool {
+	switch st {
+	case tarnv1.Status_STATUS_CREATING, tarnv1.Status_STATUS_CREATING_FROM_SNAPSHOT, tarnv1.Status_STATUS_AVAILABLE, tarnv1.Status_STATUS_ERROR:
+		return true
+	}
+	return false
+}
+
+// ShownState is the worse of the measured replica_state and the one that an operator has set.
+func ShownState(r *tarnv1.Replica) tarnv1.ReplicaState {
+	return max(r.GetReplicaState(), r.GetManualReset().GetReplicaState())
+}
+
+// changeReset edits the values that were set by hand, of a replica that is not stored yet.
+func changeReset(r *tarnv1.Replica, edit func(*tarnv1.ManualReset)) {
+	r.ManualReset = cmp.Or(r.GetManualReset(), &tarnv1.ManualReset{})
+	if edit(r.GetManualReset()); proto.Size(r.GetManualReset()) == 0 {
+		r.ManualReset = nil
+	}
+}
+
+func endManualState(m *tarnv1.ManualReset) { m.ReplicaState, m.ReplicaStateUntil = 0, nil }
+
+// resetStatus gives a replica that is not stored yet a status. Available ends a creation or an error,
+// and any status corrects a deletion; these change the measured status.
+func (tx *txn) resetStatus(r *tarnv1.Replica, to tarnv1.Status) {
+	if tx.s.minVersion < Version8 || to == tarnv1.Status_STATUS_AVAILABLE || !atRest(r.GetStatus()) {
+		r.Status, to = to, tarnv1.Status_STATUS_UNSPECIFIED
+	}
+	changeReset(r, func(m *tarnv1.ManualReset) { m.Status = to })
+}
+
+// resetState gives a secondary that is not stored yet a replica_state. In_sync only ends another reset.
+func (tx *txn) resetState(r *tarnv1.Replica, c *raftv1.ResetReplicaState) {
+	switch {
+	case tx.s.minVersion < Version8:
+		r.ReplicaState = c.GetReplicaState()
+	case c.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC:
+		changeReset(r, endManualState)
+	default:
+		changeReset(r, func(m *tarnv1.ManualReset) {
+			m.ReplicaState, m.ReplicaStateUntil = c.GetReplicaState(), timestamppb.New(tx.now.AsTime().Add(c.GetHold().AsDuration()))
+		})
+	}
+}
+
+// resetShareStatus is an administrator's correction. It sets the status of the
+// replica that the share shows, and ends a resize or a revert that hangs.
+func (tx *txn) resetShareStatus(c *raftv1.ResetShareStatus) (*tarnv1.Share, *Error) {
+	s, ok := tx.s.Share(c.GetId())
+	if !ok {
+		return nil, missing("id", "share", c.GetId())
+	}
+	chosen := tx.s.chosen(s)
+	if err := tx.checkResetStatus(s, chosen, c.GetStatus()); err != nil {
+		return nil, err
+	}
+	if c.GetStatus() == tarnv1.Status_STATUS_AVAILABLE {
+		next := changeShare(s)
+		if reverting(s) {
+			if fencing(s) || Unsettled(s) {
+				return nil, refuse(FailedPrecondition, "id", "the share's active replica is not settled: `tarn share show` says what to do")
+			}
+			tx.nextEpoch(next.GetFencing(), 0) // the owner goes on with whatever it has
+		}
+		next.ResizeStatus, next.PendingSizeGib = tarnv1.Status_STATUS_AVAILABLE, 0
+		s = tx.saveShare(s, next)
+	}
+	r := tx.changeReplica(chosen)
+	tx.resetStatus(r, c.GetStatus())
+	tx.putReplica(r)
+	return s, nil
+}
+
+// checkResetStatus allows the statuses that Manila allows.
+func (tx *txn) checkResetStatus(s *tarnv1.Share, r *tarnv1.Replica, to tarnv1.Status) *Error {
+	if r == nil {
+		return refuse(FailedPrecondition, "id", "share has no replica whose status could be reset")
+	}
+	if !tx.resettable(to) {
+		return refuse(InvalidArgument, "status",
+			"cannot be reset to %s; allowed are available, error, creating, error_deleting, migrating, migrating_to, server_migrating",
+			statusWord(to))
+	}
+	if s.GetFencing().GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING && s.GetFencing().GetTargetReplicaId() == r.GetId() {
+		return refuse(FailedPrecondition, "status", "replica %s is being promoted; cancel the promotion first", r.GetId())
+	}
+	if r.GetStatus() == tarnv1.Status_STATUS_DELETING && to != r.GetStatus() && to != tarnv1.Status_STATUS_ERROR && to != tarnv1.Status_STATUS_ERROR_DELETING {
+		return refuse(FailedPrecondition, "status", "replica %s is being deleted, its data may be gone; only error and error_deleting are allowed", r.GetId())
+	}
+	if Managing(r.GetStatus()) || Unmanaging(r.GetStatus()) {
+		return refuse(FailedPrecondition, "status", "replica %s is %s; wait for it, or unmanage it", r.GetId(), statusWord(r.GetStatus()))
+	}
+	return nil
+}
+
+func (tx *txn) resettable(st tarnv1.Status) bool {
+	switch st {
+	case tarnv1.Status_STATUS_DELETING:
+		return tx.s.minVersion >= Version8 // before, hosts would have acted on it
+	case tarnv1.Status_STATUS_AVAILABLE, tarnv1.Status_STATUS_ERROR, tarnv1.Status_STATUS_CREATING,
+		tarnv1.Status_STATUS_ERROR_DELETING, tarnv1.Status_STATUS_MIGRATING, tarnv1.Status_STATUS_MIGRATING_TO,
+		tarnv1.Status_STATUS_SERVER_MIGRATING:
+		return true
+	}
+	return false
+}
+
+func (tx *txn) resetReplicaStatus(c *raftv1.ResetReplicaStatus) (*tarnv1.Replica, *Error) {
+	r, ok := tx.s.Replica(c.GetId())
+	if !ok {
+		return nil, missing("id", "replica", c.GetId())
+	}
+	s, _ := tx.s.Share(r.GetShareId())
+	if err := tx.checkResetStatus(s, r, c.GetStatus()); err != nil {
+		return nil, err
+	}
+	next := proto.CloneOf(r)
+	tx.resetStatus(next, c.GetStatus())
+	return tx.saveReplica(r, next), nil
+}
+
+func (tx *txn) resetReplicaState(c *raftv1.ResetReplicaState) (*tarnv1.Replica, *Error) {
+	r, ok := tx.s.Replica(c.GetId())
+	if !ok {
+		return nil, missing("id", "replica", c.GetId())
+	}
+	switch c.GetReplicaState() {
+	case tarnv1.ReplicaState_REPLICA_STATE_ACTIVE:
+		return nil, refuse(FailedPrecondition, "replica_state", "cannot be reset to active; promote the replica instead")
+	case tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC, tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC, tarnv1.ReplicaState_REPLICA_STATE_ERROR:
+	default:
+		return nil, refuse(InvalidArgument, "replica_state", "must be one of in_sync, out_of_sync, error")
+	}
+	s, _ := tx.s.Share(r.GetShareId())
+	if err := checkSecondary(s, r); err != nil {
+		return nil, err
+	}
+	next := proto.CloneOf(r)
+	tx.resetState(next, c)
+	if c.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC && !tx.mayBeInSync(next) {
+		return nil, refuse(FailedPrecondition, "replica_state",
+			"cannot be in_sync before the replica is available and holds every available snapshot; resync it instead")
+	}
+	return tx.saveReplica(r, next), nil
+}
+
+func checkSecondary(s *tarnv1.Share, r *tarnv1.Replica) *Error {
+	if s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED {
+		return refuse(FailedPrecondition, "id", "the share is not replicated; it has no replica_state")
+	}
+	if r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE || s.GetFencing().GetOwnerReplicaId() == r.GetId() {
+		return refuse(FailedPrecondition, "replica_state", "the state of the active replica cannot be reset; promote another replica first")
+	}
+	return nil
+}
+
+// resetSnapshotStatus corrects the instance on the active replica by hand.
+func (tx *txn) resetSnapshotStatus(c *raftv1.ResetSnapshotStatus) (*tarnv1.Snapshot, *Error) {
+	snap, ok := tx.s.Snapshot(c.GetId())
+	if !ok {
+		return nil, missing("id", "snapshot", c.GetId())
+	}
+	to := c.GetStatus()
+	s, _ := tx.s.Share(snap.GetShareId())
+	i, found := tx.s.InstanceOn(snap.GetId(), s.GetFencing().GetOwnerReplicaId())
+	switch {
+	case !tx.resettable(to):
+		return nil, refuse(InvalidArgument, "status", "cannot be reset to %s", statusWord(to))
+	case snap.GetDeleting():
+		return nil, refuse(FailedPrecondition, "id", "the snapshot is being deleted; force the deletion instead")
+	case !found:
+		return nil, refuse(FailedPrecondition, "id", "the snapshot has no instance on the active replica")
+	case to == tarnv1.Status_STATUS_AVAILABLE && snap.GetGuid() == 0:
+		return nil, refuse(FailedPrecondition, "status", "the snapshot was never taken; delete it and take another")
+	}
+	changed := proto.CloneOf(snap)
+	changed.UpdatedAt, changed.ManualStatus = tx.now, to
+	if tx.s.minVersion < Version8 || to == tarnv1.Status_STATUS_AVAILABLE {
+		next := proto.CloneOf(i)
+		next.Status, next.UpdatedAt, changed.ManualStatus = to, tx.now, tarnv1.Status_STATUS_UNSPECIFIED
+		tx.putInstance(next)
+	}
+	tx.putSnapshot(changed)
+	return changed, nil
+}

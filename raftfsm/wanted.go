@@ -1,0 +1,48 @@
+package raftfsm
+
+import (
+	"cmp"
+	"strconv"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// replicasSpec is the extra spec that has the leader make and keep a number of replicas.
+const replicasSpec = "tarn:replicas"
+
+// WantedReplicas returns tarn:replicas of a share, the active replica included; 0 without that spec.
+func WantedReplicas(s *tarnv1.Share) int {
+	n, _ := strconv.Atoi(s.GetExtraSpecs()[replicasSpec]) // the proposer has checked it
+	return n
+}
+
+// homeZone is Share.home_zone of a share that is about to be stored.
+func homeZone(s *tarnv1.Share, owner *tarnv1.Replica) string {
+	if WantedReplicas(s) == 0 {
+		return ""
+	}
+	return cmp.Or(s.GetHomeZone(), owner.GetAvailabilityZone())
+}
+
+// goTogether reports that deleting a share deletes its secondaries: it has no more than tarn:replicas
+// asks for, and none is a dataset that is being taken over or given back.
+func (s *state) goTogether(share *tarnv1.Share) bool {
+	staying := 0
+	for r := range s.replicasOf(share.GetId()) {
+		if Managing(r.GetStatus()) || Unmanaging(r.GetStatus()) {
+			return false
+		}
+		if r.GetStatus() != tarnv1.Status_STATUS_DELETING {
+			staying++
+		}
+	}
+	return WantedReplicas(share) > 0 && staying <= WantedReplicas(share)
+}
+
+// CheckReplicaQuota returns the refusal that one more replica of the share would get; nil for none.
+func (v *View) CheckReplicaQuota(s *tarnv1.Share) error {
+	if err := begin(v.state).checkQuota(s, replicaUse(s, 1)); err != nil {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,54 @@
+package deploy
+
+import "strings"
+
+// waysOut adds a pool, survives a witness that never joins, and leaves tarn in each way.
+func waysOut(s *site, s1, s2 *server) {
+	s2.sh("truncate -s 256M /root/usb.img; zpool create usb /root/usb.img")
+	s2.refuses("tarn setup --pool ubs", "no pool ubs")
+	s2.types("tarn setup --pool usb")
+	s1.until("tarn pool list | grep usb")
+	s1.sh("zfs create tank/mail; echo letter >/tank/mail/f")
+	types := s1.sh("tarn share-type list -q")
+	s1.refuses("cd /tank/mail; exec 3<f; tarn replicate tank/mail --to s2#usb --dry-run", "open")
+	s.says(s1.sh("tarn replicate tank/mail --to s2#usb --dry-run"), "usb")
+	if now := s1.sh("tarn share-type list -q; ! tarn share show mail 2>/dev/null"); now != types {
+		s.t.Errorf("a dry run has changed the share types from %q to %q", types, now)
+	}
+	s1.types("tarn replicate tank/mail --to s2#usb")
+	s.says(s1.sh("tarn replica show mail/s2#usb"), "#usb")
+	s.says(s1.until("tarn check"), "TARN OK - 2 shares")
+
+	s1.types("tarn replica unmanage home/s2 --wait")
+	s1.refuses("tarn check", "has no copy")
+	s1.types("tarn share unmanage home --wait")
+	s1.sh("grep old /tank/home/old; touch /tank/home/mine")
+	s1.sh("tarn replicate tank/home --to s2#usb") // a copy that tarn makes
+	s1.sh("tarn replica unmanage home/s2 --wait --timeout 60s")
+
+	w := s.add("w", 9, false)
+	w.sh("nft 'table inet f { chain i { type filter hook input priority 0; iif eth0 tcp dport 7400 drop; }; }'")
+	s1.types("tarn setup --invite")
+	w.sh("tarn setup --witness --join " + s.token + " >/root/log 2>&1 & echo $! >/root/pid")
+	s2.until("test $(tarn operator raft list -q | wc -l) = 3")
+	w.sh("kill $(cat /root/pid)")
+	w.until("! kill -0 $(cat /root/pid)")
+	w.off()
+	s1.sh("zfs snapshot tank@last") // zfs-fuse forgets what was only synced
+	s1.off()
+	s.says(s2.until("timeout 15 tarn share list 2>&1 | grep -A9 'may be stale'"), "mail")
+	s2.refuses("timeout 10 tarn check", "TARN CRITICAL")
+	s2.types("tarn takeover --s1-is-off")
+
+	// Without a cluster, s1 gets its dataset back. On s2 the package goes without a warning having been read.
+	s2.sh("echo reply >$(zfs list -H -o mountpoint -r usb/tarn | tail -n +2 | xargs -I{} find {} -maxdepth 1 -name f)")
+	s.says(s2.sh("dpkg --remove tarn 2>&1 | tee /root/said"), "WARNING", "tarn setup --leave")
+	s2.sh("grep '^  zfs' /root/said | sh -e; grep -r reply /usb/tarn")
+	s1.on()
+	s.says(s1.types("tarn setup --leave"), "becomes tank/mail again")
+	s1.sh("tarn setup --leave")
+	if out := s1.types("dpkg --purge tarn"); strings.Contains(out, "WARNING") {
+		s.t.Errorf("after leaving, the purge warns: %s", out)
+	}
+	s1.sh("zfs unmount -a; zfs mount -a; grep letter /tank/mail/f; touch /tank/mail/mine; zfs list tank/mail")
+}
