@@ -60,10 +60,13 @@ demo: build ## Start a cluster of real processes and walk through what tarn does
 # What go test would vet, vet has seen. Tests wait more than they compute: two packages a processor,
 # the longest first. Without GORACE each process that a test starts sleeps for a second at its end.
 LONGEST := ./agent/replicate ./zfs ./controlplane ./zfs/dirzfs ./test/adoption ./agent ./test/deploy
+# These tests of agent/replicate run beside the others without the race detector, which would cost ten minutes.
+UNRACED := ^Test(Model|ModelMutants|CrashesOfARevert)$$
 .PHONY: test
-test: deps vet lint arch $(TOOLS)/nfpm-$(NFPM_VERSION) ## All checks and tests with the race detector.
-	GORACE=atexit_sleep_ms=0 go test -race -vet=off -timeout 30m -p $$((2 * $$(getconf _NPROCESSORS_ONLN))) $(GOTESTFLAGS) \
-	  $(LONGEST) $$(go list ./... | grep -v '^tarn/test') ./test/divergence
+test: deps vet lint arch $(TOOLS)/nfpm-$(NFPM_VERSION) ## All checks and tests, nearly all with the race detector.
+	go test -vet=off -timeout 30m -run '$(UNRACED)' $(GOTESTFLAGS) ./agent/replicate & status=0; \
+	GORACE=atexit_sleep_ms=0 go test -race -vet=off -timeout 40m -p $$((2 * $$(getconf _NPROCESSORS_ONLN))) -skip '$(UNRACED)' $(GOTESTFLAGS) \
+	  $(LONGEST) $$(go list ./... | grep -v '^tarn/test') ./test/divergence || status=$$?; wait $$! && exit $$status
 
 .PHONY: shorttest
 shorttest: ## Tests in short mode, without the race detector.

@@ -83,6 +83,11 @@ func (tx *txn) checkRuleFits(s *tarnv1.Share, asked *tarnv1.AccessRule) *Error {
 	if owner, ok := tx.owner(s); ok && leaving(owner.GetStatus()) {
 		return refuse(FailedPrecondition, "share_id", "the share is %s", statusWord(owner.GetStatus()))
 	}
+	for r := range tx.s.replicasOf(s.GetId()) {
+		if r.GetManualReset().GetStatus() == tarnv1.Status_STATUS_ERROR {
+			return refuse(FailedPrecondition, "share_id", "replica %s was set to error; reset it to available first", r.GetId())
+		}
+	}
 	rules, denied := 0, 0
 	for r := range tx.s.AccessRulesOfShare(s.GetId()) {
 		if rules++; r.GetDenied() {

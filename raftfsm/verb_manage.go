@@ -116,6 +116,8 @@ func (tx *txn) unmanageReplica(c *raftv1.UnmanageReplica) (*tarnv1.Replica, *Err
 		return nil, refuse(FailedPrecondition, "id", "the replica is being promoted; wait or cancel the promotion first")
 	case r.GetStatus() == tarnv1.Status_STATUS_DELETING || r.GetStatus() == tarnv1.Status_STATUS_ERROR_DELETING:
 		return nil, refuse(FailedPrecondition, "status", "the replica is being deleted; its data may be gone already")
+	case tx.s.countReplicas(s.GetId()) <= WantedReplicas(s):
+		return nil, refuse(FailedPrecondition, "id", "tarn:replicas would make it anew; first run: tarn share set %s --unset-spec tarn:replicas", s.GetId())
 	}
 	return tx.release(r), nil
 }

@@ -18,13 +18,21 @@ func instanceBegins(snap *tarnv1.Snapshot) tarnv1.Status {
 	return tarnv1.Status_STATUS_CREATING
 }
 
+// UserSnapshotPrefix and its id are the name of a user's snapshot in ZFS, also after it was unmanaged.
+const UserSnapshotPrefix = "tarn-user-"
+
 // checkManagedSnapshot refuses what Manila refuses, tarn's own
 // snapshots, and to take one over twice.
 func (tx *txn) checkManagedSnapshot(s *tarnv1.Share, from string) *Error {
 	if from == "" {
 		return nil
 	}
-	if strings.HasPrefix(from, "tarn.") || strings.HasPrefix(from, "tarn-") || strings.ContainsAny(from, "@/#") {
+	id, usersOwn := strings.CutPrefix(from, UserSnapshotPrefix)
+	usersOwn = usersOwn && tx.s.minVersion >= Version8
+	if _, managed := tx.s.Snapshot(id); usersOwn && managed {
+		return refuse(AlreadyExists, "managed_from", "%q is the snapshot %s already", from, id)
+	}
+	if strings.HasPrefix(from, "tarn.") || strings.HasPrefix(from, "tarn-") && !usersOwn || strings.ContainsAny(from, "@/#") {
 		return refuse(InvalidArgument, "managed_from", "%q is tarn's own, or no name of a snapshot", from)
 	}
 	if n := tx.s.countReplicas(s.GetId()); n > 1 {

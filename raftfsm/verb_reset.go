@@ -31,6 +31,11 @@ func atRest(st tarnv1.Status) bool {
 	return false
 }
 
+// destroys reports that a host destroys a replica with this measured status.
+func destroys(st tarnv1.Status) bool {
+	return st == tarnv1.Status_STATUS_DELETING || st == tarnv1.Status_STATUS_ERROR_DELETING
+}
+
 // ShownState is the worse of the measured replica_state and the one that an operator has set.
 func ShownState(r *tarnv1.Replica) tarnv1.ReplicaState {
 	return max(r.GetReplicaState(), r.GetManualReset().GetReplicaState())
@@ -115,6 +120,9 @@ func (tx *txn) checkResetStatus(s *tarnv1.Share, r *tarnv1.Replica, to tarnv1.St
 	}
 	if Managing(r.GetStatus()) || Unmanaging(r.GetStatus()) {
 		return refuse(FailedPrecondition, "status", "replica %s is %s; wait for it, or unmanage it", r.GetId(), statusWord(r.GetStatus()))
+	}
+	if tx.s.minVersion >= Version8 && destroys(to) && !destroys(r.GetStatus()) && !atRest(r.GetStatus()) {
+		return refuse(FailedPrecondition, "status", "replica %s is %s, and its host would destroy it; reset it to available or error first", r.GetId(), statusWord(r.GetStatus()))
 	}
 	return nil
 }

@@ -105,6 +105,8 @@ func (tx *txn) checkRevertTo(s *tarnv1.Share, snap *tarnv1.Snapshot) *Error {
 		return refuse(FailedPrecondition, "snapshot_id", "the snapshot is being deleted")
 	case snap.GetGuid() == 0 || on.GetStatus() != tarnv1.Status_STATUS_AVAILABLE:
 		return refuse(FailedPrecondition, "snapshot_id", "the snapshot is %s on the active replica; wait until it is available there", statusWord(on.GetStatus()))
+	case snap.GetManualStatus() != 0:
+		return refuse(FailedPrecondition, "snapshot_id", "the snapshot was set to %s; reset it to available first", statusWord(snap.GetManualStatus()))
 	case snap.GetSizeGib() > s.GetSizeGib():
 		return refuse(FailedPrecondition, "snapshot_id", "the snapshot is of %d GiB, the share has %d; extend it first: tarn share extend %s %d", snap.GetSizeGib(), s.GetSizeGib(), s.GetId(), snap.GetSizeGib())
 	}

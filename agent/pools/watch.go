@@ -152,6 +152,9 @@ func (p *Watch) note(list []zfs.PoolStatus, next map[string]error) (usable, lost
 	return usable, lost
 }
 
+// unknown is the health of pools that could not be listed. They may well serve, so no failover follows.
+const unknown = "UNKNOWN"
+
 // Status is every configured pool as last seen; one that is not there is
 // unavailable and has no size.
 func (p *Watch) Status() []zfs.PoolStatus {
@@ -162,6 +165,9 @@ func (p *Watch) Status() []zfs.PoolStatus {
 		s := Find(p.seen, name)
 		if s.Name == "" {
 			s = zfs.PoolStatus{Name: name, Health: Unavailable}
+			if !errors.Is(p.problems[name], zfs.ErrPoolUnavailable) {
+				s.Health = unknown
+			}
 		}
 		all = append(all, s)
 	}

@@ -21,6 +21,8 @@ type Leaving struct {
 	Name string
 	// Active replicas become writable, and all others read-only.
 	Active bool
+	// AsBefore is for a dataset that was only half taken over: it becomes what it was.
+	AsBefore bool
 }
 
 // PlanLeave lists the replicas on a pool by their marks, also those that are half given back. It needs
@@ -34,19 +36,22 @@ func PlanLeave(ctx context.Context, e Engine, pool string) (all []Leaving, aside
 	for _, d := range list {
 		taken[d.Name] = true
 	}
-	// Of two datasets that had one name, the one of the later epoch gets it.
-	slices.SortStableFunc(list, func(a, b zfs.Dataset) int { return cmp.Compare(marksOf(b).epoch, marksOf(a).epoch) })
+	// Parents come before their children. Of two datasets that had one name, that of the later epoch gets it.
+	slices.SortStableFunc(list, func(a, b zfs.Dataset) int {
+		return cmp.Or(strings.Compare(local(a, markFrom), local(b, markFrom)), cmp.Compare(marksOf(b).epoch, marksOf(a).epoch))
+	})
 	for _, d := range list {
 		m, from := marksOf(d), local(d, markFrom)
+		l := Leaving{Dataset: d, Name: d.Name, Active: m.role == rolePrimary, AsBefore: m.role == "" && from != ""}
 		switch dir := path.Base(path.Dir(d.Name)); {
 		case m.replica == "" || dir == stagingDir:
 		case dir == divergentDir:
 			aside = append(aside, d.Name)
 		case from == "" || taken[from] || !taken[path.Dir(from)]:
-			all = append(all, Leaving{Dataset: d, Name: d.Name, Active: m.role == rolePrimary})
+			all = append(all, l)
 		default:
-			taken[from] = true
-			all = append(all, Leaving{Dataset: d, Name: from, Active: m.role == rolePrimary})
+			taken[from], l.Name = true, from
+			all = append(all, l)
 		}
 	}
 	return all, aside, nil
@@ -58,7 +63,7 @@ func (l Leaving) GiveBack(ctx context.Context, e Engine) error {
 	d, m := l.Dataset, marksOf(l.Dataset)
 	id, released := strings.CutPrefix(m.replica, releasedPrefix)
 	w := &Worker{cfg: Config{Engine: e, ReplicaID: id}, log: slog.New(slog.DiscardHandler)}
-	if !released {
+	if !released && !l.AsBefore {
 		if err := cmp.Or(w.loosen(ctx, d), l.settle(ctx, e)); err != nil {
 			return err
 		}

@@ -17,6 +17,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	tarnv1 "tarn/proto/tarn/v1"
+
 	raftv1 "tarn/proto/tarn/raft/v1"
 	"tarn/raftfsm"
 )
@@ -322,6 +324,7 @@ func TestNotesNameTheirObjectAndNoSecret(t *testing.T) {
 	for want, cmd := range map[string]*raftv1.Command{
 		"r1": {Verb: &raftv1.Command_PromoteReplica{PromoteReplica: &raftv1.PromoteReplica{Id: "r1", OpId: "op"}}},
 		"s1": {Verb: &raftv1.Command_CancelPromotion{CancelPromotion: &raftv1.CancelPromotion{ShareId: "s1"}}},
+		"s2": {Verb: &raftv1.Command_Activate{Activate: &raftv1.Activate{ShareId: "s2", Notice: &tarnv1.UserMessage{Id: "of the loss"}}}},
 		"":   {Verb: &raftv1.Command_PutJoinToken{PutJoinToken: &raftv1.PutJoinToken{Token: &raftv1.JoinToken{Hash: "canary", Role: "agent"}}}},
 	} {
 		note := Note(cmd)

@@ -7,6 +7,7 @@ import (
 
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
+	"tarn/raftfsm"
 )
 
 const (
@@ -131,7 +132,7 @@ func (c *checker) snapshotName(field, v string) {
 	case !c.required(field, name):
 	case name[0] == '-' || name == "." || name == ".." || strings.Trim(name, datasetBytes) != "":
 		c.fail(field, "is not the name of a snapshot: letters, digits, spaces and _.:-, or dataset@name")
-	case strings.HasPrefix(name, "tarn.") || strings.HasPrefix(name, "tarn-"):
+	case strings.HasPrefix(name, "tarn.") || strings.HasPrefix(name, "tarn-") && !strings.HasPrefix(name, raftfsm.UserSnapshotPrefix):
 		c.fail(field, "is one of tarn's own")
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -218,6 +219,9 @@ type action struct {
 	run func(context.Context, *call, *object) (reply, error)
 }
 
+// migrationActions are Manila's, which tarn lacks at every microversion.
+var migrationActions = []string{"os-migrate_share", "migrate_share", "migration_start", "migration_complete", "migration_cancel", "migration_get_progress", "reset_task_state"}
+
 func actions(rows ...action) func(context.Context, *call) (reply, error) {
 	return func(ctx context.Context, c *call) (reply, error) {
 		fields, err := c.fields()
@@ -237,7 +241,7 @@ func actions(rows ...action) func(context.Context, *call) (reply, error) {
 			}
 			return a.run(ctx, c, &object{fields: inner})
 		}
-		if known && len(fields) == 1 {
+		if len(fields) == 1 && (known || slices.Contains(migrationActions, keysOf(fields)[0])) {
 			return reply{}, missing()
 		}
 		return reply{}, refuse(http.StatusBadRequest, "There is no such action: %s", strings.Join(keysOf(fields), ", "))

@@ -29,7 +29,7 @@ func networkRoutes() []route {
 		{"GET share-servers/detail", span{}, listServers},
 		{"GET share-servers/*", span{}, forOperators(showServer)},
 		{"GET share-servers/*/details", span{}, forOperators(serverDetails)},
-		{"DELETE share-servers/*", span{}, forbidden("a share server ends with its last replica")},
+		{"DELETE share-servers/*", span{}, forOperators(deleteServer)},
 		{"POST share-networks", span{}, byTarn},
 		{"POST share-networks/*/subnets", since(51), byTarn},
 		{"POST share-servers", span{}, byTarn},
@@ -168,6 +168,13 @@ func listServers(ctx context.Context, c *call) (reply, error) {
 func showServer(ctx context.Context, c *call) (reply, error) {
 	s, err := c.api.networks.GetShareServer(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
 	return one(c, http.StatusOK, "share_server", serverDetail, s, err)
+}
+
+func deleteServer(ctx context.Context, c *call) (reply, error) {
+	if _, err := showServer(ctx, c); err != nil {
+		return reply{}, err
+	}
+	return reply{}, refuse(http.StatusForbidden, "Policy doesn't allow this to be performed: a share server ends with its last replica.")
 }
 
 // serverDetails are the settings of a backend, of which tarn's share servers have none.

@@ -95,8 +95,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	case "/v2", "/v2/":
 		version, _ := versionOf(r.Header) // a client that asks for another one learns here which there are
-		w.Header().Set("Vary", versionHeader)
-		w.Header().Set(versionHeader, fmt.Sprintf("2.%d", version))
+		tellVersion(w.Header(), fmt.Sprintf("2.%d", version))
 		discovery(w, r, http.StatusOK)
 		return
 	}
@@ -124,8 +123,7 @@ func (s *Server) serve(c *call) (reply, error) {
 		return reply{}, err
 	}
 	h := c.w.Header()
-	h.Set("Vary", versionHeader)
-	h.Set(versionHeader, cmp.Or(c.r.Header.Get(versionHeader), "2.0"))
+	tellVersion(h, cmp.Or(c.r.Header.Get(versionHeader), "2.0"))
 	if c.version, err = versionOf(c.r.Header); err != nil {
 		return reply{}, err
 	}

@@ -26,7 +26,7 @@ func resize(ctx context.Context, c *call, o *object, do func(context.Context, *t
 	}
 	_, err := do(ctx, req)
 	if rpc, ok := errors.AsType[*connect.Error](err); ok && rpc.Code() == connect.CodeResourceExhausted {
-		if _, quota := detailOf[*tarnv1.QuotaExceeded](err); quota {
+		if q, quota := detailOf[*tarnv1.QuotaExceeded](err); quota && q.GetKey() != "replica_gigabytes" {
 			err = refuse(http.StatusForbidden, "%s", rpc.Message())
 		}
 	}

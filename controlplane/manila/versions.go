@@ -48,6 +48,12 @@ func versionOf(h http.Header) (int, error) {
 	return n, nil
 }
 
+// tellVersion puts the microversion into an answer. Some clients compare Vary with Manila's spelling.
+func tellVersion(h http.Header, version string) {
+	h.Set("Vary", "X-OpenStack-Manila-API-Version")
+	h.Set(versionHeader, version)
+}
+
 // discovery answers GET / and GET /v2/.
 func discovery(w http.ResponseWriter, r *http.Request, code int) {
 	const page = `{"versions":[{"id":"v2.0","status":"CURRENT","version":"2.%d","min_version":"2.0","updated":"2015-08-27T11:33:21Z",` +

@@ -2,6 +2,7 @@ package observe
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
@@ -11,7 +12,7 @@ import (
 func lostPools(pools map[string]*tarnv1.PoolReport, old *HostSeen, now time.Time) map[string]time.Time {
 	var lost map[string]time.Time
 	for name, p := range pools {
-		if health := p.GetHealth(); health == "" || health == "ONLINE" || health == "DEGRADED" {
+		if !slices.Contains([]string{"UNAVAIL", "SUSPENDED", "FAULTED", "REMOVED", "OFFLINE"}, p.GetHealth()) {
 			continue
 		}
 		if lost == nil {
@@ -31,22 +32,25 @@ func (h *HostSeen) PoolLost(pool string) (since time.Time, lost bool) {
 	return since, lost
 }
 
-// fencedMoment stands in State.began for the time at which a promotion's share was seen fenced.
-const fencedMoment = -1
+// fencedMoment is the key in State.began of the time at which a promotion's share was seen fenced. It has
+// the start, since callers choose the ids of promotions and may repeat them.
+func fencedMoment(f *tarnv1.Fencing) moment {
+	return moment{f.GetOpId(), -f.GetStartedAt().AsTime().UnixNano()}
+}
 
 // Fenced records that a view from before now had the share of a promotion in phase FENCING. No lease
 // for that share was granted after now. Only the first call counts.
-func (s *State) Fenced(opID string, now time.Time) {
+func (s *State) Fenced(f *tarnv1.Fencing, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if _, known := s.began[moment{opID, fencedMoment}]; !known {
-		s.began[moment{opID, fencedMoment}] = now
+	if _, known := s.began[fencedMoment(f)]; !known {
+		s.began[fencedMoment(f)] = now
 	}
 }
 
 // ShareLeaseExpired reports that wait has passed since State.Fenced was called for a promotion. The
 // owner's host may still hold leases for other shares.
-func (s *Snapshot) ShareLeaseExpired(opID string, wait time.Duration) bool {
-	at, known := s.began[moment{opID, fencedMoment}]
+func (s *Snapshot) ShareLeaseExpired(f *tarnv1.Fencing, wait time.Duration) bool {
+	at, known := s.began[fencedMoment(f)]
 	return known && s.Now.Sub(at) >= wait
 }

@@ -114,6 +114,17 @@ func TestTakeoverNeedsTheSilentOneOfTwo(t *testing.T) {
 	}
 }
 
+func TestNodeThatNeverVotedBlocksNoTakeover(t *testing.T) {
+	s1, s2 := two(t)
+	s1.members = append(s1.members, member("witness", false))
+	s2.members = s1.members
+	meet(s1, s2)
+	s1.away = true
+	if err := s2.TakeOver(t.Context(), []string{"s1"}); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestWordEndsWithTheBoot(t *testing.T) {
 	s1, s2 := two(t)
 	if s1.takeOver(); s1.Unsure() || len(s1.members) != 1 || !s1.Excludes("s2") {

@@ -26,6 +26,8 @@ type simHost struct {
 	seq     uint64
 	// cut off from the control plane and from other hosts; clients still reach it.
 	cut bool
+	// health of its pool is reported if it is set. While that is SUSPENDED, no replica changes.
+	health string
 	// busy: a demotion does not come to an end.
 	busy bool
 	// open is who has files of its shares open; "" for nobody.
@@ -106,7 +108,12 @@ func (h *simHost) act() {
 	assigned := make(map[string]bool)
 	for _, a := range list {
 		assigned[a.GetReplicaId()] = true
-		report.Replicas = append(report.Replicas, h.follow(a))
+		if h.health != "SUSPENDED" {
+			report.Replicas = append(report.Replicas, h.follow(a))
+		}
+	}
+	if h.health != "" {
+		report.Full, report.Pools = h.health == "ONLINE", []*tarnv1.PoolReport{{Name: "p", Health: h.health}}
 	}
 	host, _ := h.w.fsm.View().Host(h.id)
 	for _, o := range host.GetPurges() {

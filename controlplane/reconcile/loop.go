@@ -156,8 +156,8 @@ func (l *Loop) think(view *raftfsm.View, now time.Time) []*raftv1.Command {
 	}
 	commands := r.step()
 	l.last.note(r)
-	for _, op := range r.fenced {
-		l.cfg.Soft.Fenced(op, now)
+	for _, f := range r.fenced {
+		l.cfg.Soft.Fenced(f, now)
 	}
 	if r.news == nil {
 		l.swept, l.sweepTook = time.Now(), time.Since(now)

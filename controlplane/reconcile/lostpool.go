@@ -48,7 +48,7 @@ func (r *round) poolFailoverDue(s *shareFacts) bool {
 
 // shareLeaseExpired reports that the owner of a promotion, whose pool is lost, can hold no lease for the share.
 func (r *round) shareLeaseExpired(s *shareFacts) bool {
-	return s.fenced() && r.ownerPoolLost(s) && r.obs.ShareLeaseExpired(s.fencing.GetOpId(), r.policy.Wait(r.view))
+	return s.fenced() && r.ownerPoolLost(s) && r.obs.ShareLeaseExpired(s.fencing, r.policy.Wait(r.view))
 }
 
 func (s *shareFacts) ownerPool() string {

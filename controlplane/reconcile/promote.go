@@ -22,7 +22,7 @@ func (r *round) promotion(s *shareFacts) {
 		return
 	}
 	if r.ownerPoolLost(s) {
-		r.fenced = append(r.fenced, s.fencing.GetOpId())
+		r.fenced = append(r.fenced, s.fencing)
 	}
 	switch s.fencing.GetMode() {
 	case tarnv1.PromotionMode_PROMOTION_MODE_PLANNED:
@@ -57,6 +57,8 @@ func (r *round) planned(s *shareFacts) {
 		}
 	case f.GetConsent() == nil && r.revocable(s) && r.ownerDown(s):
 		r.abandoned(s, f.GetOpId(), f.GetTargetReplicaId())
+	case r.ownerPoolLost(s) && raftfsm.MayStand(s.Share) && r.revocable(s): // a standing right cannot end during a promotion
+		r.giveBack(s, "the active replica's pool is lost", adviceOnLoss)
 	case r.awaitsAttestation(s):
 		r.withhold(s, "The promotion waits for "+r.plannedWaitsFor(s).Text+".")
 	case r.revocable(s) && r.timeUp(s):

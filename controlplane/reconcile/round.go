@@ -102,7 +102,7 @@ type round struct {
 	// queued are the shares whose promotion by a drain has to wait, by the owner's host.
 	queued map[string][]string
 	// fenced are the promotions that have stopped an owner whose pool is lost.
-	fenced []string
+	fenced []*tarnv1.Fencing
 	// inv is built when a drain needs it.
 	inv *schedule.Inventory
 	// supposed takes the place of its host, in the preview of a drain.

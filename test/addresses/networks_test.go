@@ -91,6 +91,22 @@ func TestHostSaysWhatShareNetworksNeed(t *testing.T) {
 }
 
 // The secondary of a dr share has no server until it is promoted.
+func TestDrainAsksBeforeItEndsAnAddress(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, "embedded")
+	s.tarn("share-network create blue")
+	s.tarn("share-network subnet add blue --zone az1 --cidr 192.168.1.0/24 --tag front")
+	s.tarn("share-network subnet add blue --zone az2 --cidr 192.168.2.0/24 --tag front")
+	s.tarn("share create web --size 1 --zone az1 --type tenants --share-network blue --wait")
+	const stays = "service address 192.168.1.1.* ends; `tarn host drain agent1 --end-addresses`"
+	s.says("host drain agent1 --dry-run", stays)
+	s.tarn("host drain agent1")
+	s.says("host show agent1", stays)
+	s.must(s.heldBy("192.168.1.1", "agent1"))
+	s.tarn("host drain agent1 --end-addresses --wait")
+	s.says("share show web", `locations +192.168.2.1:/\S+\nMount`)
+}
+
 func TestDisasterRecoveryInAShareNetwork(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "embedded")

@@ -94,7 +94,7 @@ func TestMachineWithSysusersAlone(t *testing.T) {
 	packages := m.copyIn(debs(t, "1.0"))
 	m.run("dpkg", "-i", packages[0])
 	m.directories()
-	m.run("dpkg", "--purge", "tarn")
+	m.run("sh", "-ec", "cd /var/lib/tarn-agent; mkdir keys; touch keys/share.key other; dpkg --purge tarn; test -e keys/share.key -a ! -e other")
 }
 
 // A machine that has never seen tarn: install, configure as deploy/README.md says, start

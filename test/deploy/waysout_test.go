@@ -4,14 +4,15 @@ import "strings"
 
 // waysOut adds a pool, survives a witness that never joins, and leaves tarn in each way.
 func waysOut(s *site, s1, s2 *server) {
-	s2.sh("truncate -s 256M /root/usb.img; zpool create usb /root/usb.img")
+	s2.sh("truncate -s 8G /root/usb.img; zpool create usb /root/usb.img; truncate -s 256M /root/tiny.img; zpool create tiny /root/tiny.img")
 	s2.refuses("tarn setup --pool ubs", "no pool ubs")
 	s2.types("tarn setup --pool usb")
-	s1.until("tarn pool list | grep usb")
+	s2.sh("tarn setup --pool tiny")
+	s1.until("tarn pool list | grep tiny")
 	s1.sh("zfs create tank/mail; echo letter >/tank/mail/f")
 	types := s1.sh("tarn share-type list -q")
-	s1.refuses("cd /tank/mail; exec 3<f; tarn replicate tank/mail --to s2#usb --dry-run", "open")
-	s.says(s1.sh("tarn replicate tank/mail --to s2#usb --dry-run"), "usb")
+	s.says(s1.sh("exec 3</tank/mail/f; tarn replicate tank/mail --to s2#usb --dry-run"), "while files are open", "sent to s2#usb")
+	s1.refuses("tarn replicate tank/mail --to s2#tiny --dry-run", "no room")
 	if now := s1.sh("tarn share-type list -q; ! tarn share show mail 2>/dev/null"); now != types {
 		s.t.Errorf("a dry run has changed the share types from %q to %q", types, now)
 	}
@@ -23,8 +24,8 @@ func waysOut(s *site, s1, s2 *server) {
 	s1.refuses("tarn check", "has no copy")
 	s1.types("tarn share unmanage home --wait")
 	s1.sh("grep old /tank/home/old; touch /tank/home/mine")
-	s1.sh("tarn replicate tank/home --to s2#usb") // a copy that tarn makes
-	s1.sh("tarn replica unmanage home/s2 --wait --timeout 60s")
+	s1.sh("tarn replicate tank/home --to s2#usb --copy none") // a copy that tarn makes
+	s1.sh("tarn replica unmanage home/s2 --wait --timeout 60s && tarn share unmanage home --wait --timeout 60s")
 
 	w := s.add("w", 9, false)
 	w.sh("nft 'table inet f { chain i { type filter hook input priority 0; iif eth0 tcp dport 7400 drop; }; }'")
@@ -40,7 +41,7 @@ func waysOut(s *site, s1, s2 *server) {
 	s2.refuses("timeout 10 tarn check", "TARN CRITICAL")
 	s2.types("tarn takeover --s1-is-off")
 
-	// Without a cluster, s1 gets its dataset back. On s2 the package goes without a warning having been read.
+	// On s2 the package is removed first. s1 gets its dataset back without a cluster.
 	s2.sh("echo reply >$(zfs list -H -o mountpoint -r usb/tarn | tail -n +2 | xargs -I{} find {} -maxdepth 1 -name f)")
 	s.says(s2.sh("dpkg --remove tarn 2>&1 | tee /root/said"), "WARNING", "tarn setup --leave")
 	s2.sh("grep '^  zfs' /root/said | sh -e; grep -r reply /usb/tarn")
@@ -50,5 +51,5 @@ func waysOut(s *site, s1, s2 *server) {
 	if out := s1.types("dpkg --purge tarn"); strings.Contains(out, "WARNING") {
 		s.t.Errorf("after leaving, the purge warns: %s", out)
 	}
-	s1.sh("zfs unmount -a; zfs mount -a; grep letter /tank/mail/f; touch /tank/mail/mine; zfs list tank/mail")
+	s1.sh("grep letter /tank/mail/f; zfs unmount tank/mail; zfs mount -a; grep letter /tank/mail/f; touch /tank/mail/mine; zfs list tank/mail")
 }

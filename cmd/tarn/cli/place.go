@@ -3,6 +3,7 @@ package cli
 import (
 	"cmp"
 	"context"
+	"math"
 	"slices"
 	"strings"
 
@@ -37,7 +38,7 @@ func poolOf(h *tarnv1.Host, name string) *tarnv1.Pool {
 }
 
 // choosePool decides where the copy goes, and refuses a place that would not take it.
-func (c *replicateCmd) choosePool(from, to *tarnv1.Host) error {
+func (c *replicateCmd) choosePool(from, to *tarnv1.Host, found *tarnv1.ManageFinding) error {
 	source, _, _ := strings.Cut(c.Dataset, "/")
 	if there, _, _ := strings.Cut(c.copyDataset(), "/"); there != "" {
 		if c.pool != "" && c.pool != there {
@@ -60,5 +61,15 @@ func (c *replicateCmd) choosePool(from, to *tarnv1.Host) error {
 	default:
 		c.pool = slices.MaxFunc(fit, func(a, b *tarnv1.Pool) int { return cmp.Compare(a.GetFreeCapacityGib(), b.GetFreeCapacityGib()) }).GetName()
 	}
+	if p := poolOf(to, c.pool); c.copyDataset() == "" && !hasRoom(p, found) {
+		return fail(exitRefused, "%s#%s has %.1f GiB free, and no room for a copy of %s in a share of %d GiB",
+			c.To, c.pool, p.GetFreeCapacityGib(), bytesText(found.GetUsedBytes()), found.GetSizeGib()).next("see `tarn pool list`")
+	}
 	return nil
+}
+
+// hasRoom reports whether a share's size fits into a pool's free space, as the scheduler counts it.
+func hasRoom(p *tarnv1.Pool, found *tarnv1.ManageFinding) bool {
+	free := p.GetFreeCapacityGib() - p.GetTotalCapacityGib()*float64(p.GetReservedPercentage())/100
+	return float64(found.GetSizeGib()) <= math.Floor(free)*max(1, p.GetMaxOverSubscriptionRatio())
 }

@@ -160,7 +160,7 @@ func (c *replicateCmd) manage(ctx context.Context, a *app, from, to *tarnv1.Host
 		req.ShareType = unlimitedType
 	}
 	c.Copy = cmp.Or(c.Copy, p.GetCopy().GetDataset())
-	if err := c.choosePool(from, to); err != nil {
+	if err := c.choosePool(from, to, p.GetFinding()); err != nil {
 		return "", err
 	}
 	var specs map[string]string

@@ -78,8 +78,14 @@ func (c *setupCmd) agreeToLeave(ctx context.Context, a *app, pools []string) err
 func printDeparture(w io.Writer, d *agent.Departure) {
 	for _, l := range d.Datasets {
 		what := "a read-only copy"
-		if l.Active {
+		switch {
+		case l.AsBefore:
+			what = "as it was"
+		case l.Active:
 			what = "writable"
+		}
+		if l.Dataset.Encrypted {
+			what += "; it needs the key file that `zfs get keylocation` names, which a purge of tarn leaves in place"
 		}
 		if l.Name == l.Dataset.Name {
 			fmt.Fprintf(w, "%s stays at %s, %s\n", l.Name, cmp.Or(l.Dataset.Mountpoint, "no path"), what)

@@ -1,0 +1,66 @@
+package api_test
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+func (s *server) problems() []*tarnv1.Problem {
+	s.t.Helper()
+	status, err := s.operator().Operator.GetStatus(s.t.Context(), &tarnv1.GetStatusRequest{})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	for i, p := range status.GetProblemDetails() {
+		if p.GetText() != status.GetProblems()[i] || p.GetSeverity() == 0 || p.GetRunbook() == "" || p.GetResource().GetKind() == 0 || p.GetCommand() == "" {
+			s.t.Errorf("%q has the details %v", status.GetProblems()[i], p)
+		}
+	}
+	return status.GetProblemDetails()
+}
+
+func TestEveryErrorOfAReplicaIsAProblem(t *testing.T) {
+	s := newServer(t)
+	share, _ := s.promotable(s.operator())
+	s.soft.Lead(time.Now().Add(-time.Hour))
+	replicas := s.fsm.View().ReplicasOfShare(share.GetId())
+	for number, name := range tarnv1.ReplicaErrorCode_name {
+		for _, r := range replicas {
+			for _, retrying := range []bool{false, true} {
+				for _, other := range replicas {
+					s.report(other, 0)
+				}
+				now := time.Now()
+				s.soft.Report(&tarnv1.ReportRequest{HostId: r.GetHostId(), SessionId: "first", Sequence: uint64(now.UnixNano()), Full: true, Replicas: []*tarnv1.ReplicaReport{{
+					ReplicaId: r.GetId(), ShareId: r.GetShareId(), Ready: true, ObservedEpoch: 1,
+					Error: &tarnv1.ReplicaError{Code: tarnv1.ReplicaErrorCode(number), Message: "told " + name, Retrying: retrying},
+				}}}, now)
+				if all := s.problems(); !slices.ContainsFunc(all, func(p *tarnv1.Problem) bool { return strings.Contains(p.GetText(), "told "+name) }) {
+					t.Errorf("%s of the %s replica is not among %v", name, r.GetReplicaState(), all)
+				}
+			}
+		}
+	}
+}
+
+func TestCommandsOfProblemsHaveNoNames(t *testing.T) {
+	s := newServer(t)
+	op := s.operator()
+	s.host("one", "az1")
+	share := s.share(op, s.shareType(op, "gold"), "w $(touch x) `y`")
+	all := s.problems()
+	if !slices.ContainsFunc(all, func(p *tarnv1.Problem) bool {
+		return p.GetKind() == tarnv1.ProblemKind_PROBLEM_KIND_NO_COPY && p.GetResource().GetId() == share.GetId() && strings.Contains(p.GetCommand(), share.GetId())
+	}) {
+		t.Errorf("the share without a copy is not among %v", all)
+	}
+	for _, p := range all {
+		if strings.Contains(p.GetCommand(), "touch") || strings.Contains(p.GetText(), "`y`") {
+			t.Errorf("a member's text is in a command: %v", p)
+		}
+	}
+}
