@@ -99,7 +99,7 @@ func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 		found.Obstacle = err.Error()
 	}
 	if found.GetMounted() && found.GetMountpoint() != "" {
-		found.OpenBy, _ = users{e.cfg, zfs.NewUsers()}.of(ctx, found.GetMountpoint(), false) // the takeover itself finds out for certain
+		found.OpenBy, _ = users{e.cfg, zfs.NewUsers()}.local(ctx, found.GetMountpoint()) // the takeover itself finds out for certain
 	}
 	found.Dataset = q.GetDataset()
 	return found, nil

@@ -36,12 +36,12 @@ func PlanDeparture(ctx context.Context, pools []string) (*Departure, error) {
 
 // OpenBy names the processes that have files of the datasets open, beside NFS servers.
 func (d *Departure) OpenBy(ctx context.Context) (all []string, err error) {
-	find := users{processes: zfs.NewUsers(), cfg: Config{Export: ExportConfig{Server: exportKernel}}}
+	find := users{processes: zfs.NewUsers()}
 	for _, l := range d.Datasets {
 		if !l.Dataset.Mounted {
 			continue
 		}
-		by, failed := find.of(ctx, l.Dataset.Mountpoint, false)
+		by, failed := find.local(ctx, l.Dataset.Mountpoint)
 		for _, process := range by {
 			all = append(all, process+" in "+l.Dataset.Mountpoint)
 		}

@@ -23,16 +23,21 @@ type users struct {
 // clients. Servers that close what they have open then are not among them, nor their clients
 // before it is withdrawn.
 func (u users) of(ctx context.Context, mountpoint string, withdrawn bool) ([]string, error) {
-	list, err := u.openOn(ctx, mountpoint)
-	self := fmt.Sprintf("pid %d ", os.Getpid())
-	list = slices.DeleteFunc(list, func(user string) bool {
-		return strings.HasPrefix(user, self) || strings.HasSuffix(user, "(ganesha.nfsd)")
-	})
+	list, err := u.local(ctx, mountpoint)
 	if u.cfg.Export.Server == exportKernel && !withdrawn {
 		return list, err
 	}
 	clients, unread := u.kernelClients(ctx, mountpoint)
 	return append(list, clients...), errors.Join(err, unread)
+}
+
+// local names the processes that have files open, beside this one and NFS-Ganesha.
+func (u users) local(ctx context.Context, mountpoint string) ([]string, error) {
+	list, err := u.openOn(ctx, mountpoint)
+	self := fmt.Sprintf("pid %d ", os.Getpid())
+	return slices.DeleteFunc(list, func(user string) bool {
+		return strings.HasPrefix(user, self) || strings.HasSuffix(user, "(ganesha.nfsd)")
+	}), err
 }
 
 // kernelClients are those of the kernel's NFS server, which others may export with, too.

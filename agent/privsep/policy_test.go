@@ -33,7 +33,7 @@ func TestPolicyAllowsTheAgentsWork(t *testing.T) {
 		"zfs load-key -L file:///var/lib/tarn-agent/keys/k tank/tarn/e", "zfs load-key -L file:///var/lib/tarn-agent/keys/k -n tank/tarn/e",
 		"zfs set acltype=posix exec=off com.example:owner=sales tank/tarn/a", "zfs inherit com.example:owner tank/tarn/a",
 		"zfs create -o canmount=off tank/tarn/.staging", "zfs receive -u -s tank/tarn/.staging/a@y", "zfs rename tank/tarn/.staging/a tank/tarn/a",
-		"zfs clone -o canmount=noauto tank/tarn/a@x tank/tarn/.divergent/a", "zfs set mountpoint=/srv/fast/a fast/tarn/a", "zfs set mountpoint=none tank/tarn/.divergent/a-3",
+		"zfs clone -o canmount=noauto tank/tarn/a@x tank/tarn/.divergent/a", "zfs set canmount=on tank/tarn/a", "zfs set mountpoint=/srv/fast/a fast/tarn/a", "zfs set mountpoint=none tank/tarn/.divergent/a-3",
 		"zfs unmount tank/tarn/.divergent/a-3", "zfs destroy tank/tarn/a/b/c",
 	} {
 		args := strings.Fields(line)
@@ -71,7 +71,8 @@ func TestPolicyRefuses(t *testing.T) {
 		"zfs send -t 1-0-0-00", "zfs send -t", "zfs list -t", "zfs get -c all tank/tarn",
 		// Properties.
 		"zfs set mountpoint=/etc tank/tarn/a", "zfs set mountpoint=/srv/fast/../../etc tank/tarn/a", "zfs set mountpoint=legacy tank/tarn/a", "zfs set mountpoint=/srv/fastest tank/tarn/a",
-		"zfs set setuid=on tank/tarn/a", "zfs set devices=on tank/tarn/a", "zfs set sharenfs=on tank/tarn/a", "zfs set sharenfs=rw=* tank/tarn/a", "zfs set canmount=on tank/tarn/a",
+		"zfs set setuid=on tank/tarn/a", "zfs set devices=on tank/tarn/a", "zfs set sharenfs=on tank/tarn/a", "zfs set sharenfs=rw=* tank/tarn/a", "zfs set canmount=on tank/tarn",
+		"zfs set canmount=on tank/tarn/.staging/a", "zfs set canmount=on tank/other", "zfs set canmount=on setuid=on tank/tarn/a",
 		"zfs set keylocation=file:///etc/shadow tank/tarn/a", "zfs set keylocation=https://x/y tank/tarn/a", "zfs set com.sun:auto-snapshot=true tank/tarn/a", "zfs set org.openzfs.systemd:requires=x.service tank/tarn/a",
 		"zfs set checksum=off tank/tarn/a", "zfs set acltype=other tank/tarn/a", "zfs set com.example:x=y tank/home", "zfs set zoned=on tank/tarn/a", "zfs set dedup=on tank/tarn/a",
 		"zfs create -o mountpoint=/root tank/tarn/a", "zfs receive -u -o mountpoint=/root tank/tarn/a@x", "zfs set readonly=on", "zfs set tank/tarn/a",

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"tarn/agent/properties"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 	"tarn/zfs/memzfs"
@@ -115,4 +116,14 @@ func TestPropertiesArriveDuringAStream(t *testing.T) {
 	c.until("a stream of an hour runs", func() bool { return b.heard("bytes") > before })
 	a.set(map[string]string{"exec": "off"})
 	c.until("the copy has the change", b.has(map[string]string{"exec": "off"}))
+}
+
+func TestChangeAfterASetIsNoAlias(t *testing.T) {
+	p := shareProperties{aliases: map[properties.Alias]bool{}}
+	undone, kept := properties.Alias{Name: "atime", Set: "on", Shown: "off"}, properties.Alias{Name: "atime", Set: "on", Shown: "on"}
+	for i, a := range []properties.Alias{undone, kept, undone, undone} {
+		if p.readBack(a); p.aliases[undone] != (i == 3) {
+			t.Errorf("after step %d: %v", i, p.aliases)
+		}
+	}
 }

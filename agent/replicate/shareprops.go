@@ -44,6 +44,16 @@ func (p *shareProperties) plan() {
 	p.change = properties.Plan(p.share.Values, p.own, p.base, p.aliases)
 }
 
+// readBack learns that this ZFS shows a value under another name, when it has done so twice in a row.
+// The first time, somebody may have changed the property after it was set.
+func (p *shareProperties) readBack(a properties.Alias) {
+	_, again := p.aliases[a]
+	maps.DeleteFunc(p.aliases, func(other properties.Alias, sure bool) bool { return other.Name == a.Name && !sure })
+	if a.Shown != a.Set {
+		p.aliases[a] = again
+	}
+}
+
 // hear takes in the serial of the source's head.
 func (p *shareProperties) hear(serial uint64) {
 	p.outdated = serial != 0 && serial != p.share.Serial && (p.outdated || serial != p.heard)
@@ -118,8 +128,8 @@ func (w *Worker) copyProperties(ctx context.Context) error {
 		return err
 	}
 	for name, value := range set {
-		if shown := p.own[name]; refused == nil && shown.Value != value {
-			p.aliases[properties.Alias{Name: name, Set: value, Shown: shown.Value}] = true
+		if refused == nil {
+			p.readBack(properties.Alias{Name: name, Set: value, Shown: p.own[name].Value})
 		}
 	}
 	p.plan()

@@ -196,31 +196,25 @@ func (h *Host) Compare(ctx context.Context, previous, next zfs.Version) (change 
 
 // Hold is idempotent.
 func (h *Host) Hold(ctx context.Context, tag string, names ...string) error {
-	return h.do(ctx, "hold", strings.Join(names, ","), func() error {
-		for _, full := range names {
-			if _, err := h.snapshotNamed("hold", full); err != nil {
-				return err
-			}
-		}
-		for _, full := range names {
-			s, _ := h.snapshotNamed("hold", full)
-			s.holds[tag] = time.Now()
-		}
-		return nil
-	})
+	return h.eachHold(ctx, "hold", names, func(holds map[string]time.Time) { holds[tag] = time.Now() })
 }
 
 // Release is idempotent.
 func (h *Host) Release(ctx context.Context, tag string, names ...string) error {
-	return h.do(ctx, "release", strings.Join(names, ","), func() error {
+	return h.eachHold(ctx, "release", names, func(holds map[string]time.Time) { delete(holds, tag) })
+}
+
+// eachHold goes on after a snapshot that is missing, as ZFS does.
+func (h *Host) eachHold(ctx context.Context, op string, names []string, change func(map[string]time.Time)) error {
+	return h.do(ctx, op, strings.Join(names, ","), func() (missing error) {
 		for _, full := range names {
-			s, err := h.snapshotNamed("release", full)
-			if err != nil {
-				return err
+			if s, err := h.snapshotNamed(op, full); err != nil {
+				missing = err
+			} else {
+				change(s.holds)
 			}
-			delete(s.holds, tag)
 		}
-		return nil
+		return missing
 	})
 }
 
