@@ -139,8 +139,25 @@ func (t *tally) replicaError(s *tarnv1.Share, r *tarnv1.Replica, reported *tarnv
 		f.kind = tarnv1.ProblemKind_PROBLEM_KIND_SOURCE_ROLLED_BACK
 	case e.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED:
 		f.kind = tarnv1.ProblemKind_PROBLEM_KIND_DATA_DAMAGED
+	default:
+		f.kind = cmp.Or(t.rootCause(s, r, e), f.kind)
 	}
 	t.problem(f, "replica %s of share %s %s: %s", r.GetId(), quoted(s), verb, e.GetMessage())
+}
+
+// rootCause is the kind of the host's or pool's problem that explains a replica's error, so that one
+// cause fires one alert; unspecified if there is none.
+func (t *tally) rootCause(s *tarnv1.Share, r *tarnv1.Replica, e *tarnv1.ReplicaError) tarnv1.ProblemKind {
+	owner, _ := t.view.Replica(s.GetFencing().GetOwnerReplicaId())
+	source, _ := t.view.Host(owner.GetHostId())
+	seen, _ := t.Soft.Host(r.GetHostId())
+	if _, lost := seen.PoolLost(r.GetPool()); lost {
+		return tarnv1.ProblemKind_PROBLEM_KIND_POOL_UNHEALTHY
+	}
+	if e.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_UNREACHABLE && source.GetState() == tarnv1.HostState_HOST_STATE_DOWN {
+		return tarnv1.ProblemKind_PROBLEM_KIND_HOST_DOWN
+	}
+	return tarnv1.ProblemKind_PROBLEM_KIND_UNSPECIFIED
 }
 
 // refusedParts finds the access rules and snapshots that a replica's host could not make or remove.

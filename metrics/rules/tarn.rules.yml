@@ -275,8 +275,10 @@ groups:
           summary: The control plane has no leader
           description: Shares are served until their leases end, then suspended. Bring back a majority of the control-plane nodes.
       - alert: TarnProblem
-        # Every kind of problem that has no alert of its own.
-        expr: max by (kind, severity) (tarn_problems{alert="TarnProblem"}) > 0
+        # Every kind of problem that has no alert of its own. TarnProcessDown tells of most silent nodes.
+        expr: >-
+          max by (kind, severity) (tarn_problems{alert="TarnProblem",kind!="node_down"}) > 0
+          or max by (kind, severity) (tarn_problems{kind="node_down"}) > 0 unless on () up{job=~"tarn.*"} == 0
         for: 5m
         annotations:
           runbook: tarn runbook TarnProblem

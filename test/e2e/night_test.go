@@ -54,7 +54,7 @@ func TestAlertsOfANight(t *testing.T) {
 	behind := func(id string) func(context.Context) error {
 		return func(ctx context.Context) error { return n.behind(ctx, id, 13*time.Second) }
 	}
-	well := func(ctx context.Context) error { return errors.Join(n.allWell(ctx, 2), n.fenced(ctx)) }
+	well := func(ctx context.Context) error { return errors.Join(n.allWell(ctx, 2), n.fenced(ctx), n.calm(ctx)) }
 
 	n.act("all is well", well)
 	pool := filepath.Join(n.Dir(), "nodes", follower, "pools")
@@ -168,6 +168,15 @@ func (n *night) behind(ctx context.Context, id string, least time.Duration) erro
 		return fmt.Errorf("it lags %s", lag)
 	}
 	return nil
+}
+
+// calm is nil when no problem is left that would fire TarnProblem if it lasted.
+func (n *night) calm(ctx context.Context) error {
+	leader, err := n.leader(ctx)
+	if err == nil && sumOf(n.scrape(leader), "tarn_problems", `alert="TarnProblem"`) > 0 {
+		err = errors.New("tarn check lists problems")
+	}
+	return err
 }
 
 // fenced is nil when every host's dead-man is at work, which begins after its agent.
