@@ -59,14 +59,18 @@ demo: build ## Start a cluster of real processes and walk through what tarn does
 
 # What go test would vet, vet has seen. Tests wait more than they compute: two packages a processor,
 # the longest first. Without GORACE each process that a test starts sleeps for a second at its end.
-LONGEST := ./agent/replicate ./zfs ./controlplane ./zfs/dirzfs ./test/adoption ./agent ./test/deploy
-# These tests of agent/replicate run beside the others without the race detector, which would cost ten minutes.
-UNRACED := ^Test(Model|ModelMutants|CrashesOfARevert)$$
+LONGEST := ./agent/replicate ./zfs ./zfs/dirzfs ./test/adoption ./agent/privsep ./test/deploy
+# The race detector would double the time of these. make race has it for them.
+UNRACED := $(LONGEST) ./raftfsm ./controlplane/reconcile ./controlplane/api ./cmd/tarn/cli ./metrics ./test/divergence
+GOTEST  := GORACE=atexit_sleep_ms=0 go test -vet=off -timeout 40m $(GOTESTFLAGS)
 .PHONY: test
-test: deps vet lint arch $(TOOLS)/nfpm-$(NFPM_VERSION) ## All checks and tests, nearly all with the race detector.
-	go test -vet=off -timeout 30m -run '$(UNRACED)' $(GOTESTFLAGS) ./agent/replicate & status=0; \
-	GORACE=atexit_sleep_ms=0 go test -race -vet=off -timeout 40m -p $$((2 * $$(getconf _NPROCESSORS_ONLN))) -skip '$(UNRACED)' $(GOTESTFLAGS) \
-	  $(LONGEST) $$(go list ./... | grep -v '^tarn/test') ./test/divergence || status=$$?; wait $$! && exit $$status
+test: deps vet lint arch $(TOOLS)/nfpm-$(NFPM_VERSION) ## All checks and tests; the race detector for all but the slowest packages.
+	$(GOTEST) -p $$((2 * $$(getconf _NPROCESSORS_ONLN))) $(UNRACED) & status=0; \
+	$(GOTEST) -race $$(go list ./... | grep -v '^tarn/test' | grep -vxF "$$(go list $(UNRACED))") || status=$$?; wait $$! && exit $$status
+
+.PHONY: race
+race: deps $(TOOLS)/nfpm-$(NFPM_VERSION) ## The slowest packages with the race detector: 10 to 25 minutes.
+	$(GOTEST) -race -skip '^TestModel' -p $$((2 * $$(getconf _NPROCESSORS_ONLN))) $(UNRACED)
 
 .PHONY: shorttest
 shorttest: ## Tests in short mode, without the race detector.
@@ -90,7 +94,7 @@ e2e: build ## Real binaries on loopback: CLI scripts, 200 shares, chaos, lost co
 .PHONY: test-install
 test-install: ## Every command of docs/install.md, on machines that boot systemd, as root.
 	@test/install test
-	TARN_E2E=1 go test -count=1 -timeout 30m -parallel 4 -v -run '^TestInstall$$' ./test/deploy $(GOTESTFLAGS)
+	TARN_E2E=1 go test -count=1 -timeout 30m -parallel 6 -v -run '^TestInstall$$' ./test/deploy $(GOTESTFLAGS)
 
 .PHONY: test-addresses
 test-addresses: ## Service addresses and share networks, on hosts that are network namespaces, as root.

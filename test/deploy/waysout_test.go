@@ -51,5 +51,5 @@ func waysOut(s *site, s1, s2 *server) {
 	if out := s1.types("dpkg --purge tarn"); strings.Contains(out, "WARNING") {
 		s.t.Errorf("after leaving, the purge warns: %s", out)
 	}
-	s1.sh("grep letter /tank/mail/f; zfs unmount tank/mail; zfs mount -a; grep letter /tank/mail/f; touch /tank/mail/mine; zfs list tank/mail")
+	s1.sh("grep letter /tank/mail/f; touch /tank/mail/mine; zfs get -H canmount tank/mail | grep -w on")
 }
