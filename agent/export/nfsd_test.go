@@ -82,12 +82,6 @@ func TestKernelNFSInANamespace(t *testing.T) {
 	r.sh("for p in b a/out a/pipe a/../.. ''; do mount -t nfs -o vers=3,nolock 127.0.0.1:/$p sub 2>&1 | grep denied; done")
 	r.sh("mount -t nfs 127.0.0.1:/ sub; [ \"$(ls sub)\" = a ]; umount sub")
 
-	r.allow("a", "127.0.0.1", tarnv1.Squash_SQUASH_ROOT, true)
-	r.sh("touch v3/g 2>&1 | grep Read-only; touch v4/g 2>&1 | grep Read-only")
-	r.allow("a", "127.0.0.1", tarnv1.Squash_SQUASH_NONE, false)
-	r.allow("b", "127.0.0.1", tarnv1.Squash_SQUASH_NONE, false)
-	r.sh("touch v4/g; [ $(stat -c %u a/g) = 0 ]")
-
 	// A promotion makes the share's own mount writable, after it was offered.
 	r.sh("mkdir c; mount -t tmpfs c c; mount -o remount,bind,ro c")
 	r.allow("c", "127.0.0.1", tarnv1.Squash_SQUASH_NONE, true)
@@ -96,6 +90,12 @@ func TestKernelNFSInANamespace(t *testing.T) {
 	r.sh("mount -t nfs -o vers=3,nolock 127.0.0.1:/c sub; touch sub/promoted; umount sub")
 	r.must(r.Remove(t.Context(), r.dir+"/c"))
 	r.sh("umount c")
+
+	r.allow("a", "127.0.0.1", tarnv1.Squash_SQUASH_ROOT, true)
+	r.sh("touch v3/g 2>&1 | grep Read-only; touch v4/g 2>&1 | grep Read-only")
+	r.allow("a", "127.0.0.1", tarnv1.Squash_SQUASH_NONE, false)
+	r.allow("b", "127.0.0.1", tarnv1.Squash_SQUASH_NONE, false)
+	r.sh("touch v4/g; [ $(stat -c %u a/g) = 0 ]")
 
 	r.stop()
 	r.sh("echo served without tarn >v4/h")

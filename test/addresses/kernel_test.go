@@ -17,6 +17,7 @@ import (
 
 	"tarn/agent/netns"
 
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
 
@@ -171,7 +172,7 @@ func tenants(s *site) {
 	// ZFS takes the bind mounts of the endpoints for the share's own.
 	mountpoint := red.GetObserved().GetMountpoint()
 	s.sh("", "zfs unmount "+mountpoint)
-	s.eventually(func() error { return s.try("", "mountpoint "+mountpoint) })
+	s.eventually(func() error { return s.try("", "grep ' "+mountpoint+" ' /proc/mounts") })
 	s.says("share show red", "Served +yes")
 }
 
@@ -180,7 +181,14 @@ func bridgeFiltersVLANs(s *site) {
 	s.machine("tenant")
 	s.machine("proxmox")
 	s.sh("tenant", "ip link add link eth0 name v up type vlan id 103; ip addr add 192.168.3.2/24 dev v")
-	s.sh("proxmox", "ip link add vmbr0 up type bridge vlan_filtering 1; ip link set eth0 master vmbr0; bridge vlan add vid 103 dev eth0")
+	s.sh("proxmox", "ip link add vmbr0 up type bridge vlan_filtering 1; ip link set eth0 master vmbr0")
+	s.must(s.machines["proxmox"].Do(func() error {
+		port, err := netlink.LinkByName("eth0")
+		if err != nil {
+			return err
+		}
+		return netlink.BridgeVlanAdd(port, 103, false, false, false, true)
+	}))
 	server := netns.Attachment{
 		Namespace: netns.Namespace(s.dir + "/server"), Address: netip.MustParsePrefix("192.168.3.1/24"),
 		Interface: "vmbr0", VLAN: 103, Isolated: true,
