@@ -115,7 +115,8 @@ func printRule(v *raftfsm.View, who gate.Caller, r *tarnv1.AccessRule) *tarnv1.A
 
 func printSnapshot(v *raftfsm.View, who gate.Caller, snap *tarnv1.Snapshot) *tarnv1.Snapshot {
 	out := v.ProjectSnapshot(snap)
-	if share, _ := v.Share(snap.GetShareId()); who.IsOperator() {
+	// As in Manila, the snapshot of a replicated share has no location of its own.
+	if share, _ := v.Share(snap.GetShareId()); who.IsOperator() && share.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED {
 		i, _ := v.InstanceOn(snap.GetId(), share.GetFencing().GetOwnerReplicaId())
 		out.ProviderLocation = i.GetProviderLocation()
 	}

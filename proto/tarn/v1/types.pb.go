@@ -5602,7 +5602,7 @@ type Snapshot struct {
 	FromHistory bool `protobuf:"varint,260,opt,name=from_history,json=fromHistory,proto3" json:"from_history,omitempty"`
 	// Set by an operator, and shown in status until another reset or the deletion.
 	ManualStatus Status `protobuf:"varint,270,opt,name=manual_status,json=manualStatus,proto3,enum=tarn.v1.Status" json:"manual_status,omitempty"`
-	// Output only, for operators: that of the instance on the active replica.
+	// Output only, for operators: that of its instance, if the share is not replicated.
 	ProviderLocation string `protobuf:"bytes,271,opt,name=provider_location,json=providerLocation,proto3" json:"provider_location,omitempty"`
 	// Output only: aggregate over instances on active and in_sync replicas.
 	Status        Status `protobuf:"varint,40,opt,name=status,proto3,enum=tarn.v1.Status" json:"status,omitempty"`
