@@ -57,20 +57,25 @@ deb: build $(TOOLS)/nfpm-$(NFPM_VERSION) ## Build the Debian package into DIST.
 demo: build ## Start a cluster of real processes and walk through what tarn does.
 	./$(TARN) demo --storage $(STORAGE) $(if $(KEEP),--keep) $(if $(SCRAPE),--scrape $(SCRAPE)) $(if $(PACE),--pace $(PACE))
 
-# What go test would vet, vet has seen. Tests wait more than they compute: two packages a processor,
-# the longest first. Without GORACE each process that a test starts sleeps for a second at its end.
-LONGEST := ./agent/replicate ./zfs ./zfs/dirzfs ./test/adoption ./agent/privsep ./test/deploy
-# The race detector would double the time of these. make race has it for them.
+# What go test would vet, vet has seen. Tests wait more than they compute, so four runs go side by side,
+# the longest packages first. Without GORACE each process that a test starts sleeps for a second at its end.
+LONGEST := ./zfs ./zfs/dirzfs ./test/adoption ./agent/privsep ./test/deploy
+# The race detector would double the time of these and of agent/replicate. make race has it for them.
 UNRACED := $(LONGEST) ./raftfsm ./controlplane/reconcile ./controlplane/api ./cmd/tarn/cli ./metrics ./test/divergence
+# agent/replicate runs in two halves.
+HALF    := ^Test(Model|CrashesOf)
 GOTEST  := GORACE=atexit_sleep_ms=0 go test -vet=off -timeout 40m $(GOTESTFLAGS)
 .PHONY: test
 test: deps vet lint arch $(TOOLS)/nfpm-$(NFPM_VERSION) ## All checks and tests; the race detector for all but the slowest packages.
-	$(GOTEST) -p $$((2 * $$(getconf _NPROCESSORS_ONLN))) $(UNRACED) & status=0; \
-	$(GOTEST) -race $$(go list ./... | grep -v '^tarn/test' | grep -vxF "$$(go list $(UNRACED))") || status=$$?; wait $$! && exit $$status
+	$(GOTEST) -run '$(HALF)' ./agent/replicate & jobs=$$!; \
+	$(GOTEST) -skip '$(HALF)' ./agent/replicate & jobs+=" $$!"; \
+	$(GOTEST) $(UNRACED) & jobs+=" $$!"; \
+	$(GOTEST) -race $$(go list ./... | grep -v '^tarn/test' | grep -vxF "$$(go list ./agent/replicate $(UNRACED))") & jobs+=" $$!"; \
+	status=0; for job in $$jobs; do wait $$job || status=$$?; done; exit $$status
 
 .PHONY: race
 race: deps $(TOOLS)/nfpm-$(NFPM_VERSION) ## The slowest packages with the race detector: 10 to 25 minutes.
-	$(GOTEST) -race -skip '^TestModel' -p $$((2 * $$(getconf _NPROCESSORS_ONLN))) $(UNRACED)
+	$(GOTEST) -race -skip '^TestModel' -p $$((2 * $$(getconf _NPROCESSORS_ONLN))) ./agent/replicate $(UNRACED)
 
 .PHONY: shorttest
 shorttest: ## Tests in short mode, without the race detector.

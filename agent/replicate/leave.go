@@ -68,10 +68,12 @@ func (l Leaving) GiveBack(ctx context.Context, e Engine) error {
 			return err
 		}
 	}
-	if l.Name != d.Name {
+	if !released && !l.AsBefore || l.Name != d.Name { // it is mounted anew, with its new properties
 		if err := e.Unmount(ctx, d.Name, false); err != nil {
 			return err
 		}
+	}
+	if l.Name != d.Name {
 		if err := e.Rename(ctx, d.Name, l.Name); err != nil {
 			return err
 		}
@@ -114,7 +116,7 @@ func (l Leaving) settle(ctx context.Context, e Engine) error {
 		if err != nil {
 			return err
 		}
-		to = was{props: map[string]string{}, path: d.Mountpoint, mounted: true}
+		to = was{props: map[string]string{zfs.PropReadOnly: off}, path: d.Mountpoint, mounted: true} // the dataset above is read-only
 		if own := now.props[zfs.PropMountpoint]; own != "" {
 			to.props[zfs.PropMountpoint] = own
 		}

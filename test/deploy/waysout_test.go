@@ -27,6 +27,9 @@ func waysOut(s *site, s1, s2 *server) {
 	s1.sh("tarn replicate tank/home --to s2#usb --copy none") // a copy that tarn makes
 	s1.sh("tarn replica unmanage home/s2 --wait --timeout 60s && tarn share unmanage home --wait --timeout 60s")
 
+	s1.sh("tarn share create made --type replicated --size 1 --zone s1 --wait && tarn replica create made --only-host s2#tank --wait")
+	made := strings.TrimSpace(s1.sh("tarn -q replica show made/active"))
+
 	w := s.add("w", 9, false)
 	w.sh("nft 'table inet f { chain i { type filter hook input priority 0; iif eth0 tcp dport 7400 drop; }; }'")
 	s1.types("tarn setup --invite")
@@ -52,4 +55,5 @@ func waysOut(s *site, s1, s2 *server) {
 		s.t.Errorf("after leaving, the purge warns: %s", out)
 	}
 	s1.sh("grep letter /tank/mail/f; touch /tank/mail/mine; zfs get -H canmount tank/mail | grep -w on")
+	s1.sh("touch /tank/tarn/" + made + "/mine")
 }
