@@ -69,7 +69,7 @@ GOTEST  := GORACE=atexit_sleep_ms=0 go test -vet=off -timeout 40m $(GOTESTFLAGS)
 test: deps vet lint arch $(TOOLS)/nfpm-$(NFPM_VERSION) ## All checks and tests; the race detector for all but the slowest packages.
 	$(GOTEST) -run '$(HALF)' ./agent/replicate & jobs=$$!; \
 	$(GOTEST) -skip '$(HALF)' ./agent/replicate & jobs+=" $$!"; \
-	$(GOTEST) $(UNRACED) & jobs+=" $$!"; \
+	$(GOTEST) -p $$(($$(getconf _NPROCESSORS_ONLN) + 1)) $(UNRACED) & jobs+=" $$!"; \
 	$(GOTEST) -race $$(go list ./... | grep -v '^tarn/test' | grep -vxF "$$(go list ./agent/replicate $(UNRACED))") & jobs+=" $$!"; \
 	status=0; for job in $$jobs; do wait $$job || status=$$?; done; exit $$status
 

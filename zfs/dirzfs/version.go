@@ -122,16 +122,12 @@ func (h *Host) eachHold(ctx context.Context, op, tag string, snapshots []string,
 			return err
 		}
 	}
-	var missing error // the others go on, as on ZFS
 	for p, list := range byPool {
 		err := p.db.Batch(func(tx *bolt.Tx) error {
 			for _, full := range list {
 				m := meta{p, tx}
 				_, s, err := m.namedSnapshot(full)
-				if errors.Is(err, zfs.ErrNotExist) {
-					missing = fail(op, full, err)
-					continue
-				} else if err != nil {
+				if err != nil {
 					return err
 				}
 				change(s)
@@ -145,7 +141,7 @@ func (h *Host) eachHold(ctx context.Context, op, tag string, snapshots []string,
 			return fail(op, list[0], err)
 		}
 	}
-	return missing
+	return nil
 }
 
 // Holds lists the tags of a snapshot by name.
