@@ -14,14 +14,14 @@ import (
 	"tarn/zfs"
 )
 
-// Leaving is a replica's dataset on a host that leaves tarn, and what it becomes.
+// Leaving is a replica's dataset on a host that leaves tarn, with its future name and mode.
 type Leaving struct {
 	Dataset zfs.Dataset
 	// Name is the one that it had before tarn, if that is free. Otherwise it keeps the present one.
 	Name string
 	// Active replicas become writable, and all others read-only.
 	Active bool
-	// AsBefore is for a dataset that was only half taken over: it becomes what it was.
+	// AsBefore is for a dataset that was only half taken over: it gets its former properties back.
 	AsBefore bool
 }
 
@@ -104,7 +104,7 @@ func (w *Worker) loosen(ctx context.Context, d zfs.Dataset) error {
 	return err
 }
 
-// settle records on the dataset what it is to be like, in the place of what it was like.
+// settle replaces the dataset's record of its former properties with those that it is to get.
 func (l Leaving) settle(ctx context.Context, e Engine) error {
 	d := l.Dataset
 	to, err := parseWas(local(d, markWas))

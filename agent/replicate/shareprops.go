@@ -45,7 +45,7 @@ func (p *shareProperties) plan() {
 }
 
 // readBack learns that this ZFS shows a value under another name, when it has done so twice in a row.
-// The first time, somebody may have changed the property after it was set.
+// The first time, an administrator may have changed the property after it was set.
 func (p *shareProperties) readBack(a properties.Alias) {
 	_, again := p.aliases[a]
 	maps.DeleteFunc(p.aliases, func(other properties.Alias, sure bool) bool { return other.Name == a.Name && !sure })

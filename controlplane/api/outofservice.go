@@ -78,7 +78,7 @@ func (t *tally) outages() {
 	}
 }
 
-// wayOut says what an operator can do about an outage.
+// wayOut gives an operator's remedy for an outage.
 func (o *outage) wayOut() (advice, command string) {
 	command = "tarn host failover " + o.host.GetName()
 	switch {

@@ -130,7 +130,7 @@ func (t *tally) pool(h *tarnv1.Host, p *tarnv1.Pool, seen *observe.HostSeen) {
 	}
 }
 
-// leftovers are what hosts have beside the replicas of the state.
+// leftovers finds orphaned datasets, divergent copies and refused agents.
 func (t *tally) leftovers() {
 	for h := range t.view.Hosts() {
 		seen, ok := t.Soft.Host(h.GetId())

@@ -40,7 +40,7 @@ func orNil(o *tarnv1.ReplicaObservation, r *ReplicaSeen) *tarnv1.ReplicaObservat
 	return o
 }
 
-// minimalLag sets the lag of a copy that reports none. What was never a copy has no lag.
+// minimalLag sets the lag of a copy that reports none. A replica that was never complete has no lag.
 func minimalLag(o *tarnv1.ReplicaObservation, rep *tarnv1.Replica, r *ReplicaSeen, led, now time.Time) {
 	if since := behindSince(rep, r, led); rep.GetLaunchedAt() != nil && !since.IsZero() {
 		o.Lag, o.LagIsMinimum = durationpb.New(max(0, now.Sub(since))), true

@@ -21,7 +21,7 @@ type ShareForecast struct {
 	// Obstacle has the reason.
 	Target *tarnv1.Replica
 	Forecast
-	// OpID is that of a promotion of Target that runs already. Waits is what it waits for.
+	// OpID is that of a promotion of Target that runs already. Waits is the reason for its wait.
 	OpID  string
 	Waits Wait
 }

@@ -10,14 +10,14 @@ import (
 	"tarn/raftfsm"
 )
 
-// Wait is what a promotion waits for. The zero value is nothing.
+// Wait is the reason why a promotion waits. The zero value is no reason.
 type Wait struct {
 	Reason tarnv1.WaitReason
 	// Text goes on after "waits for".
 	Text string
 }
 
-// WaitingFor says what the promotion of a share waits for. detail adds what only operators may see:
+// WaitingFor says why the promotion of a share waits. detail adds facts that only operators may see:
 // the output of their commands, and which processes on a host have files open.
 func WaitingFor(policy Policy, view *raftfsm.View, observed *observe.Snapshot, share *tarnv1.Share, detail bool) Wait {
 	r := &round{policy: policy, view: view, obs: observed, now: observed.Now}
@@ -45,7 +45,7 @@ var (
 	lastPoolLease = Wait{tarnv1.WaitReason_WAIT_REASON_LEASE_END, "the last lease of the active replica, whose pool is lost, to run out"}
 )
 
-// preparingFor says what a promotion that is being prepared waits for, and how long.
+// preparingFor says why a promotion that is being prepared waits, and how long.
 func (r *round) preparingFor(s *shareFacts, detail bool) Wait {
 	target, ok := r.view.Replica(s.fencing.GetPreparing().GetTargetReplicaId())
 	if !ok {
@@ -100,7 +100,7 @@ func (r *round) behind(s *shareFacts, target *tarnv1.Replica) string {
 	return fmt.Sprintf("the target to catch up, which is %s behind", lag.Round(100*time.Millisecond))
 }
 
-// forcedWaitsFor says what a prepared promotion waits for because it carries a consent; nothing if it
+// forcedWaitsFor says why a prepared promotion waits because it carries a consent; nothing if it
 // waits like any other.
 func (r *round) forcedWaitsFor(s *shareFacts, target *tarnv1.Replica) Wait {
 	p := s.fencing.GetPreparing()
@@ -123,14 +123,14 @@ func (r *round) forcedWaitsFor(s *shareFacts, target *tarnv1.Replica) Wait {
 	return leaderBegins
 }
 
-// wordOf is what is waited for where silence proves nothing.
+// wordOf is the wait for an operator's word, where silence proves nothing.
 func wordOf(replicaID, opID string, consent *tarnv1.Consent) Wait {
 	return Wait{tarnv1.WaitReason_WAIT_REASON_ATTESTATION,
 		"an operator, who makes sure that the silent host of the active replica is off, as nothing there ends its writes, and types: " +
 			Repetition(replicaID, opID, consent, true)}
 }
 
-// plannedWaitsFor says what a promotion waits for whose owner has not stopped.
+// plannedWaitsFor says why a promotion waits whose owner has not stopped.
 func (r *round) plannedWaitsFor(s *shareFacts) Wait {
 	f := s.fencing
 	switch {

@@ -160,7 +160,7 @@ func promotionProgress(f *tarnv1.Fencing, r *tarnv1.Replica, opID string) (progr
 	return p, err
 }
 
-// notableWait is what a promotion waits for beside its ordinary steps: a person, a process, its turn,
+// notableWait is the reason for a promotion's wait beside its ordinary steps: a person, a process, its turn,
 // or the end of a lease. It is "" for nothing.
 func notableWait(f *tarnv1.Fencing, opID string) string {
 	p := f.GetPreparing()

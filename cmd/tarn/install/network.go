@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// checkEndpoints looks for what slows down or cuts off service addresses and share servers.
+// checkEndpoints looks for a kernel that slows service addresses down, and a firewall that cuts them off.
 func checkEndpoints(ctx context.Context, server string) (all []Finding) {
 	release, _ := os.ReadFile("/proc/sys/kernel/osrelease") // an unknown kernel gets no note
 	if server == "kernel" && countsSlotsWrongly(string(release)) {
