@@ -97,7 +97,7 @@ e2e: build ## Real binaries on loopback: CLI scripts, 200 shares, chaos, lost co
 	TARN_E2E=1 go test -count=1 -timeout 30m -v ./test/e2e $(GOTESTFLAGS) -args -chaos $(CHAOS)
 
 .PHONY: test-install
-test-install: ## Every command of docs/install.md, on machines that boot systemd, as root.
+test-install: ## Every command of docs/start/install.md, on machines that boot systemd, as root.
 	@test/install test
 	TARN_E2E=1 go test -count=1 -timeout 30m -parallel 6 -v -run '^TestInstall$$' ./test/deploy $(GOTESTFLAGS)
 
@@ -123,7 +123,7 @@ fuzz: ## Run each fuzz target for FUZZTIME.
 	  done; done
 
 .PHONY: bench
-bench: ## The figures of docs/benchmarks.md.
+bench: ## The figures of docs/reference/benchmarks.md.
 	go test -run "^$$" -bench . -benchtime 1x -timeout 60m ./zfs/dirzfs ./agent/replicate ./controlplane/schedule ./controlplane/reconcile ./controlplane/api ./raftfsm ./controlplane/consensus ./controlplane
 
 .PHONY: bench-zfs

@@ -155,7 +155,7 @@ type HelperConfig struct {
 	DataDir string `toml:"data_dir"`
 }
 
-// LeaseConfig is the right to serve writes (docs/fencing.md). Duration and
+// LeaseConfig is the right to serve writes (docs/operate/fencing.md). Duration and
 // renewal must be what the control plane is configured with.
 type LeaseConfig struct {
 	// Duration of a grant, from when its request was sent. Default 10 s.
@@ -167,7 +167,7 @@ type LeaseConfig struct {
 }
 
 // FenceConfig says what ends this host's right to write when the agent cannot, and what
-// the control plane may conclude from its silence (docs/fencing.md).
+// the control plane may conclude from its silence (docs/operate/fencing.md).
 type FenceConfig struct {
 	// Class is watchdog (a watchdog resets the host), kernel (the packet filter cuts
 	// clients off), helper (the dead-man process alone) or none (nothing may be concluded;

@@ -100,7 +100,7 @@ type RaftConfig struct {
 	SnapshotThreshold uint64 `toml:"snapshot_threshold"`
 }
 
-// LeaseConfig is the right of agents to serve writes (docs/fencing.md). The
+// LeaseConfig is the right of agents to serve writes (docs/operate/fencing.md). The
 // agents' own margins must be the same everywhere.
 type LeaseConfig struct {
 	// Duration that a grant lasts, from when the agent sent its request. Default 10 s.

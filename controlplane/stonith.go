@@ -16,7 +16,7 @@ import (
 )
 
 // StonithConfig is a command that switches storage hosts off, one [[stonith]] each.
-// Its success is a proof that a host does not write (docs/promotion.md). Of several
+// Its success is a proof that a host does not write (docs/use/promotion.md). Of several
 // that fit a host the first counts. Commands run on the leader, without a shell; {name},
 // {id} and {address} in their arguments are the host's.
 type StonithConfig struct {

@@ -5,5 +5,5 @@ import _ "embed"
 
 // Operations is operations.md: what to do when an alert fires.
 //
-//go:embed operations.md
+//go:embed operate/operations.md
 var Operations string

@@ -6,7 +6,7 @@ import (
 )
 
 // MayStand reports that the owner of a share may have a standing right to write. The end of its
-// lease then proves nothing (docs/fencing.md).
+// lease then proves nothing (docs/operate/fencing.md).
 func MayStand(s *tarnv1.Share) bool {
 	return s.GetFencing().GetOnIsolation() != tarnv1.OnIsolation_ON_ISOLATION_UNSPECIFIED
 }

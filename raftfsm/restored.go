@@ -12,7 +12,7 @@ import (
 // A state that was restored from a backup may be older than what hosts have seen: a share
 // was promoted since, and the owner that the state names was never told. Until all that
 // the state knows of have said under which epoch their data are, nobody may write; see
-// docs/design/0002-control-plane.md.
+// docs/internals/design/0002-control-plane.md.
 
 // Unsettled says that nobody may write the share, because its state was restored and
 // somebody has newer data, or has not spoken yet.

@@ -12,10 +12,10 @@ import (
 	"tarn/controlplane"
 )
 
-// Every key of a configuration file stands in docs/config.md, in its own section,
+// Every key of a configuration file stands in docs/reference/config.md, in its own section,
 // and the sections name no key that does not exist.
 func TestConfigurationIsDocumented(t *testing.T) {
-	text, err := os.ReadFile("../docs/config.md")
+	text, err := os.ReadFile("../docs/reference/config.md")
 	if err != nil {
 		t.Fatal(err)
 	}

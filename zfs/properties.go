@@ -10,7 +10,7 @@ import (
 // PropertyClass says why a native property travels from a share's active replica to its copies.
 type PropertyClass int
 
-// Classes of properties. docs/storage.md has the table.
+// Classes of properties. docs/operate/storage.md has the table.
 const (
 	// ClassLocal properties belong to one host, and never travel.
 	ClassLocal PropertyClass = iota

@@ -5,7 +5,7 @@
 // export and goes with its last. A service address is set after its export, is taken away before
 // it, and expires with the lease.
 //
-// All state is below /run: a host that boots has no endpoint. docs/design/0009-endpoints.md has
+// All state is below /run: a host that boots has no endpoint. docs/internals/design/0009-endpoints.md has
 // the reasons.
 package endpoint
 

@@ -34,7 +34,7 @@ func need(t *testing.T, programs ...string) {
 			if os.Getenv("TARN_REQUIRE_ALL") == "1" {
 				t.Fatalf("%s is missing and nothing may be skipped", p)
 			}
-			t.Skipf("%s is not installed: see docs/nfs.md for the Debian packages", p)
+			t.Skipf("%s is not installed: see docs/use/nfs.md for the Debian packages", p)
 		}
 	}
 }

@@ -10,6 +10,6 @@
 //
 // A standing right has no end in time, and the dead-man does not guard it while it lasts.
 //
-// Of tarn the package imports proto and internal/durable only. docs/fencing.md has the rules
+// Of tarn the package imports proto and internal/durable only. docs/operate/fencing.md has the rules
 // of leases. Wall clocks decide nothing here.
 package lease

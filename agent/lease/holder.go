@@ -9,7 +9,7 @@ import (
 )
 
 // Holder has the shares that a host wants to write and those that it may: the lease
-// holder's rules (docs/fencing.md) without clock, lock or network. A Keeper runs on
+// holder's rules (docs/operate/fencing.md) without clock, lock or network. A Keeper runs on
 // them, and so does the model of the protocol. Instants are those of one clock that
 // never goes back. Not safe for concurrent use.
 type Holder struct {

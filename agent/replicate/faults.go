@@ -112,7 +112,7 @@ func explain(doing kind, err error) (code tarnv1.ReplicaErrorCode, sentence stri
 	}
 	if _, refused := errors.AsType[propertiesRefused](err); refused {
 		return tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PROPERTIES_DIFFER,
-			sentence + " (upgrade ZFS and the pool on this host, change the property on the active replica, or override it here as docs/storage.md says)"
+			sentence + " (upgrade ZFS and the pool on this host, change the property on the active replica, or override it here as docs/operate/storage.md says)"
 	}
 	for _, c := range codes() {
 		if errors.Is(err, c.err) {

@@ -10,7 +10,7 @@ import (
 )
 
 // An explicit-state model of who may write and of what becomes of the data
-// (docs/design/0003-model.md), over the product's own decisions: raftfsm.FSM, reconcile.Step,
+// (docs/internals/design/0003-model.md), over the product's own decisions: raftfsm.FSM, reconcile.Step,
 // observe.Leases, assignment.ForHost and Entitled, lease.Holder and Asked, and of this
 // package the worker's adopt, refresh, step, execute, pulled and observation. What the
 // model adds is the world around them: ZFS and the export server of two hosts, the
@@ -19,7 +19,7 @@ import (
 // A scope says what may happen and how often; the search goes breadth first through
 // everything that can, and holds every world and every step to the laws. A mutant
 // replaces one rule of the product at a seam that it has; the same search has to find
-// what it breaks, or the laws prove nothing. docs/design/0003-model.md tells what is left
+// what it breaks, or the laws prove nothing. docs/internals/design/0003-model.md tells what is left
 // out and why.
 //
 // TARN_SLOW=1 runs the larger scopes, TARN_MODEL_TRACE=1 prints what leads to a mutant's

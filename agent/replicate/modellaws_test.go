@@ -7,7 +7,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// laws are the invariants of docs/design/0003-model.md, on one world and on one step between
+// laws are the invariants of docs/internals/design/0003-model.md, on one world and on one step between
 // two. The state machine's own are control.judge's.
 
 // lawful checks one world.

@@ -26,7 +26,7 @@ type mutant struct {
 func forcedOnce(o *options)  { o.ops, o.forced = 1, 1 }
 func plannedOnce(o *options) { o.ops, o.planned = 1, 1 }
 
-// mutants are the table of docs/design/0003-model.md.
+// mutants are the table of docs/internals/design/0003-model.md.
 func mutants() []mutant {
 	return slices.Concat(leaseMutants(), promotionMutants(), dataMutants(), standingMutants())
 }

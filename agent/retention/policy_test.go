@@ -30,7 +30,7 @@ func taken(times ...time.Time) []zfs.Version {
 	return list
 }
 
-// TestGridOfTheManual is the worked example of docs/share-types.md.
+// TestGridOfTheManual is the worked example of docs/reference/share-types.md.
 func TestGridOfTheManual(t *testing.T) {
 	at := func(clock string) time.Time {
 		d, err := time.Parse("2006-01-02 15:04", clock)

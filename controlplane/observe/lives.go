@@ -11,7 +11,7 @@ import (
 )
 
 // Lives tells copies of a running agent apart, which share session, lease and every counter.
-// docs/design/0004-lives.md has the reasons.
+// docs/internals/design/0004-lives.md has the reasons.
 //
 // Each answer to a renewal carries a token, and the next request repeats the token of the last
 // answer that arrived. A request has to repeat the same token as the one before, or one that was

@@ -15,7 +15,7 @@ type Kind struct {
 	Severity tarnv1.Severity
 	// Alert is the rule of metrics/rules that fires when such a problem lasts.
 	Alert string
-	// Runbook is a heading of docs/operations.md.
+	// Runbook is a heading of docs/operate/operations.md.
 	Runbook string
 }
 

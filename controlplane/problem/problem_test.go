@@ -17,7 +17,7 @@ func TestEveryKindHasItsAlertAndItsRunbook(t *testing.T) {
 		}
 		return string(text)
 	}
-	rules, runbooks, page := read("metrics/rules/tarn.rules.yml"), read("docs/operations.md"), read("docs/monitoring.md")
+	rules, runbooks, page := read("metrics/rules/tarn.rules.yml"), read("docs/operate/operations.md"), read("docs/operate/monitoring.md")
 	for number, name := range tarnv1.ProblemKind_name {
 		if number != 0 && !slices.ContainsFunc(kinds, func(k Kind) bool { return int32(k.Kind) == number }) {
 			t.Errorf("the table lacks %s", name)

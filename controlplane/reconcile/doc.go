@@ -9,5 +9,5 @@
 //
 // It promises: nothing to do gives no command, so the log grows with decisions
 // and not with time; any step may be lost or repeated; a new owner is proposed
-// only after a proof that the old one has stopped (docs/promotion.md).
+// only after a proof that the old one has stopped (docs/use/promotion.md).
 package reconcile

@@ -9,7 +9,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Keys with a meaning of their own, see docs/share-types.md.
+// Keys with a meaning of their own, see docs/reference/share-types.md.
 const (
 	specDHSS            = ServersKey
 	specReplicationType = "replication_type"

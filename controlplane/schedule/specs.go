@@ -68,7 +68,7 @@ const (
 // maxSpecBytes bounds keys and values, as Manila does.
 const maxSpecBytes = 255
 
-// Specs is what a share type's extra specs mean. docs/share-types.md describes each.
+// Specs is what a share type's extra specs mean. docs/reference/share-types.md describes each.
 type Specs struct {
 	DriverHandlesShareServers         bool
 	ReplicationType                   tarnv1.ReplicationType

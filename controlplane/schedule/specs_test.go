@@ -188,7 +188,7 @@ func FuzzValidateExtraSpecs(f *testing.F) {
 
 // TestEveryKeyIsDocumented reads the document, so that a new key cannot be forgotten.
 func TestEveryKeyIsDocumented(t *testing.T) {
-	doc := readDoc(t, "../../docs/share-types.md")
+	doc := readDoc(t, "../../docs/reference/share-types.md")
 	keys := sortedKeys(map[string]string{})
 	for key := range (&Specs{}).readers() {
 		keys = append(keys, key)
@@ -196,7 +196,7 @@ func TestEveryKeyIsDocumented(t *testing.T) {
 	slices.Sort(keys)
 	for _, key := range keys {
 		if !strings.Contains(doc, "`"+key+"`") {
-			t.Errorf("docs/share-types.md does not describe %s", key)
+			t.Errorf("docs/reference/share-types.md does not describe %s", key)
 		}
 	}
 }

@@ -95,7 +95,7 @@ func TestIPv6(t *testing.T) {
 	s.says("share show web", `export locations +10.%.0.21:`)
 }
 
-// BIRD runs on each host as docs/addresses.md has it, and the client is their router.
+// BIRD runs on each host as docs/use/addresses.md has it, and the client is their router.
 func TestRoutedAddressIsAnnouncedByBIRD(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, "embedded")

@@ -82,13 +82,13 @@ func TestPackageContents(t *testing.T) {
 		entries[strings.TrimPrefix(f[5], ".")] = f[0] + " " + f[1]
 	}
 	want := map[string]string{
-		"/usr/bin/tarn":                  "-rwxr-xr-x root/root",
-		"/usr/lib/sysusers.d/tarn.conf":  "-rw-r--r-- root/root",
-		"/usr/lib/tmpfiles.d/tarn.conf":  "-rw-r--r-- root/root",
-		"/etc/tarn/":                     "drwxr-xr-x root/root",
-		"/usr/share/tarn/tarn.rules.yml": "-rw-r--r-- root/root",
-		"/usr/share/doc/tarn/config.md":  "-rw-r--r-- root/root",
-		"/usr/share/doc/tarn/copyright":  "-rw-r--r-- root/root",
+		"/usr/bin/tarn":                           "-rwxr-xr-x root/root",
+		"/usr/lib/sysusers.d/tarn.conf":           "-rw-r--r-- root/root",
+		"/usr/lib/tmpfiles.d/tarn.conf":           "-rw-r--r-- root/root",
+		"/etc/tarn/":                              "drwxr-xr-x root/root",
+		"/usr/share/tarn/tarn.rules.yml":          "-rw-r--r-- root/root",
+		"/usr/share/doc/tarn/reference/config.md": "-rw-r--r-- root/root",
+		"/usr/share/doc/tarn/copyright":           "-rw-r--r-- root/root",
 	}
 	for _, dir := range []struct{ from, to string }{
 		{"deploy/systemd", "/usr/lib/systemd/system/"}, {"deploy/examples", "/usr/share/doc/tarn/examples/"}, {"deploy/fence", "/usr/share/tarn/fence/"},

@@ -14,14 +14,14 @@ import (
 	"github.com/google/uuid"
 )
 
-// guide has the commands of docs/install.md, and whether each was run.
+// guide has the commands of docs/start/install.md, and whether each was run.
 type guide struct {
 	mu  sync.Mutex
 	ran map[string]bool
 }
 
 func readGuide(t *testing.T) *guide {
-	page, err := os.ReadFile(filepath.Join(tree, "docs/install.md"))
+	page, err := os.ReadFile(filepath.Join(tree, "docs/start/install.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,7 +108,7 @@ func (v *server) types(command string, words ...string) string {
 	g := v.site.guide
 	g.mu.Lock()
 	if _, ok := g.ran[command]; !ok {
-		v.t.Errorf("docs/install.md lacks %q", command)
+		v.t.Errorf("docs/start/install.md lacks %q", command)
 	}
 	g.ran[command] = true
 	g.mu.Unlock()

@@ -167,10 +167,10 @@ func (m *machine) backedUp() {
 	m.run("systemctl", "is-active", "tarn-backup.timer")
 }
 
-// hostRunbooks runs the commands of docs/operations.md that are for a storage host.
+// hostRunbooks runs the commands of docs/operate/operations.md that are for a storage host.
 func (m *machine) hostRunbooks() {
 	m.t.Helper()
-	doc, err := os.ReadFile(filepath.Join(tree, "docs/operations.md"))
+	doc, err := os.ReadFile(filepath.Join(tree, "docs/operate/operations.md"))
 	if err != nil {
 		m.t.Fatal(err)
 	}

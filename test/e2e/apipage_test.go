@@ -10,7 +10,7 @@ import (
 	"tarn/cmd/tarn/dev"
 )
 
-// TestAPIPage runs the commands of docs/api.md as they stand there, and its program in Python.
+// TestAPIPage runs the commands of docs/use/api.md as they stand there, and its program in Python.
 func TestAPIPage(t *testing.T) {
 	c, page, shell := apiPage(t)
 	if out := shell(page["sh"] + "/usr/bin/python3 - <<'END'\n" + page["python"] + "END\n"); !strings.Contains(out, " is active") {
@@ -48,7 +48,7 @@ func apiPage(t *testing.T) (c *cluster, page map[string]string, shell func(scrip
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, b := range blocks(t, "api.md", "sh", "sh operator", "go", "python") {
+	for _, b := range blocks(t, "use/api.md", "sh", "sh operator", "go", "python") {
 		page[b.kind] += b.text
 	}
 	shell = func(script string) string {

@@ -16,7 +16,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Exit codes as docs/cli.md promises them.
+// Exit codes as docs/reference/cli.md promises them.
 const (
 	codeUsage    = 2
 	codeNotFound = 3

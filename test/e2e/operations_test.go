@@ -20,10 +20,10 @@ import (
 // block is a fenced block of a page with the section that it stands in.
 type block struct{ section, kind, text string }
 
-// runbooks reads every block of docs/operations.md. All of them are commands, and have a kind.
+// runbooks reads every block of docs/operate/operations.md. All of them are commands, and have a kind.
 func runbooks(t *testing.T) []block {
 	t.Helper()
-	return blocks(t, "operations.md", "sh", "sh host", "sh restore")
+	return blocks(t, "operate/operations.md", "sh", "sh host", "sh restore")
 }
 
 // blocks reads every block of a page, whose kinds are all known.
@@ -83,7 +83,7 @@ func (o *operator) follow(kind, section string) {
 	}
 }
 
-// Every command of docs/operations.md that is for a cluster does what the document says,
+// Every command of docs/operate/operations.md that is for a cluster does what the document says,
 // as it stands: first what only looks, then what changes, then what happens to a cluster.
 func TestRunbooks(t *testing.T) {
 	o := &operator{

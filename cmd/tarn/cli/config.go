@@ -91,7 +91,7 @@ func dialConfigured(a *app) (*client.Client, error) {
 		return nil, fail(exitNotAllowed, "%w", err).next("%s", firstStep())
 	}
 	if err != nil {
-		return nil, usage("%w", err).next("docs/config.md lists every key")
+		return nil, usage("%w", err).next("docs/reference/config.md lists every key")
 	}
 	a.Project = cmp.Or(a.Project, cfg.Project)
 	if cfg.TokenFile != "" {

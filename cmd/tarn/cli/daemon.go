@@ -30,7 +30,7 @@ func daemonFile(a *app, arg string) (string, error) {
 		return arg, nil
 	}
 	if a.Config == "" {
-		return "", usage("which configuration?").next("give --config FILE; docs/config.md lists every key")
+		return "", usage("which configuration?").next("give --config FILE; docs/reference/config.md lists every key")
 	}
 	return a.Config, nil
 }
@@ -217,7 +217,7 @@ func (c *configCheck) Run(a *app) error {
 		}
 	}
 	if err := checkConfig(kind, c.File); err != nil {
-		return usage("%w", err).next("docs/config.md lists every key")
+		return usage("%w", err).next("docs/reference/config.md lists every key")
 	}
 	a.printResult(c.File, "%s: a valid %s configuration", c.File, kind)
 	switch kind {

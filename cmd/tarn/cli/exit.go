@@ -15,7 +15,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Exit codes; docs/cli.md promises them.
+// Exit codes; docs/reference/cli.md promises them.
 const (
 	exitOK          = 0
 	exitFailure     = 1

@@ -12,7 +12,7 @@ import (
 )
 
 func TestManualHasEveryVerb(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/cli.md")
+	page, err := os.ReadFile("../../../docs/reference/cli.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +32,7 @@ func TestManualHasEveryVerb(t *testing.T) {
 			return true
 		}
 		if !slices.ContainsFunc(rows, inRow) {
-			t.Errorf("docs/cli.md lacks %s", verb.FullPath())
+			t.Errorf("docs/reference/cli.md lacks %s", verb.FullPath())
 		}
 	}
 }

@@ -62,7 +62,7 @@ type specFlags struct {
 	ReplicationType string   `help:"readable, dr, or none for a share without replicas." placeholder:"TYPE"`
 	MinSize         string   `help:"Smallest size that it may be shrunk to; none for any." placeholder:"SIZE"`
 	MaxSize         string   `help:"Largest size that it may be extended to; none for any." placeholder:"SIZE"`
-	Spec            []string `short:"e" aliases:"extra-spec" sep:"none" placeholder:"KEY=VALUE" help:"Any extra spec; repeatable. docs/share-types.md lists them."`
+	Spec            []string `short:"e" aliases:"extra-spec" sep:"none" placeholder:"KEY=VALUE" help:"Any extra spec; repeatable. docs/reference/share-types.md lists them."`
 	UnsetSpec       []string `sep:"none" placeholder:"KEY" help:"Have this extra spec not, whatever the type says; repeatable."`
 	ResetSpec       []string `sep:"none" placeholder:"KEY" help:"Have this extra spec as the type has it; repeatable."`
 	DryRun          bool     `help:"Say what the extra specs would change, and change nothing."`

@@ -46,7 +46,7 @@ type shareTypeCreate struct {
 	ReplicationType string   `help:"Short for --spec replication_type=VALUE: readable, dr or writable."`
 	Rpo             string   `help:"Short for --spec tarn:rpo=DURATION."`
 	Snapshots       bool     `negatable:"" default:"true" help:"Specs snapshot_support and create_share_from_snapshot_support."`
-	Spec            []string `short:"e" aliases:"extra-spec,extra-specs" sep:"none" placeholder:"KEY=VALUE" help:"Extra spec; repeatable. docs/share-types.md lists them."`
+	Spec            []string `short:"e" aliases:"extra-spec,extra-specs" sep:"none" placeholder:"KEY=VALUE" help:"Extra spec; repeatable. docs/reference/share-types.md lists them."`
 	Dhss            bool     `name:"driver-handles-share-servers" help:"Extra spec driver_handles_share_servers; default false."`
 	Private         bool     `help:"Only projects given access may use it."`
 	Default         bool     `help:"Make it the type of shares created without one."`

@@ -137,7 +137,7 @@ func (Severity) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_problems_proto_rawDescGZIP(), []int{1}
 }
 
-// ProblemKind is the class of a problem. docs/monitoring.md describes each.
+// ProblemKind is the class of a problem. docs/operate/monitoring.md describes each.
 type ProblemKind int32
 
 const (

@@ -1457,7 +1457,7 @@ func (x *UpdateShareRequest) GetIsPublic() bool {
 }
 
 // SetShareSpecsRequest names at least one change. Those who cost others something are for
-// operators unless the policy says otherwise; see docs/share-types.md.
+// operators unless the policy says otherwise; see docs/reference/share-types.md.
 type SetShareSpecsRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Id       string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`

@@ -1576,7 +1576,7 @@ type ShareType struct {
 	// 1-255 bytes of UTF-8, unique in the cluster.
 	Name        string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Description string `protobuf:"bytes,3,opt,name=description,proto3" json:"description,omitempty"`
-	// Validated on write; see docs/share-types.md for every key. Values are strings.
+	// Validated on write; see docs/reference/share-types.md for every key. Values are strings.
 	ExtraSpecs map[string]string `protobuf:"bytes,4,rep,name=extra_specs,json=extraSpecs,proto3" json:"extra_specs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	IsPublic   bool              `protobuf:"varint,5,opt,name=is_public,json=isPublic,proto3" json:"is_public,omitempty"`
 	IsDefault  bool              `protobuf:"varint,6,opt,name=is_default,json=isDefault,proto3" json:"is_default,omitempty"`
@@ -4411,7 +4411,7 @@ func (x *ReplicaError) GetRetrying() bool {
 }
 
 // KeepPolicy says which replication snapshots stay for their age alone (extra spec
-// tarn:keep; docs/share-types.md has the meaning). Without rules only the newest do.
+// tarn:keep; docs/reference/share-types.md has the meaning). Without rules only the newest do.
 type KeepPolicy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// From the youngest ages to the oldest.
