@@ -11,8 +11,6 @@ PROTOC_GEN_GO       := v1.36.12
 PROTOC_GEN_CONNECT  := v1.21.1
 STATICCHECK_VERSION := v0.8.2
 GOVULNCHECK_VERSION := v1.9.0
-# Newer ones need modules that proxies do not serve.
-NFPM_VERSION        := v2.45.0
 TOOLS := $(CURDIR)/.tools/bin
 TARN  := bin/tarn
 
@@ -34,24 +32,12 @@ CHAOS_API  ?= 5m
 CHAOS_TIMEOUT ?= 24h
 SEED ?=
 GOTESTFLAGS ?=
-# Where make deb puts the package, and as which version.
-DIST        ?= bin
-DEB_VERSION ?= 0.0~$(shell git log -1 --date=format:%Y%m%d%H%M%S --format=%cd.%h 2>/dev/null || echo dev)
 
 .PHONY: help
 help: ## Print this list.
 	@grep -hE '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "  %-15s %s\n", $$1, $$2}'
 
-.PHONY: build
-build: ## Build bin/tarn.
-	go build -trimpath -o $(TARN) ./cmd/tarn
-
-.PHONY: deb
-deb: build $(TOOLS)/nfpm-$(NFPM_VERSION) ## Build the Debian package into DIST.
-	@mkdir -p $(DIST)
-	deploy/package/copyright $(TARN) >bin/copyright
-	VERSION='$(DEB_VERSION)' ARCH=$$(go env GOARCH) SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct 2>/dev/null || echo 0) \
-	  $(TOOLS)/nfpm package --config deploy/package/nfpm.yaml --packager deb --target $(DIST)
+include deploy/release.mk
 
 .PHONY: demo
 demo: build ## Start a cluster of real processes and walk through what tarn does.
@@ -166,14 +152,6 @@ generate: tools-proto ## Regenerate the protobuf and Connect code.
 	PATH=$(TOOLS):$$PATH buf lint
 	PATH=$(TOOLS):$$PATH buf generate
 
-# proto/released has what was released, one file a commit. Programs read the API by names,
-# logs and snapshots by numbers alone.
-.PHONY: breaking
-breaking: tools-proto ## Fail if a message of a released build would be read in another way.
-	@for image in proto/released/*.binpb.gz; do \
-	  $(TOOLS)/buf breaking --against $$image && \
-	  $(TOOLS)/buf breaking --against $$image --config '{"version":"v2","modules":[{"path":"proto"}],"breaking":{"use":["WIRE"]}}' || exit 1; done
-
 .PHONY: checkgenerate
 checkgenerate: generate breaking ## Fail if the generated code is not what the .proto files say.
 	@test -z "$$(git status --porcelain -- proto)" || { git --no-pager diff --stat -- proto; git status --short -- proto; \
@@ -195,10 +173,6 @@ $(TOOLS)/buf-$(BUF_VERSION):
 $(TOOLS)/gen-$(PROTOC_GEN_GO)-$(PROTOC_GEN_CONNECT):
 	GOBIN=$(TOOLS) go install google.golang.org/protobuf/cmd/protoc-gen-go@$(PROTOC_GEN_GO)
 	GOBIN=$(TOOLS) go install connectrpc.com/connect/cmd/protoc-gen-connect-go@$(PROTOC_GEN_CONNECT)
-	@touch $@
-
-$(TOOLS)/nfpm-$(NFPM_VERSION):
-	GOBIN=$(TOOLS) go install github.com/goreleaser/nfpm/v2/cmd/nfpm@$(NFPM_VERSION)
 	@touch $@
 
 $(TOOLS)/staticcheck:
