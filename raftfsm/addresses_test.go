@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"pgregory.net/rapid"
 
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -75,7 +76,7 @@ func TestReleasedAddressRests(t *testing.T) {
 	n := connected(t)
 	n.share("s", "readable")
 	for _, want := range "1234561" {
-		n.do(n.promised("s", map[string]string{specAddressPool: "front"}))
+		n.do(n.promised("s", map[string]string{extraspec.AddressPoolKey: "front"}))
 		if got := n.getShare("s").GetServiceAddress(); got.GetAddress() != "10.0.0."+string(want) || got.GetPath() != "/name-of-s" {
 			t.Errorf("got %v, want .%c", got, want)
 		}
@@ -90,25 +91,25 @@ func TestAddressIsReservedUntilItsHostHasDroppedIt(t *testing.T) {
 	n.replicated("a", "readable")
 	n.share("b", "readable")
 	with := func(id, key, value string) any {
-		return n.promised(id, map[string]string{specReplicationType: "readable", key: value}, key)
+		return n.promised(id, map[string]string{extraspec.ReplicationTypeKey: "readable", key: value}, key)
 	}
 	applies := func(replica string, revision uint64) {
 		n.move(&raftv1.Transitions{Replicas: []*raftv1.ReplicaTransition{{Id: replica, AppliedAccessRevision: &revision}}})
 	}
-	n.do(with("a", specAddress, "10.9.0.1"))
+	n.do(with("a", extraspec.AddressKey, "10.9.0.1"))
 	taken := n.getShare("a").GetAccessRevision()
 	n.do(with("a", "other", "x"))
-	n.do(with("a", specAddressPool, "one")) // its own former address
-	n.do(with("a", specAddressPool, "front"))
+	n.do(with("a", extraspec.AddressPoolKey, "one")) // its own former address
+	n.do(with("a", extraspec.AddressPoolKey, "front"))
 	applies("a-r1", taken)
 	applies("a-r2", n.getShare("a").GetAccessRevision())
-	n.refused(FailedPrecondition, "extra_specs."+specAddress, with("b", specAddress, "10.9.0.1"))
-	n.refused(ResourceExhausted, "", with("b", specAddressPool, "one"))
+	n.refused(FailedPrecondition, "extra_specs."+extraspec.AddressKey, with("b", extraspec.AddressKey, "10.9.0.1"))
+	n.refused(ResourceExhausted, "", with("b", extraspec.AddressPoolKey, "one"))
 	if len(restored(t, dump(t, n.f.View())).View().reservedAgainst(nil)) != 1 {
 		t.Error("a snapshot forgets the reservation")
 	}
 	applies("a-r1", n.getShare("a").GetAccessRevision())
-	n.do(with("b", specAddress, "10.9.0.1"))
+	n.do(with("b", extraspec.AddressKey, "10.9.0.1"))
 }
 
 func inNetwork(id, network string) *raftv1.CreateShare {
@@ -175,10 +176,10 @@ func addressStep(t *rapid.T, n *node, replica string) any {
 	}
 	n.try(&raftv1.ResetReplicaStatus{Id: share.GetFencing().GetOwnerReplicaId(), Status: tarnv1.Status_STATUS_AVAILABLE})
 	with := func(key, value string) any {
-		return n.promised(id, map[string]string{specReplicationType: "readable", key: value}, key)
+		return n.promised(id, map[string]string{extraspec.ReplicationTypeKey: "readable", key: value}, key)
 	}
 	return rapid.SampledFrom([]any{
-		with(specAddressPool, "front"), with(specAddress, rapid.StringMatching(`10\.[01]\.0\.[0-7]`).Draw(t, "address")), with("other", "x"),
+		with(extraspec.AddressPoolKey, "front"), with(extraspec.AddressKey, rapid.StringMatching(`10\.[01]\.0\.[0-7]`).Draw(t, "address")), with("other", "x"),
 		&raftv1.CreateReplica{Replica: &tarnv1.Replica{Id: replica, ShareId: id, HostId: rapid.StringMatching(`h[1-3]`).Draw(t, "host"), Pool: "dozer"}},
 		&raftv1.DeleteShare{Id: id, Force: true},
 	}).Draw(t, "step")

@@ -12,6 +12,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -106,7 +107,7 @@ func derivedID(of string) string {
 
 // readdress gives next the address that its changed extra specs ask for.
 func (tx *txn) readdress(old, next *tarnv1.Share) *Error {
-	if !specsDiffer(old, next, specAddress, specAddressPool) {
+	if !specsDiffer(old, next, extraspec.AddressKey, extraspec.AddressPoolKey) {
 		return nil
 	}
 	owner, _ := tx.owner(old)
@@ -168,7 +169,7 @@ func (tx *txn) allocate(share *tarnv1.Share, id, name string, from space) *Error
 			used[a] = true
 		}
 	}
-	wanted, _ := netip.ParseAddr(share.GetExtraSpecs()[specAddress])
+	wanted, _ := netip.ParseAddr(share.GetExtraSpecs()[extraspec.AddressKey])
 	address, ok := wanted.String(), true
 	switch {
 	case has.GetPoolId() == id && (!wanted.IsValid() || has.GetAddress() == address):
@@ -176,12 +177,12 @@ func (tx *txn) allocate(share *tarnv1.Share, id, name string, from space) *Error
 	case !wanted.IsValid():
 		address, ok = from.free(used)
 	case !from.has(wanted):
-		return refuse(InvalidArgument, "extra_specs."+specAddress, "%s is not in the ranges of %s", address, name)
+		return refuse(InvalidArgument, "extra_specs."+extraspec.AddressKey, "%s is not in the ranges of %s", address, name)
 	case reserved[address] != "":
-		return refuse(FailedPrecondition, "extra_specs."+specAddress,
+		return refuse(FailedPrecondition, "extra_specs."+extraspec.AddressKey,
 			"the host of share %s has not confirmed that it dropped %s; try again, or see `tarn share show %[1]s`", reserved[address], address)
 	case used[address]:
-		return refuse(AlreadyExists, "extra_specs."+specAddress, "%s is in use; choose another address", address)
+		return refuse(AlreadyExists, "extra_specs."+extraspec.AddressKey, "%s is in use; choose another address", address)
 	}
 	if !ok {
 		return refuse(ResourceExhausted, "", "all %d addresses of %s are in use", len(used), name)

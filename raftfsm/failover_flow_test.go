@@ -3,6 +3,7 @@ package raftfsm
 import (
 	"testing"
 
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -10,7 +11,7 @@ import (
 // withSpecs gives the type of all readable shares to come further extra specs.
 func (n *node) withSpecs(specs map[string]string) {
 	n.t.Helper()
-	st := &tarnv1.ShareType{Id: "t-readable", Name: "type readable", ExtraSpecs: map[string]string{specReplicationType: "readable"}}
+	st := &tarnv1.ShareType{Id: "t-readable", Name: "type readable", ExtraSpecs: map[string]string{extraspec.ReplicationTypeKey: "readable"}}
 	for k, v := range specs {
 		st.ExtraSpecs[k] = v
 	}
@@ -29,7 +30,7 @@ func TestAutomaticFailoverRules(t *testing.T) {
 	}
 	n.refused(FailedPrecondition, "automatic", auto("plain-r2", forced))
 	n.refused(InvalidArgument, "mode", auto("plain-r2", planned))
-	n.withSpecs(map[string]string{autoFailoverSpec: "30s"})
+	n.withSpecs(map[string]string{extraspec.AutoFailoverKey: "30s"})
 	n.replicated("s", "readable")
 	lie := auto("s-r2", forced)
 	lie.Attestation = "nobody"
@@ -118,7 +119,7 @@ func TestPlannedPromotionNeedsItsTargetsHost(t *testing.T) {
 func TestKeptFsid(t *testing.T) {
 	n := world(t)
 	n.do(&raftv1.SetCommandVersion{Version: CommandVersion})
-	n.withSpecs(map[string]string{fsidOnLossSpec: fsidKeep})
+	n.withSpecs(map[string]string{extraspec.FsidOnLossKey: fsidKeep})
 	n.replicated("s", "readable")
 	n.do(&raftv1.PromoteReplica{Id: "s-r2", OpId: "op", Mode: forced, ExpectedEpoch: 1})
 	n.do(&raftv1.CommitSeal{ShareId: "s", OpId: "op", Epoch: 1, HeadGuid: 0xb0})

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -126,11 +127,11 @@ func TestGoldenLog7(t *testing.T) {
 		world.gap += 2 // the first entries of every golden log: revisions are indexes
 		world.do(&raftv1.UpdateShare{Id: "rep", SetMetadata: map[string]string{"a": "b"}})
 		own := newShare("own", "dr")
-		own.Share.ExtraSpecs, own.Share.OwnSpecKeys = map[string]string{specReplicationType: "dr", specSquash: "all"}, []string{specSquash}
+		own.Share.ExtraSpecs, own.Share.OwnSpecKeys = map[string]string{extraspec.ReplicationTypeKey: "dr", extraspec.SquashKey: "all"}, []string{extraspec.SquashKey}
 		world.do(&raftv1.SetCommandVersion{Version: Version7})
 		world.do(own)
 		world.available("own-r1")
-		world.do(world.promised("own", nil, specReplicationType))
+		world.do(world.promised("own", nil, extraspec.ReplicationTypeKey))
 		world.do(world.promised("rep", replication("dr")))
 		world.try(world.promised("rep", nil))
 		return world.log

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -183,7 +184,7 @@ func world(t tb) *node {
 	for _, name := range []string{"readable", "dr", "writable", ""} {
 		st := &tarnv1.ShareType{Id: "t-" + name, Name: "type " + name, ExtraSpecs: map[string]string{}}
 		if name != "" {
-			st.ExtraSpecs[specReplicationType] = name
+			st.ExtraSpecs[extraspec.ReplicationTypeKey] = name
 		}
 		n.do(&raftv1.PutShareType{ShareType: st})
 	}
@@ -276,7 +277,7 @@ func (n *node) getShare(id string) *tarnv1.Share {
 	if !ok {
 		n.t.Fatalf("share %s does not exist", id)
 	}
-	return n.f.View().ProjectShare(s)
+	return n.f.View().ExpandShare(s)
 }
 
 func (n *node) getReplica(id string) *tarnv1.Replica {
@@ -294,7 +295,7 @@ func (n *node) snapshotStatus(id string) tarnv1.Status {
 	if !ok {
 		return tarnv1.Status_STATUS_UNSPECIFIED
 	}
-	return n.f.View().ProjectSnapshot(s).GetStatus()
+	return n.f.View().ExpandSnapshot(s).GetStatus()
 }
 
 var _ tb = (*testing.T)(nil)

@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -20,7 +21,7 @@ func withHistory(t *testing.T) *node {
 	n := world(t)
 	n.do(&raftv1.SetCommandVersion{Version: Version8})
 	able := host(1)
-	able.Capabilities = map[string]string{revertSpec: "true"}
+	able.Capabilities = map[string]string{extraspec.RevertKey: "true"}
 	n.do(&raftv1.RegisterHost{Host: able})
 	c := newShare("s", "readable")
 	c.Share.RevertToSnapshotSupport = true

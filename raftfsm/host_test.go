@@ -34,7 +34,7 @@ func TestPoolThatHoldsReplicasIsNotForgotten(t *testing.T) {
 	if len(h.GetPools()) != 1 || h.GetPools()[0].GetName() != "tank" || h.GetPools()[0].GetHealth() != poolMissing {
 		t.Errorf("pools after one vanished: %v", h.GetPools())
 	}
-	p := n.f.View().ProjectHost(h)
+	p := n.f.View().ExpandHost(h)
 	if p.GetReplicaCount() != 1 || p.GetPools()[0].GetProvisionedCapacityGib() != 2 || p.GetPools()[0].GetFullName() != "node1@zfs#tank" {
 		t.Errorf("projected: %v", p)
 	}

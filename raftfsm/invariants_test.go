@@ -83,7 +83,7 @@ func checkShareInvariants(t tb, v *View, s *tarnv1.Share) {
 		}
 	}
 	checkLineage(t, v, s)
-	if got := v.ProjectShare(s); got.GetHasReplicas() != (len(replicas) > 1) {
+	if got := v.ExpandShare(s); got.GetHasReplicas() != (len(replicas) > 1) {
 		t.Errorf("share %s: has_replicas %v with %d replicas", s.GetId(), got.GetHasReplicas(), len(replicas))
 	}
 }

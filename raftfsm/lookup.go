@@ -20,7 +20,7 @@ func (s *state) ShareTypeByName(name string) (*tarnv1.ShareType, bool) {
 	return first(s.types.with(typeByName, &tarnv1.ShareType{Name: name}))
 }
 
-// Share returns the share with the id, as stored; ProjectShare fills the rest.
+// Share returns the share with the id, as stored; ExpandShare fills the rest.
 func (s *state) Share(id string) (*tarnv1.Share, bool) { return s.shares.get(&tarnv1.Share{Id: id}) }
 
 // SharesOfProject yields the project's shares.

@@ -31,7 +31,7 @@ func TestLossesStayUntilSomebodyHasSeenThem(t *testing.T) {
 	n.move(&raftv1.Transitions{Replicas: []*raftv1.ReplicaTransition{{
 		Id: "s-r1", SetDivergentCopies: true, DivergentCopies: []*tarnv1.DivergentCopy{{Guid: 9, Epoch: 1, Dataset: "tank/aside"}},
 	}}})
-	losses := n.f.View().ProjectShare(n.getShare("s")).GetLosses()
+	losses := n.f.View().ExpandShare(n.getShare("s")).GetLosses()
 	if len(losses) != 2 || losses[0].GetReplicaId() != "s-r1" || losses[0].GetReason() != "it burned" ||
 		losses[0].GetDivergentCopy().GetGuid() != 9 || losses[1].GetDivergentCopy() != nil {
 		t.Fatalf("losses: %v", losses)

@@ -35,8 +35,8 @@ func TestPreparedPromotion(t *testing.T) {
 		t.Errorf("prepared: %v", s.GetFencing())
 	}
 	r := n.getReplica("s-r2")
-	if r.GetStatus() != tarnv1.Status_STATUS_AVAILABLE || n.f.View().ProjectReplica(r).GetStatus() != tarnv1.Status_STATUS_REPLICATION_CHANGE {
-		t.Errorf("the target is %v, shown as %v", r.GetStatus(), n.f.View().ProjectReplica(r).GetStatus())
+	if r.GetStatus() != tarnv1.Status_STATUS_AVAILABLE || n.f.View().ExpandReplica(r).GetStatus() != tarnv1.Status_STATUS_REPLICATION_CHANGE {
+		t.Errorf("the target is %v, shown as %v", r.GetStatus(), n.f.View().ExpandReplica(r).GetStatus())
 	}
 	n.refused(FailedPrecondition, "id", prepareOf("s-r2", "other"))
 	n.refused(FailedPrecondition, "id", began(prepareOf("s-r2", "other")))

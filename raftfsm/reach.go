@@ -7,13 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
-)
-
-// Extra specs that ask for a service address.
-const (
-	specAddressPool = "tarn:address_pool"
-	specAddress     = "tarn:address"
 )
 
 // Capabilities of hosts: the tags of the interfaces that work for each purpose.
@@ -25,22 +20,22 @@ const (
 
 // WantsAddress reports that a share has a service address, or gets one when it is made.
 func WantsAddress(s *tarnv1.Share) bool {
-	return s.GetShareNetworkId() != "" || s.GetExtraSpecs()[specAddressPool] != "" || s.GetExtraSpecs()[specAddress] != ""
+	return s.GetShareNetworkId() != "" || s.GetExtraSpecs()[extraspec.AddressPoolKey] != "" || s.GetExtraSpecs()[extraspec.AddressKey] != ""
 }
 
 // WantedPool returns the address pool that the extra specs of a share ask for; nil for none.
 func (s *state) WantedPool(share *tarnv1.Share) (*tarnv1.AddressPool, *Error) {
-	ref, address := share.GetExtraSpecs()[specAddressPool], share.GetExtraSpecs()[specAddress]
+	ref, address := share.GetExtraSpecs()[extraspec.AddressPoolKey], share.GetExtraSpecs()[extraspec.AddressKey]
 	switch {
 	case share.GetShareNetworkId() != "" && ref != "":
-		return nil, refuse(InvalidArgument, "extra_specs."+specAddressPool, "a share of a share network gets its address from the subnet")
+		return nil, refuse(InvalidArgument, "extra_specs."+extraspec.AddressPoolKey, "a share of a share network gets its address from the subnet")
 	case share.GetShareNetworkId() != "" || !WantsAddress(share):
 		return nil, nil
 	case ref != "":
 		if p, ok := s.AddressPool(ref); ok {
 			return p, nil
 		}
-		return nil, refuse(NotFound, "extra_specs."+specAddressPool, "there is no address pool %q: see `tarn address-pool list`", ref)
+		return nil, refuse(NotFound, "extra_specs."+extraspec.AddressPoolKey, "there is no address pool %q: see `tarn address-pool list`", ref)
 	}
 	a, _ := netip.ParseAddr(address)
 	for p := range s.addressPools.all() {
@@ -48,7 +43,7 @@ func (s *state) WantedPool(share *tarnv1.Share) (*tarnv1.AddressPool, *Error) {
 			return p, nil
 		}
 	}
-	return nil, refuse(NotFound, "extra_specs."+specAddress, "no address pool has %s: see `tarn address-pool list`", address)
+	return nil, refuse(NotFound, "extra_specs."+extraspec.AddressKey, "no address pool has %s: see `tarn address-pool list`", address)
 }
 
 // Unreachable returns what says why the share's clients could not reach a new replica on a host

@@ -19,13 +19,13 @@ type recordKey struct {
 func recordsIn(v *raftfsm.View) map[recordKey]proto.Message {
 	all := map[recordKey]proto.Message{}
 	for s := range v.Shares() {
-		all[recordKey{raftfsm.KindShare, s.GetId()}] = v.ProjectShare(s)
+		all[recordKey{raftfsm.KindShare, s.GetId()}] = v.ExpandShare(s)
 	}
 	for r := range v.Replicas() {
 		all[recordKey{raftfsm.KindReplica, r.GetId()}] = r
 	}
 	for s := range v.Snapshots() {
-		all[recordKey{raftfsm.KindSnapshot, s.GetId()}] = v.ProjectSnapshot(s)
+		all[recordKey{raftfsm.KindSnapshot, s.GetId()}] = v.ExpandSnapshot(s)
 	}
 	for m := range v.Messages() {
 		all[recordKey{raftfsm.KindMessage, m.GetId()}] = m

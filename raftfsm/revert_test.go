@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -16,7 +17,7 @@ func revertible(t *testing.T) *node {
 	n := world(t)
 	n.do(&raftv1.SetCommandVersion{Version: Version7})
 	able := proto.CloneOf(host(1))
-	able.Capabilities = map[string]string{revertSpec: "true"}
+	able.Capabilities = map[string]string{extraspec.RevertKey: "true"}
 	c := newShare("s", "readable")
 	c.Share.RevertToSnapshotSupport = true
 	n.do(c)

@@ -3,12 +3,13 @@ package raftfsm
 import (
 	"slices"
 
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // rootSpecs are the extra specs that say what a share's root directory is like.
-var rootSpecs = []string{"tarn:owner", "tarn:group", "tarn:mode"}
+var rootSpecs = []string{extraspec.OwnerKey, extraspec.GroupKey, extraspec.ModeKey}
 
 // firstRoot is the root_revision of a new share. The directory of a snapshot or of a dataset
 // that is taken over stays as it is, unless somebody asked for another one for this share.

@@ -163,7 +163,7 @@ func (n *node) ruleState(id string) tarnv1.AccessRuleState {
 	if !ok {
 		return 0
 	}
-	return n.f.View().ProjectRule(r).GetState()
+	return n.f.View().ExpandRule(r).GetState()
 }
 
 func (n *node) applied(replica string, errs ...*tarnv1.RuleError) {

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"pgregory.net/rapid"
 
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -22,7 +23,9 @@ func (n *node) promised(id string, specs map[string]string, own ...string) *raft
 	}}
 }
 
-func replication(kind string) map[string]string { return map[string]string{specReplicationType: kind} }
+func replication(kind string) map[string]string {
+	return map[string]string{extraspec.ReplicationTypeKey: kind}
+}
 
 func TestReplicationOnAndOff(t *testing.T) {
 	n := world(t)
@@ -30,7 +33,7 @@ func TestReplicationOnAndOff(t *testing.T) {
 	n.snapshot("s", "early")
 	n.arrives("early", "s-r1", 0xe1)
 	n.refused(FailedPrecondition, "share_id", &raftv1.CreateReplica{Replica: &tarnv1.Replica{Id: "s-r2", ShareId: "s", HostId: "h2", Pool: "tank"}})
-	n.do(n.promised("s", replication("readable"), specReplicationType))
+	n.do(n.promised("s", replication("readable"), extraspec.ReplicationTypeKey))
 	n.wantStates(map[string]tarnv1.ReplicaState{"s-r1": active})
 	n.do(&raftv1.CreateReplica{
 		Replica: &tarnv1.Replica{Id: "s-r2", ShareId: "s", HostId: "h2", Pool: "tank"}, SnapshotInstanceIds: n.instanceIDs("s", "s-r2"),
@@ -42,7 +45,7 @@ func TestReplicationOnAndOff(t *testing.T) {
 		t.Error("the readable secondary takes rules as they are")
 	}
 	before := n.getShare("s").GetAccessRevision()
-	n.do(n.promised("s", replication("dr"), specReplicationType))
+	n.do(n.promised("s", replication("dr"), extraspec.ReplicationTypeKey))
 	if n.getReplica("s-r2").GetCastRulesToReadonly() || n.getShare("s").GetAccessRevision() <= before {
 		t.Errorf("after dr: %v", n.getReplica("s-r2"))
 	}
@@ -68,7 +71,7 @@ func TestPromisesWaitForTheRightShare(t *testing.T) {
 	n.refused(InvalidArgument, "extra_specs.replication_type", n.promised("s", replication("dear")))
 	n.do(&raftv1.PromoteReplica{Id: "s-r2", OpId: "op", Mode: planned, ExpectedEpoch: 1})
 	n.refused(FailedPrecondition, "extra_specs.replication_type", n.promised("s", replication("dr")))
-	n.do(n.promised("s", map[string]string{specReplicationType: "readable", "tarn:rpo": "2s"}))
+	n.do(n.promised("s", map[string]string{extraspec.ReplicationTypeKey: "readable", "tarn:rpo": "2s"}))
 	if got := n.getShare("s").GetRpo().AsDuration(); got != 2*time.Second {
 		t.Errorf("the RPO is %v", got)
 	}
@@ -84,13 +87,13 @@ func TestReplicationHasAQuota(t *testing.T) {
 func TestOwnSpecsOfANewShare(t *testing.T) {
 	n := world(t)
 	c := newShare("s", "readable")
-	c.Share.ExtraSpecs = map[string]string{specReplicationType: "readable", specSquash: "all"}
+	c.Share.ExtraSpecs = map[string]string{extraspec.ReplicationTypeKey: "readable", extraspec.SquashKey: "all"}
 	n.refused(Aborted, "share_type_id", c)
-	c.Share.OwnSpecKeys = []string{specSquash}
+	c.Share.OwnSpecKeys = []string{extraspec.SquashKey}
 	n.refused(Aborted, "share_type_id", c) // as older nodes would
 	n.do(&raftv1.SetCommandVersion{Version: Version7})
 	n.do(c)
-	if got := n.getShare("s"); got.GetExtraSpecs()[specSquash] != "all" || len(got.GetOwnSpecKeys()) != 1 {
+	if got := n.getShare("s"); got.GetExtraSpecs()[extraspec.SquashKey] != "all" || len(got.GetOwnSpecKeys()) != 1 {
 		t.Errorf("got %v", got)
 	}
 }
@@ -102,7 +105,7 @@ func TestChangedIsAsCreated(t *testing.T) {
 		draw := func(label string) map[string]string {
 			specs := map[string]string{"tarn:rpo": rapid.SampledFrom([]string{"1s", "2s"}).Draw(t, label+" rpo")}
 			if kind := rapid.SampledFrom([]string{"", "readable", "dr"}).Draw(t, label+" type"); kind != "" {
-				specs[specReplicationType] = kind
+				specs[extraspec.ReplicationTypeKey] = kind
 			}
 			return specs
 		}

@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -215,7 +216,7 @@ func (tx *txn) handOver(s *tarnv1.Share, head uint64, notice *tarnv1.UserMessage
 	settle(f)
 	tx.nextEpoch(f, head)
 	decided(f)
-	keep := tx.s.minVersion > baseVersion && s.GetExtraSpecs()[fsidOnLossSpec] == fsidKeep
+	keep := tx.s.minVersion > baseVersion && s.GetExtraSpecs()[extraspec.FsidOnLossKey] == fsidKeep
 	if f.GetLoss() != nil && !NothingLost(f.GetLoss()) && !keep {
 		f.FsidEpoch = f.GetEpoch()
 	}

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -24,8 +25,8 @@ func (s *state) AddressPool(ref string) (*tarnv1.AddressPool, bool) {
 // AddressPools yields all of them.
 func (v *View) AddressPools() iter.Seq[*tarnv1.AddressPool] { return v.addressPools.all() }
 
-// ProjectAddressPool returns a clone with size and use.
-func (v *View) ProjectAddressPool(p *tarnv1.AddressPool) *tarnv1.AddressPool {
+// ExpandAddressPool returns a clone with size and use.
+func (v *View) ExpandAddressPool(p *tarnv1.AddressPool) *tarnv1.AddressPool {
 	out := proto.CloneOf(p)
 	out.Size, out.Used = poolSpace(p).size(), uint64(len(v.usedIn(p.GetId())))
 	return out
@@ -122,8 +123,8 @@ func (tx *txn) deleteAddressPool(id string) *Error {
 		return refuse(FailedPrecondition, "id", "share %s has an address of the pool: `tarn share set %[1]s --address none` releases it", s.GetId())
 	}
 	for t := range tx.s.types.all() {
-		if ref := t.GetExtraSpecs()[specAddressPool]; ref == p.GetName() || ref == p.GetId() {
-			return refuse(FailedPrecondition, "id", "share type %s names the pool in %s; unset that first", t.GetName(), specAddressPool)
+		if ref := t.GetExtraSpecs()[extraspec.AddressPoolKey]; ref == p.GetName() || ref == p.GetId() {
+			return refuse(FailedPrecondition, "id", "share type %s names the pool in %s; unset that first", t.GetName(), extraspec.AddressPoolKey)
 		}
 	}
 	mutable(tx.own, &tx.s.addressPools).remove(p)

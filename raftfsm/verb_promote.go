@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -15,9 +16,7 @@ func fencing(s *tarnv1.Share) bool {
 
 // Extra specs that the state machine itself goes by (controlplane/schedule reads them all).
 const (
-	autoFailoverSpec = "tarn:auto_failover"
-	fsidOnLossSpec   = "tarn:fsid_on_loss"
-	fsidKeep         = "keep"
+	fsidKeep = "keep"
 )
 
 // promoteReplica notes that a promotion is wanted. One that is not to catch up first begins at once.
@@ -182,8 +181,8 @@ func (tx *txn) checkPromotable(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.Pro
 		return refuse(FailedPrecondition, "id", "the share is being reverted to a snapshot; promote the replica when it is available")
 	case Unsettled(s) && (c.GetMode() != tarnv1.PromotionMode_PROMOTION_MODE_FORCED || c.GetAutomatic()):
 		return refuse(FailedPrecondition, "id", "the state was restored from a backup, and what the share's replicas hold is not settled: `tarn share show` says what to do")
-	case c.GetAutomatic() && s.GetExtraSpecs()[autoFailoverSpec] == "":
-		return refuse(FailedPrecondition, "automatic", "the share's type has no %s", autoFailoverSpec)
+	case c.GetAutomatic() && s.GetExtraSpecs()[extraspec.AutoFailoverKey] == "":
+		return refuse(FailedPrecondition, "automatic", "the share's type has no %s", extraspec.AutoFailoverKey)
 	}
 	// A forced one may count on a host that is just coming back.
 	planned := c.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED

@@ -3,12 +3,10 @@ package raftfsm
 import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
-
-// revertSpec is the capability of hosts whose agent can revert a share.
-const revertSpec = "revert_to_snapshot_support"
 
 func (tx *txn) revertShare(c *raftv1.RevertShare) (*tarnv1.Share, *Error) {
 	s, ok := tx.s.Share(c.GetId())
@@ -42,7 +40,7 @@ func (tx *txn) beginRevert(s *tarnv1.Share, guid uint64, takenAt *timestamppb.Ti
 	tx.nextEpoch(f, guid)
 	entry := f.GetLineage()[len(f.GetLineage())-1]
 	entry.Reverted, entry.BaseTakenAt = true, takenAt
-	if s.GetExtraSpecs()[fsidOnLossSpec] != fsidKeep {
+	if s.GetExtraSpecs()[extraspec.FsidOnLossKey] != fsidKeep {
 		f.FsidEpoch = f.GetEpoch()
 	}
 	next.ResizeStatus, next.AccessRevision = tarnv1.Status_STATUS_REVERTING, tx.s.index
@@ -73,7 +71,7 @@ func (tx *txn) checkRevert(s *tarnv1.Share) *Error {
 	st := tx.s.ShareStatus(s)
 	switch {
 	case !s.GetRevertToSnapshotSupport():
-		return refuse(FailedPrecondition, "id", "the share has no %s; an operator can give it that: tarn share set %s --spec %s=true", revertSpec, s.GetId(), revertSpec)
+		return refuse(FailedPrecondition, "id", "the share has no %s; an operator can give it that: tarn share set %s --spec %s=true", extraspec.RevertKey, s.GetId(), extraspec.RevertKey)
 	case s.GetIsSoftDeleted():
 		return checkNotDeleted("id", s)
 	case fencing(s) || preparing(s) != nil:
@@ -82,7 +80,7 @@ func (tx *txn) checkRevert(s *tarnv1.Share) *Error {
 		return refuse(FailedPrecondition, "id", "the state was restored from a backup, and what the share's replicas hold is not settled: `tarn share show` says what to do")
 	case st != tarnv1.Status_STATUS_AVAILABLE:
 		return refuse(FailedPrecondition, "status", "share is %s; revert it when it is available", statusWord(st))
-	case h.GetCapabilities()[revertSpec] != "true":
+	case h.GetCapabilities()[extraspec.RevertKey] != "true":
 		return refuse(FailedPrecondition, "id", "the agent of the share's active replica cannot revert shares; upgrade tarn on its host")
 	}
 	return nil

@@ -4,21 +4,19 @@ import (
 	"maps"
 	"slices"
 
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
-
-// specSquash is the extra spec that access rules are applied with.
-const specSquash = "tarn:squash"
 
 // promise gives a share its extra specs and the fields that follow from them. The proposer
 // has read the specs: what a value means is not for the state machine to say, but for
 // replication_type, on which its own rules stand.
 func (tx *txn) promise(s, asked *tarnv1.Share) *Error {
 	specs := asked.GetExtraSpecs()
-	kind, known := replicationTypes[specs[specReplicationType]]
+	kind, known := replicationTypes[specs[extraspec.ReplicationTypeKey]]
 	if !known {
-		return refuse(InvalidArgument, "extra_specs."+specReplicationType, "%q is not one of writable, readable, dr", specs[specReplicationType])
+		return refuse(InvalidArgument, "extra_specs."+extraspec.ReplicationTypeKey, "%q is not one of writable, readable, dr", specs[extraspec.ReplicationTypeKey])
 	}
 	if t, ok := tx.s.ShareType(s.GetShareTypeId()); ok && maps.Equal(specs, t.GetExtraSpecs()) {
 		specs = t.GetExtraSpecs() // shared by all shares that have the same
@@ -49,7 +47,7 @@ func (tx *txn) setShareSpecs(c *raftv1.SetShareSpecs) (*tarnv1.Share, *Error) {
 	if err != nil {
 		return nil, err
 	}
-	if specsDiffer(old, next, specSquash, specAddress, specAddressPool) || old.GetReplicationType() != next.GetReplicationType() {
+	if specsDiffer(old, next, extraspec.SquashKey, extraspec.AddressKey, extraspec.AddressPoolKey) || old.GetReplicationType() != next.GetReplicationType() {
 		next.AccessRevision = tx.s.index // hosts apply the rules again
 	}
 	if now := next.GetServiceAddress(); now.GetAddress() != old.GetServiceAddress().GetAddress() {
@@ -88,7 +86,7 @@ func (tx *txn) promised(c *raftv1.SetShareSpecs) (old, next *tarnv1.Share, err *
 }
 
 func (tx *txn) checkReplicationChange(old, next *tarnv1.Share) *Error {
-	const field = "extra_specs." + specReplicationType
+	const field = "extra_specs." + extraspec.ReplicationTypeKey
 	if old.GetReplicationType() == next.GetReplicationType() {
 		return nil
 	}

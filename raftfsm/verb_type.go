@@ -3,12 +3,10 @@ package raftfsm
 import (
 	"google.golang.org/protobuf/proto"
 
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
-
-// specReplicationType is the extra spec that makes a type's shares replicated.
-const specReplicationType = "replication_type"
 
 // replicationTypes are the values of the extra spec.
 var replicationTypes = map[string]tarnv1.ReplicationType{
@@ -52,9 +50,9 @@ func (tx *txn) checkType(t *tarnv1.ShareType) *Error {
 	if err := tx.checkNames(t.GetName(), t.GetDescription()); err != nil {
 		return err
 	}
-	if _, ok := replicationTypes[t.GetExtraSpecs()[specReplicationType]]; !ok {
-		return refuse(InvalidArgument, "extra_specs["+specReplicationType+"]",
-			"%q is not one of writable, readable, dr", t.GetExtraSpecs()[specReplicationType])
+	if _, ok := replicationTypes[t.GetExtraSpecs()[extraspec.ReplicationTypeKey]]; !ok {
+		return refuse(InvalidArgument, "extra_specs["+extraspec.ReplicationTypeKey+"]",
+			"%q is not one of writable, readable, dr", t.GetExtraSpecs()[extraspec.ReplicationTypeKey])
 	}
 	return nil
 }

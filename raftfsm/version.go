@@ -3,6 +3,7 @@ package raftfsm
 import (
 	"slices"
 
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -93,7 +94,7 @@ func usesHistory(cmd *raftv1.Command) bool {
 // usesWantedReplicas reports whether a command brings tarn:replicas, which older nodes refuse to read.
 func usesWantedReplicas(cmd *raftv1.Command) bool {
 	return WantedReplicas(cmd.GetCreateShare().GetShare()) > 0 || WantedReplicas(cmd.GetSetShareSpecs().GetPromise()) > 0 ||
-		cmd.GetPutShareType().GetShareType().GetExtraSpecs()[replicasSpec] != ""
+		cmd.GetPutShareType().GetShareType().GetExtraSpecs()[extraspec.ReplicasKey] != ""
 }
 
 // versionWith is what a verb of the first version needs with what came later.

@@ -87,25 +87,25 @@ func (v *View) Hosts() iter.Seq[*tarnv1.Host] { return v.hosts.all() }
 // Messages yields every user message.
 func (v *View) Messages() iter.Seq[*tarnv1.UserMessage] { return v.messages.all() }
 
-// ProjectSnapshot returns a clone with the aggregate status.
-func (v *View) ProjectSnapshot(snap *tarnv1.Snapshot) *tarnv1.Snapshot {
+// ExpandSnapshot returns a clone with the aggregate status.
+func (v *View) ExpandSnapshot(snap *tarnv1.Snapshot) *tarnv1.Snapshot {
 	out := proto.CloneOf(snap)
 	out.Status = v.SnapshotStatus(snap)
 	return out
 }
 
-// ProjectRule returns a clone with the rule's state, the worst over its replicas.
-func (v *View) ProjectRule(rule *tarnv1.AccessRule) *tarnv1.AccessRule {
+// ExpandRule returns a clone with the rule's state, the worst over its replicas.
+func (v *View) ExpandRule(rule *tarnv1.AccessRule) *tarnv1.AccessRule {
 	out := proto.CloneOf(rule)
 	out.State = v.ruleState(rule)
 	return out
 }
 
-// ProjectReplica returns a clone whose export locations carry its state and zone.
+// ExpandReplica returns a clone whose export locations carry its state and zone.
 // Observations are the caller's to add.
-func (v *View) ProjectReplica(r *tarnv1.Replica) *tarnv1.Replica {
+func (v *View) ExpandReplica(r *tarnv1.Replica) *tarnv1.Replica {
 	out := proto.CloneOf(r)
-	out.ExportLocations, out.Observed = projectExports(r), nil
+	out.ExportLocations, out.Observed = expandExports(r), nil
 	if s, ok := v.Share(r.GetShareId()); ok {
 		out.Status, out.ReplicaState = shownReplica(s, r), ShownState(r)
 	}

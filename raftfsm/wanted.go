@@ -4,15 +4,13 @@ import (
 	"cmp"
 	"strconv"
 
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// replicasSpec is the extra spec that has the leader make and keep a number of replicas.
-const replicasSpec = "tarn:replicas"
-
 // WantedReplicas returns tarn:replicas of a share, the active replica included; 0 without that spec.
 func WantedReplicas(s *tarnv1.Share) int {
-	n, _ := strconv.Atoi(s.GetExtraSpecs()[replicasSpec]) // the proposer has checked it
+	n, _ := strconv.Atoi(s.GetExtraSpecs()[extraspec.ReplicasKey]) // the proposer has checked it
 	return n
 }
 

@@ -99,13 +99,13 @@ func TestViewsAreImmutable(t *testing.T) {
 		t.Errorf("an old view changed")
 	}
 	for s := range v.Shares() {
-		v.ProjectShare(s)
+		v.ExpandShare(s)
 	}
 	for r := range v.Replicas() {
-		v.ProjectReplica(r)
+		v.ExpandReplica(r)
 	}
 	for h := range v.Hosts() {
-		v.ProjectHost(h)
+		v.ExpandHost(h)
 	}
 	if string(before) != string(dump(t, v)) {
 		t.Errorf("a projection changed its record")

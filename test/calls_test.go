@@ -32,7 +32,7 @@ var rules = []rule{
 	{"the log's machine and the scheduler are pure functions",
 		[]string{"time.Now", "time.Since", "time.Until", "time.After", "time.NewTimer", "time.NewTicker",
 			"math/rand.*", "math/rand/v2.*", "crypto/rand.*", "os.*"},
-		below("raftfsm", "controlplane/schedule")},
+		below("raftfsm", "controlplane/schedule", "internal/extraspec")},
 	{"results are returned and logs go through slog; only cmd talks to people",
 		[]string{"fmt.Print", "fmt.Println", "fmt.Printf", "log.Print", "log.Printf", "log.Println",
 			"log.Fatal", "log.Fatalf", "log.Fatalln", "log.Panic", "log.Panicf", "os.Exit"},

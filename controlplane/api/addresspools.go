@@ -55,7 +55,7 @@ func (s *addressPools) ListAddressPools(ctx context.Context, req *tarnv1.ListNet
 	if err != nil {
 		return nil, err
 	}
-	found, next := pageOf(v.AddressPools(), req, v.ProjectAddressPool)
+	found, next := pageOf(v.AddressPools(), req, v.ExpandAddressPool)
 	return &tarnv1.ListAddressPoolsResponse{AddressPools: found, NextPageToken: next}, nil
 }
 
@@ -72,7 +72,7 @@ func (s *addressPools) answer(msg proto.Message, err error) (*tarnv1.AddressPool
 	if err != nil {
 		return nil, err
 	}
-	return s.State.View().ProjectAddressPool(p), nil
+	return s.State.View().ExpandAddressPool(p), nil
 }
 
 func addressPool(v *raftfsm.View, ref string) (*tarnv1.AddressPool, error) {

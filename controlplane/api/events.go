@@ -102,7 +102,7 @@ func printEvent(v *raftfsm.View, who gate.Caller, c raftfsm.Change) *tarnv1.Even
 		}
 	case raftfsm.KindSnapshot:
 		if r, ok := v.Snapshot(c.ID); ok {
-			e.Record = &tarnv1.Event_Snapshot{Snapshot: v.ProjectSnapshot(r)}
+			e.Record = &tarnv1.Event_Snapshot{Snapshot: v.ExpandSnapshot(r)}
 		}
 	case raftfsm.KindMessage:
 		if r, ok := v.Message(c.ID); ok {
@@ -110,7 +110,7 @@ func printEvent(v *raftfsm.View, who gate.Caller, c raftfsm.Change) *tarnv1.Even
 		}
 	case raftfsm.KindHost:
 		if r, ok := v.Host(c.ID); ok {
-			e.Record = &tarnv1.Event_Host{Host: v.ProjectHost(r)}
+			e.Record = &tarnv1.Event_Host{Host: v.ExpandHost(r)}
 		}
 	}
 	return e

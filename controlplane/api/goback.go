@@ -12,6 +12,7 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -36,7 +37,7 @@ func (find finder) state() (*history, *tarnv1.HistoryState, error) {
 
 // reading says how the files of a state can be had without changing the share.
 func reading(share *tarnv1.Share, state *tarnv1.HistoryState) string {
-	if schedule.Encrypted(share.GetExtraSpecs()) {
+	if extraspec.Encrypted(share.GetExtraSpecs()) {
 		return fmt.Sprintf("read its files in .zfs/snapshot/%s of replica %s", state.GetName(), state.GetReplicaIds()[0])
 	}
 	return fmt.Sprintf("make a share of it: tarn share create NAME --from %s --at %s", share.GetId(), stamp(state.GetTakenAt()))
@@ -58,7 +59,7 @@ func planClone(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest,
 	if err != nil {
 		return nil, nil, err
 	}
-	if schedule.Encrypted(h.share.GetExtraSpecs()) {
+	if extraspec.Encrypted(h.share.GetExtraSpecs()) {
 		return nil, nil, gate.Refused("from_share_id", "the share is encrypted, and a clone could not have a key of its own; the state is of %s: %s",
 			stamp(state.GetTakenAt()), reading(h.share, state))
 	}
@@ -69,7 +70,7 @@ func planClone(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest,
 		return nil, nil, err
 	}
 	share := cmd.GetCreateShare().GetShare()
-	if schedule.Encrypted(share.GetExtraSpecs()) {
+	if extraspec.Encrypted(share.GetExtraSpecs()) {
 		return nil, nil, gate.Refused("share_type", "is for encrypted shares, and a clone is as unencrypted as its source; choose another type")
 	}
 	share.Origin.Guid, share.Origin.TakenAt = state.GetGuid(), state.GetTakenAt()

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/gate"
-	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -189,7 +189,7 @@ func (c *core) histories(v *raftfsm.View, who gate.Caller, share *tarnv1.Share) 
 		return nil
 	}
 	for _, r := range activeFirst(v, share) {
-		h := &tarnv1.ReplicaHistory{ReplicaId: r.GetId(), AvailabilityZone: r.GetAvailabilityZone(), Keep: schedule.KeepText(share, r)}
+		h := &tarnv1.ReplicaHistory{ReplicaId: r.GetId(), AvailabilityZone: r.GetAvailabilityZone(), Keep: extraspec.KeepText(share, r)}
 		if c.leading() == nil {
 			h.Extent = c.Soft.Observation(r.GetId(), time.Now()).GetHistory()
 		}

@@ -16,6 +16,7 @@ import (
 	"tarn/controlplane/observe"
 	"tarn/controlplane/reconcile"
 	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -42,7 +43,7 @@ func (s *hosts) heard() func() *observe.Snapshot {
 
 // print adds what the leader heard and what the state promises on each pool.
 func (s *hosts) print(v *raftfsm.View, stored *tarnv1.Host, heard func() *observe.Snapshot) *tarnv1.Host {
-	h := v.ProjectHost(stored)
+	h := v.ExpandHost(stored)
 	if seen, ok := s.Soft.Host(h.GetId()); ok {
 		h.LastReportAt, h.FenceClassNow, h.FenceTrouble = timestamppb.New(seen.At), seen.FenceClass, seen.FenceTrouble
 	}
@@ -228,7 +229,7 @@ func (s *hosts) unfit(v *raftfsm.View, who gate.Caller, ref string) (map[string]
 	if err != nil {
 		return nil, err
 	}
-	specs, err := schedule.ParseSpecs(kind.GetExtraSpecs())
+	specs, err := extraspec.Parse(kind.GetExtraSpecs())
 	if err != nil {
 		return nil, err
 	}

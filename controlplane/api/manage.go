@@ -6,6 +6,7 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -52,7 +53,7 @@ func planManaged(v *raftfsm.View, who gate.Caller, req *tarnv1.ManageShareReques
 		return nil, nil, err
 	}
 	if specs.DriverHandlesShareServers {
-		return nil, nil, gate.Refused("share_type", "a dataset cannot be taken into a share network; choose a type with %s=false", schedule.ServersKey)
+		return nil, nil, gate.Refused("share_type", "a dataset cannot be taken into a share network; choose a type with %s=false", extraspec.ServersKey)
 	}
 	if req.GetSizeGib() > 0 {
 		if err := fitsSpecs(specs, create, nil); err != nil {

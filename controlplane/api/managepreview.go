@@ -9,6 +9,7 @@ import (
 	"tarn/controlplane/assignment"
 	"tarn/controlplane/gate"
 	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -26,10 +27,10 @@ func (s *shares) ManageSharePreview(ctx context.Context, req *tarnv1.ManageShare
 		return nil, err
 	}
 	out, err := s.foresee(ctx, v, cmd.GetCreateShare().GetReplica(), wanted, &tarnv1.ManageQuestion{
-		Dataset: m.GetDataset(), SizeGib: m.GetSizeGib(), Encrypted: schedule.Encrypted(wanted.ExtraSpecs),
+		Dataset: m.GetDataset(), SizeGib: m.GetSizeGib(), Encrypted: extraspec.Encrypted(wanted.ExtraSpecs),
 	}, req.GetMaxWait())
 	if guids := out.GetFinding().GetGuids(); len(guids) > 0 && req.GetCopyHost() != "" {
-		out.Copy, err = s.findCopy(ctx, v, req, &tarnv1.ManageQuestion{CopyOf: guids, Secondary: true, Encrypted: schedule.Encrypted(wanted.ExtraSpecs)})
+		out.Copy, err = s.findCopy(ctx, v, req, &tarnv1.ManageQuestion{CopyOf: guids, Secondary: true, Encrypted: extraspec.Encrypted(wanted.ExtraSpecs)})
 	}
 	return out, err
 }
@@ -62,7 +63,7 @@ func (s *replicas) ManageReplicaPreview(ctx context.Context, req *tarnv1.ManageR
 	if err != nil {
 		return nil, err
 	}
-	question := &tarnv1.ManageQuestion{Dataset: req.GetFromDataset(), Secondary: true, Encrypted: schedule.Encrypted(wanted.ExtraSpecs)}
+	question := &tarnv1.ManageQuestion{Dataset: req.GetFromDataset(), Secondary: true, Encrypted: extraspec.Encrypted(wanted.ExtraSpecs)}
 	out, err := s.foresee(ctx, v, cmd.GetCreateReplica().GetReplica(), wanted, question, req.GetMaxWait())
 	if err != nil || out.GetFinding().GetObstacle() != "" {
 		return out, err

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/gate"
-	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -133,14 +133,14 @@ func checkZone(v *raftfsm.View, zone string) error {
 
 // joinNetwork puts a new share into the network that the request names, or that of its snapshot.
 func joinNetwork(v *raftfsm.View, who gate.Caller, share *tarnv1.Share, req *tarnv1.CreateShareRequest, parent *tarnv1.Share) error {
-	ref, needed := cmp.Or(req.GetShareNetwork(), parent.GetShareNetworkId()), schedule.Truth(share.GetExtraSpecs()[schedule.ServersKey])
+	ref, needed := cmp.Or(req.GetShareNetwork(), parent.GetShareNetworkId()), extraspec.Truth(share.GetExtraSpecs()[extraspec.ServersKey])
 	switch {
 	case !needed && req.GetShareNetwork() != "":
-		return gate.Invalid("share_network", "needs a share type with %s=true", schedule.ServersKey)
+		return gate.Invalid("share_network", "needs a share type with %s=true", extraspec.ServersKey)
 	case !needed:
 		return nil
 	case ref == "":
-		return gate.Invalid("share_network", "is required, because the share type has %s=true: see `tarn share-network list`", schedule.ServersKey)
+		return gate.Invalid("share_network", "is required, because the share type has %s=true: see `tarn share-network list`", extraspec.ServersKey)
 	}
 	n, err := who.ShareNetwork(v, ref)
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 // fields, without what only operators may see.
 
 func printShare(v *raftfsm.View, who gate.Caller, s *tarnv1.Share) *tarnv1.Share {
-	out := v.ProjectShare(s)
+	out := v.ExpandShare(s)
 	out.ExportLocations = visibleLocations(who, out.GetExportLocations())
 	if !who.IsOperator() {
 		out.Host, out.ShareServerId = "", ""
@@ -49,7 +49,7 @@ func (c *core) printReplica(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica)
 }
 
 func printReplica(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica, observed *tarnv1.ReplicaObservation) *tarnv1.Replica {
-	out := v.ProjectReplica(r)
+	out := v.ExpandReplica(r)
 	out.Observed = observed
 	out.ExportLocations = visibleLocations(who, out.GetExportLocations())
 	if !who.IsOperator() {
@@ -104,7 +104,7 @@ func visibleLocations(who gate.Caller, all []*tarnv1.ExportLocation) []*tarnv1.E
 
 // printRule hides the address of a rule that somebody else has locked against being shown.
 func printRule(v *raftfsm.View, who gate.Caller, r *tarnv1.AccessRule) *tarnv1.AccessRule {
-	out := v.ProjectRule(r)
+	out := v.ExpandRule(r)
 	for l := range v.LocksOfRule(r) {
 		if l.GetAction() == tarnv1.LockAction_LOCK_ACTION_SHOW && !who.Holds(l) {
 			out.AccessTo, out.AccessToGiven = "******", ""
@@ -114,7 +114,7 @@ func printRule(v *raftfsm.View, who gate.Caller, r *tarnv1.AccessRule) *tarnv1.A
 }
 
 func printSnapshot(v *raftfsm.View, who gate.Caller, snap *tarnv1.Snapshot) *tarnv1.Snapshot {
-	out := v.ProjectSnapshot(snap)
+	out := v.ExpandSnapshot(snap)
 	// As in Manila, the snapshot of a replicated share has no location of its own.
 	if share, _ := v.Share(snap.GetShareId()); who.IsOperator() && share.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED {
 		i, _ := v.InstanceOn(snap.GetId(), share.GetFencing().GetOwnerReplicaId())

@@ -11,7 +11,7 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/reconcile"
-	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -72,7 +72,7 @@ func (s *replicas) alreadyActive(who gate.Caller, req *tarnv1.PromoteReplicaRequ
 // keyed refuses, before anything stops, to promote a replica of an encrypted share
 // whose host could not serve it. Only that host knows: the key is never seen here.
 func (s *replicas) keyed(who gate.Caller, share *tarnv1.Share, target *tarnv1.Replica) error {
-	if !schedule.Encrypted(share.GetExtraSpecs()) {
+	if !extraspec.Encrypted(share.GetExtraSpecs()) {
 		return nil
 	}
 	seen := s.Soft.Observation(target.GetId(), time.Now())

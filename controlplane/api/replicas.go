@@ -278,5 +278,5 @@ func (s *replicas) ListReplicaExportLocations(ctx context.Context, req *tarnv1.G
 	if err != nil {
 		return nil, err
 	}
-	return &tarnv1.ListExportLocationsResponse{ExportLocations: visibleLocations(who, v.ProjectReplica(r).GetExportLocations())}, nil
+	return &tarnv1.ListExportLocationsResponse{ExportLocations: visibleLocations(who, v.ExpandReplica(r).GetExportLocations())}, nil
 }

@@ -13,7 +13,7 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/observe"
-	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -66,14 +66,14 @@ func (s *shares) GetShareRetention(ctx context.Context, req *tarnv1.GetShareRete
 	}
 	replicas := v.ReplicasOfShare(share.GetId())
 	out := &tarnv1.ShareRetention{
-		ShareId: share.GetId(), Keep: schedule.KeepText(share, nil), Replicas: make([]*tarnv1.ReplicaRetention, len(replicas)),
+		ShareId: share.GetId(), Keep: extraspec.KeepText(share, nil), Replicas: make([]*tarnv1.ReplicaRetention, len(replicas)),
 	}
 	var group errgroup.Group
 	for i, r := range replicas {
 		group.Go(func() error {
 			keep := tried
 			if req.Keep == nil {
-				keep = schedule.Keep(share, r)
+				keep = extraspec.Keep(share, r)
 			}
 			out.Replicas[i] = s.retention(ctx, v, r, keep, req.GetMaxWait())
 			if !who.IsOperator() {

@@ -13,6 +13,7 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -84,7 +85,7 @@ func shareOrigin(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareReques
 	if err != nil {
 		return nil, err
 	}
-	if status := v.ProjectSnapshot(snap).GetStatus(); status != tarnv1.Status_STATUS_AVAILABLE {
+	if status := v.ExpandSnapshot(snap).GetStatus(); status != tarnv1.Status_STATUS_AVAILABLE {
 		return nil, gate.Refused("snapshot_id", "snapshot is %s, it must be available", status)
 	}
 	return snap, nil
@@ -107,7 +108,7 @@ func typeOfShare(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareReques
 }
 
 // fitsSpecs checks what the type allows of a share's size and origin.
-func fitsSpecs(specs schedule.Specs, req *tarnv1.CreateShareRequest, origin *tarnv1.Snapshot) error {
+func fitsSpecs(specs extraspec.Specs, req *tarnv1.CreateShareRequest, origin *tarnv1.Snapshot) error {
 	size := req.GetSizeGib()
 	switch {
 	case specs.MinShareSizeGiB > 0 && size < specs.MinShareSizeGiB:
@@ -146,7 +147,7 @@ func askedShare(who gate.Caller, req *tarnv1.CreateShareRequest) *tarnv1.Share {
 	}
 }
 
-func newShare(who gate.Caller, req *tarnv1.CreateShareRequest, kind *tarnv1.ShareType) (*tarnv1.Share, schedule.Specs, error) {
+func newShare(who gate.Caller, req *tarnv1.CreateShareRequest, kind *tarnv1.ShareType) (*tarnv1.Share, extraspec.Specs, error) {
 	share, wanted := askedShare(who, req), maps.Clone(kind.GetExtraSpecs())
 	share.ShareTypeId = kind.GetId()
 	if wanted == nil {
@@ -309,7 +310,7 @@ func (s *shares) resize(ctx context.Context, req *tarnv1.ResizeShareRequest, shr
 
 // sizeAllowed applies the limits that the share has now.
 func sizeAllowed(share *tarnv1.Share, size int64, shrink bool, who gate.Caller) error {
-	specs, err := schedule.ParseSpecs(share.GetExtraSpecs())
+	specs, err := extraspec.Parse(share.GetExtraSpecs())
 	if err != nil {
 		return err
 	}
@@ -351,7 +352,7 @@ func (s *shares) ListShareExportLocations(ctx context.Context, req *tarnv1.GetRe
 	if err != nil {
 		return nil, err
 	}
-	return &tarnv1.ListExportLocationsResponse{ExportLocations: visibleLocations(who, v.ProjectShare(share).GetExportLocations())}, nil
+	return &tarnv1.ListExportLocationsResponse{ExportLocations: visibleLocations(who, v.ExpandShare(share).GetExportLocations())}, nil
 }
 
 // placed proposes a command that places a replica, again with another pool if

@@ -78,7 +78,7 @@ func shareFilter(v *raftfsm.View, req *tarnv1.ListSharesRequest) func(*tarnv1.Sh
 		if !projected {
 			return true
 		}
-		p := v.ProjectShare(s)
+		p := v.ExpandShare(s)
 		return (req.GetStatus() == 0 || req.GetStatus() == p.GetStatus()) &&
 			matches(req.GetAvailabilityZone(), p.GetAvailabilityZone()) && onHost(p.GetHost(), "", host)
 	}

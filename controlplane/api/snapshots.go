@@ -56,7 +56,7 @@ func (s *snapshots) answer(snap *tarnv1.Snapshot, err error) (*tarnv1.Snapshot, 
 	if err != nil {
 		return nil, err
 	}
-	return s.State.View().ProjectSnapshot(snap), nil
+	return s.State.View().ExpandSnapshot(snap), nil
 }
 
 // GetSnapshot implements tarnv1connect.SnapshotServiceHandler.
@@ -101,7 +101,7 @@ func snapshotsIn(v *raftfsm.View, who gate.Caller, req *tarnv1.ListSnapshotsRequ
 func snapshotFilter(v *raftfsm.View, who gate.Caller, req *tarnv1.ListSnapshotsRequest) func(*tarnv1.Snapshot) bool {
 	return func(snap *tarnv1.Snapshot) bool {
 		return who.MayWrite(snap.GetProjectId()) && matches(req.GetName(), snap.GetName()) &&
-			(req.GetStatus() == 0 || req.GetStatus() == v.ProjectSnapshot(snap).GetStatus())
+			(req.GetStatus() == 0 || req.GetStatus() == v.ExpandSnapshot(snap).GetStatus())
 	}
 }
 

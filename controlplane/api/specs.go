@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/controlplane/gate"
-	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -19,9 +19,9 @@ import (
 
 // promise gives a share its extra specs and all that follows from them: a new one as one
 // that exists.
-func promise(s *tarnv1.Share, specs map[string]string, own []string) (schedule.Specs, error) {
-	parsed, err := schedule.ParseSpecs(specs)
-	if bad, ok := errors.AsType[*schedule.SpecError](err); ok {
+func promise(s *tarnv1.Share, specs map[string]string, own []string) (extraspec.Specs, error) {
+	parsed, err := extraspec.Parse(specs)
+	if bad, ok := errors.AsType[*extraspec.Error](err); ok {
 		return parsed, &gate.InvalidError{Violations: bad.Violations}
 	}
 	s.ExtraSpecs, s.OwnSpecKeys = specs, own

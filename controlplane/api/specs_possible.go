@@ -5,6 +5,7 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -13,15 +14,15 @@ import (
 // do in place of a change.
 func fixedSpecs() map[string]string {
 	return map[string]string{
-		schedule.EncryptionKey: "is decided when the dataset is made; make a new share of a type that has it so, and copy the files",
-		schedule.ServersKey:    "is decided when the share is made; make a new share of a type that has it so, and copy the files",
+		extraspec.EncryptionKey: "is decided when the dataset is made; make a new share of a type that has it so, and copy the files",
+		extraspec.ServersKey:    "is decided when the share is made; make a new share of a type that has it so, and copy the files",
 	}
 }
 
 // keepFixed leaves what cannot change as it is when a share follows its type, and says so.
 func (p *specsPlan) keepFixed(old, next map[string]string) {
 	for key, why := range fixedSpecs() {
-		if schedule.Truth(old[key]) == schedule.Truth(next[key]) {
+		if extraspec.Truth(old[key]) == extraspec.Truth(next[key]) {
 			continue
 		}
 		p.report.Unmet = append(p.report.Unmet, &tarnv1.UnmetPromise{Reason: key + " " + why})
@@ -36,7 +37,7 @@ func (p *specsPlan) keepFixed(old, next map[string]string) {
 // possible is the share with its new promise, or why it cannot have that.
 func (p *specsPlan) possible(v *raftfsm.View, share *tarnv1.Share, specs map[string]string, own []string) (*tarnv1.Share, error) {
 	for key, why := range fixedSpecs() {
-		if schedule.Truth(share.GetExtraSpecs()[key]) != schedule.Truth(specs[key]) {
+		if extraspec.Truth(share.GetExtraSpecs()[key]) != extraspec.Truth(specs[key]) {
 			return nil, gate.Refused("extra_specs."+key, "%s", why)
 		}
 	}
@@ -61,7 +62,7 @@ func (p *specsPlan) possible(v *raftfsm.View, share *tarnv1.Share, specs map[str
 
 // unmetPromises lists what the extra specs of s promise and its replicas do not keep.
 func unmetPromises(v *raftfsm.View, s *tarnv1.Share) (out []*tarnv1.UnmetPromise) {
-	specs, err := schedule.ParseSpecs(s.GetExtraSpecs())
+	specs, err := extraspec.Parse(s.GetExtraSpecs())
 	if err != nil {
 		return nil
 	}

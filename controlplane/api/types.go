@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/gate"
-	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -20,7 +20,7 @@ type shareTypes struct{ *core }
 
 // CreateShareType implements tarnv1connect.ShareTypeServiceHandler.
 func (s *shareTypes) CreateShareType(ctx context.Context, req *tarnv1.CreateShareTypeRequest) (*tarnv1.ShareType, error) {
-	if bad := schedule.ValidateExtraSpecs(req.GetExtraSpecs()); len(bad) > 0 {
+	if bad := extraspec.Validate(req.GetExtraSpecs()); len(bad) > 0 {
 		return nil, &gate.InvalidError{Violations: bad}
 	}
 	kind := &tarnv1.ShareType{
@@ -100,7 +100,7 @@ func (s *shareTypes) UnsetExtraSpecs(ctx context.Context, req *tarnv1.UnsetExtra
 }
 
 func goodSpecs(t *tarnv1.ShareType) error {
-	if bad := schedule.ValidateExtraSpecs(t.GetExtraSpecs()); len(bad) > 0 {
+	if bad := extraspec.Validate(t.GetExtraSpecs()); len(bad) > 0 {
 		return &gate.InvalidError{Violations: bad}
 	}
 	return nil

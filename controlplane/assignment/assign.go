@@ -8,7 +8,7 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -42,7 +42,7 @@ func RPO(share *tarnv1.Share) time.Duration {
 	if d := share.GetRpo().AsDuration(); d > 0 {
 		return d
 	}
-	return schedule.DefaultRPO
+	return extraspec.DefaultRPO
 }
 
 // Cadence returns the time between two snapshots of a share that is written: a quarter of its
@@ -85,16 +85,16 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		ReplicaId: r.GetId(), ShareId: r.GetShareId(), ShareName: f.share.GetName(), Pool: r.GetPool(),
 		Role: role(f.share, r), Epoch: fencing.GetEpoch(), SizeGib: wantedSize(f.share, r),
 		Rpo: durationpb.New(RPO(f.share)), Cadence: durationpb.New(Cadence(f.share)),
-		Options:          &tarnv1.ReplicationOptions{RateLimit: schedule.RateLimit(f.share.GetExtraSpecs())},
+		Options:          &tarnv1.ReplicationOptions{RateLimit: extraspec.RateLimit(f.share.GetExtraSpecs())},
 		Lineage:          fencing.GetLineage(),
 		ResyncGeneration: r.GetResyncGeneration(),
 		ProtectedGuids:   f.protected(),
 		ReplicationType:  f.share.GetReplicationType(),
 		Established:      r.GetLaunchedAt() != nil,
-		Encrypted:        schedule.Encrypted(f.share.GetExtraSpecs()),
-		Keep:             schedule.Keep(f.share, r),
+		Encrypted:        extraspec.Encrypted(f.share.GetExtraSpecs()),
+		Keep:             extraspec.Keep(f.share, r),
 		ManagedFrom:      r.GetManagedFrom(),
-		NoQuota:          schedule.NoQuota(f.share.GetExtraSpecs()),
+		NoQuota:          extraspec.NoQuota(f.share.GetExtraSpecs()),
 	}
 	// A former owner that never followed the next one has writes that nobody else has.
 	a.KeepUnsent = a.Role == tarnv1.Role_ROLE_DELETING && fencing.GetOwnerReplicaId() != r.GetId()
@@ -109,7 +109,7 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		a.CloneSource = f.clone
 	}
 	if revision := f.share.GetRootRevision(); revision != 0 && a.Role == tarnv1.Role_ROLE_ACTIVE {
-		a.Root = schedule.Root(f.share.GetExtraSpecs())
+		a.Root = extraspec.Root(f.share.GetExtraSpecs())
 		a.Root.Revision = revision
 	}
 	if a.Role == tarnv1.Role_ROLE_SECONDARY {
@@ -174,7 +174,7 @@ func (f *facts) wanted(r *tarnv1.Replica) (keep, remove []*tarnv1.WantedSnapshot
 
 func (f *facts) exports(r *tarnv1.Replica, role tarnv1.Role) *tarnv1.Exports {
 	e := &tarnv1.Exports{
-		Revision: f.share.GetAccessRevision(), Fsid: r.GetId(), Squash: schedule.Squash(f.share.GetExtraSpecs()),
+		Revision: f.share.GetAccessRevision(), Fsid: r.GetId(), Squash: extraspec.Squash(f.share.GetExtraSpecs()),
 	}
 	e.ShareServer = f.shareServer(r)
 	if role == tarnv1.Role_ROLE_ACTIVE {
@@ -235,7 +235,7 @@ func (f *facts) peers(r *tarnv1.Replica) []*tarnv1.Peer {
 		if p.GetId() != r.GetId() && p.GetStatus() != tarnv1.Status_STATUS_DELETING && !raftfsm.Unmanaging(p.GetStatus()) {
 			peer := &tarnv1.Peer{ReplicaId: p.GetId(), HostId: p.GetHostId()}
 			if owner && p.GetShareId() == r.GetShareId() {
-				peer.ResyncGeneration, peer.Keep, peer.HeadGuid = p.GetResyncGeneration(), schedule.Keep(f.share, p), p.GetHeadGuid()
+				peer.ResyncGeneration, peer.Keep, peer.HeadGuid = p.GetResyncGeneration(), extraspec.Keep(f.share, p), p.GetHeadGuid()
 				if p.GetNoHistory() {
 					peer.HistorySince = p.GetCreatedAt()
 				}

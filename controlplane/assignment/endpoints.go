@@ -5,7 +5,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -44,7 +44,7 @@ func (f *facts) service(r *tarnv1.Replica) (e *tarnv1.Endpoint) {
 		return nil
 	}
 	e.Id, e.Address, e.Path = r.GetId(), within(a.GetAddress(), e.GetAddress()), a.GetPath()
-	if grace := schedule.LockGrace(f.share.GetExtraSpecs()); grace > 0 {
+	if grace := extraspec.LockGrace(f.share.GetExtraSpecs()); grace > 0 {
 		e.LockGrace = durationpb.New(grace)
 	}
 	return e

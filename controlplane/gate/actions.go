@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"tarn/controlplane/policy"
-	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
 	"tarn/raftfsm"
@@ -316,7 +316,7 @@ func costlySpec(msg any) string {
 		return "" // those of types are the operators' anyway
 	}
 	for _, key := range keys {
-		if !slices.Contains(schedule.ClientKeys(), key) {
+		if !slices.Contains(extraspec.ClientKeys(), key) {
 			return key
 		}
 	}

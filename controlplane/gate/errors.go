@@ -12,6 +12,7 @@ import (
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/identity"
 	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -37,7 +38,7 @@ func ToConnect(err error, requestID string) *connect.Error {
 	if refusal, ok := errors.AsType[detailedError](err); ok {
 		return withDetail(connect.CodeFailedPrecondition, refusal, refusal.Detail())
 	}
-	if specs, ok := errors.AsType[*schedule.SpecError](err); ok {
+	if specs, ok := errors.AsType[*extraspec.Error](err); ok {
 		return withViolations(specs.Violations, specs)
 	}
 	return fromCluster(err, requestID)

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -23,7 +23,7 @@ func KeepOf(text string) (*tarnv1.KeepPolicy, error) {
 	if text == "" {
 		return nil, nil
 	}
-	p, err := schedule.ParseKeep(text)
+	p, err := extraspec.ParseKeep(text)
 	if err != nil {
 		return nil, Invalid("keep", "%s", err)
 	}

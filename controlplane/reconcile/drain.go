@@ -7,6 +7,7 @@ import (
 
 	"tarn/controlplane/observe"
 	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -108,7 +109,7 @@ func (r *round) drainPlan(shareID string) []schedule.DrainStep {
 		plan.Replicas = append(plan.Replicas, schedule.DrainReplica{
 			ID: rep.GetId(), Replaces: rep.GetMetadata()[schedule.ReplacesKey], Host: h.GetName(), Draining: draining(h),
 			Down: silent || h.GetState() != tarnv1.HostState_HOST_STATE_UP, Owner: f.GetOwnerReplicaId() == rep.GetId(),
-			Status: rep.GetStatus(), State: rep.GetReplicaState(), Keyless: schedule.Encrypted(share.GetExtraSpecs()) && !r.keyed(rep),
+			Status: rep.GetStatus(), State: rep.GetReplicaState(), Keyless: extraspec.Encrypted(share.GetExtraSpecs()) && !r.keyed(rep),
 			Unreachable: r.view.ReplicaUnreachable(share, rep),
 		})
 	}

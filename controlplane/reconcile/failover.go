@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"tarn/controlplane/observe"
-	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -46,7 +46,7 @@ type failoverChoice struct {
 }
 
 func (r *round) automatic(s *shareFacts) failoverChoice {
-	maxAge := schedule.AutoFailover(s.GetExtraSpecs())
+	maxAge := extraspec.AutoFailover(s.GetExtraSpecs())
 	if maxAge == 0 || !s.mirrors() || s.fenced() || raftfsm.Unsettled(s.Share) {
 		return failoverChoice{}
 	}
@@ -137,7 +137,7 @@ func (r *round) canTakeOver(s *shareFacts, rep *tarnv1.Replica) bool {
 		return false
 	case report.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED || fatal(report):
 		return false
-	case schedule.Encrypted(s.GetExtraSpecs()) && !r.keyed(rep), r.view.ReplicaUnreachable(s.Share, rep) != "":
+	case extraspec.Encrypted(s.GetExtraSpecs()) && !r.keyed(rep), r.view.ReplicaUnreachable(s.Share, rep) != "":
 		return false
 	}
 	return !slices.ContainsFunc(s.lost(report), (*tarnv1.LostSnapshot).GetReplicated)
@@ -206,7 +206,7 @@ func (r *round) say(s *shareFacts, about resource, key, text string) {
 // owner is gone. It returns "" if there is nothing to say. It costs O(replicas and snapshots of
 // the share).
 func FailoverBlocked(policy Policy, view *raftfsm.View, observed *observe.Snapshot, share *tarnv1.Share) string {
-	if schedule.AutoFailover(share.GetExtraSpecs()) == 0 {
+	if extraspec.AutoFailover(share.GetExtraSpecs()) == 0 {
 		return ""
 	}
 	r := &round{policy: policy, view: view, obs: observed, now: observed.Now, batch: &raftv1.Transitions{}}

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/observe"
-	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -168,7 +168,7 @@ func (r *round) obstacle(s *shareFacts, target *tarnv1.Replica) tarnv1.FailoverO
 		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NOT_REPORTED
 	case report.GetHeadGuid() == 0:
 		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_DATA
-	case schedule.Encrypted(s.GetExtraSpecs()) && !r.keyed(target):
+	case extraspec.Encrypted(s.GetExtraSpecs()) && !r.keyed(target):
 		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_KEY_MISSING
 	}
 	return noObstacle

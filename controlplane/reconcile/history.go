@@ -9,6 +9,7 @@ import (
 
 	"tarn/controlplane/observe"
 	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -57,7 +58,7 @@ func RollbackAdvice(replicaID string) string {
 // losesHistory says why a replica that was replaced may have states that its successor lacks; "" if it has
 // none. A successor has the same policy, but is sent only the history of the active replica.
 func (r *round) losesHistory(share *tarnv1.Share, rep *tarnv1.Replica) string {
-	if schedule.Keep(share, rep) == nil {
+	if extraspec.Keep(share, rep) == nil {
 		return ""
 	}
 	var successor *observe.ReplicaSeen

@@ -3,7 +3,7 @@ package reconcile
 import (
 	"slices"
 
-	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -21,7 +21,7 @@ const standingCapability = "standing_rights"
 // isolation has the log say what the owner of a share does without the control plane.
 func (r *round) isolation(s *shareFacts) {
 	f := s.fencing
-	wanted := schedule.ServesInIsolation(s.GetExtraSpecs(), r.obs.NoThirdVote) && !r.poolFailoverDue(s)
+	wanted := extraspec.ServesInIsolation(s.GetExtraSpecs(), r.obs.NoThirdVote) && !r.poolFailoverDue(s)
 	if !wanted && !raftfsm.MayStand(s.Share) || !MayBeWritten(s.Share) || r.view.CommandVersion() < raftfsm.Version7 {
 		return
 	}

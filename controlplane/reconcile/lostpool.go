@@ -3,7 +3,7 @@ package reconcile
 import (
 	"time"
 
-	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -42,7 +42,7 @@ func (r *round) poolFailoverDue(s *shareFacts) bool {
 	if p := s.fencing.GetPreparing(); p.GetConsent() != nil && !p.GetCancelled() {
 		return r.ownerPoolLost(s)
 	}
-	maxAge := schedule.AutoFailover(s.GetExtraSpecs())
+	maxAge := extraspec.AutoFailover(s.GetExtraSpecs())
 	return maxAge > 0 && r.ownerPoolStaysLost(s) && r.best(s, maxAge).target != nil
 }
 

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -136,7 +136,7 @@ func (r *round) targetStuck(s *shareFacts) bool {
 // share can fail over by itself. Without automatic failover the promotion waits for the owner.
 func (r *round) ownerGone(s *shareFacts) bool {
 	owner, known := r.view.Replica(s.owner())
-	return known && schedule.AutoFailover(s.GetExtraSpecs()) > 0 && !raftfsm.MayStand(s.Share) &&
+	return known && extraspec.AutoFailover(s.GetExtraSpecs()) > 0 && !raftfsm.MayStand(s.Share) &&
 		r.revocable(s) && r.silent(owner.GetHostId()) && r.provable(s, owner.GetHostId())
 }
 

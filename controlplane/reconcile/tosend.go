@@ -3,7 +3,7 @@ package reconcile
 import (
 	"time"
 
-	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -19,7 +19,7 @@ const (
 func (r *round) toSend(s *shareFacts, target *tarnv1.Replica) (takes time.Duration, known bool) {
 	report, owner := s.report(target.GetId()), s.report(s.owner())
 	transfer := report.GetTransfer()
-	limit := schedule.RateLimit(s.GetExtraSpecs())
+	limit := extraspec.RateLimit(s.GetExtraSpecs())
 	rate := float64(limit)
 	if measured := transfer.GetBytesPerSecond(); measured > 0 && (limit == 0 || measured < rate) {
 		rate = measured

@@ -2,18 +2,8 @@ package schedule
 
 import (
 	"fmt"
-	"os"
 	"testing"
 )
-
-func readDoc(t *testing.T, path string) string {
-	t.Helper()
-	b, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(b)
-}
 
 // benchInventory has 10,000 hosts in 5 zones and 20 domains, and 100,000 replicas.
 func benchInventory() *Inventory {

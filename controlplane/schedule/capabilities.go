@@ -6,29 +6,27 @@ import (
 	"strconv"
 	"strings"
 
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // Keys with a meaning of their own, see docs/reference/share-types.md.
 const (
-	specDHSS            = ServersKey
-	specReplicationType = "replication_type"
-	specZones           = "availability_zones"
-	specBackendName     = "share_backend_name"
-	specPoolName        = "pool_name"
-	specDomain          = "replication_domain"
-	specProtocol        = "storage_protocol"
-	specQoSType         = "default_qos_type"
-	capabilityScope     = "capabilities:"
+	specBackendName = "share_backend_name"
+	specPoolName    = "pool_name"
+	specDomain      = "replication_domain"
+	specProtocol    = "storage_protocol"
+	specQoSType     = "default_qos_type"
+	capabilityScope = "capabilities:"
 )
 
 // assumedCapability is what a pool that says nothing is taken to offer: the
 // base features of every tarn agent.
 func assumedCapability(key string) (string, bool) {
 	switch key {
-	case specDHSS, specRevert, specMountSnapshot, specInheritAccess, specMountPointName:
+	case extraspec.ServersKey, extraspec.RevertKey, extraspec.MountSnapshotKey, extraspec.InheritAccessKey, extraspec.MountPointNameKey:
 		return "false", true
-	case specSnapshots, specFromSnapshot:
+	case extraspec.SnapshotsKey, extraspec.FromSnapshotKey:
 		return "true", true
 	}
 	return "", false
@@ -99,7 +97,7 @@ func matchedKey(key string) string {
 	switch {
 	case strings.Contains(key, ":"):
 		return ""
-	case key == specZones, key == specReplicationType, key == specQoSType:
+	case key == extraspec.ZonesKey, key == extraspec.ReplicationTypeKey, key == specQoSType:
 		return ""
 	}
 	return key
@@ -114,7 +112,7 @@ func matches(have, want string) bool {
 	if !strings.Contains(have, ",") {
 		return false
 	}
-	return slices.ContainsFunc(splitList(have), func(element string) bool { return matchesOne(element, want) })
+	return slices.ContainsFunc(extraspec.SplitList(have), func(element string) bool { return matchesOne(element, want) })
 }
 
 func matchesOne(have, want string) bool {
@@ -122,7 +120,7 @@ func matchesOne(have, want string) bool {
 	operand = strings.TrimSpace(operand)
 	switch op {
 	case "<is>":
-		return truth(have) == truth(operand)
+		return extraspec.Truth(have) == extraspec.Truth(operand)
 	case "<in>":
 		return strings.Contains(have, operand)
 	case "<or>":
@@ -185,15 +183,7 @@ func matchesPlain(have, want string) bool {
 	if strings.EqualFold(have, want) {
 		return true
 	}
-	a, errA := parseBool(have)
-	b, errB := parseBool(want)
+	a, errA := extraspec.ParseBool(have)
+	b, errB := extraspec.ParseBool(want)
 	return errA == nil && errB == nil && a == b
-}
-
-// Truth returns the value of a boolean extra spec; false if the spec is absent.
-func Truth(s string) bool { return truth(s) }
-
-func truth(s string) bool {
-	v, err := parseBool(s)
-	return err == nil && v
 }

@@ -7,6 +7,7 @@ import (
 	"sort"
 	"strings"
 
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -53,8 +54,8 @@ func (inv *Inventory) newSearch(r *Request) *search {
 
 func (r *Request) matchedSpecs() []spec {
 	specs := make([]spec, 0, len(r.ExtraSpecs)+1)
-	if Encrypted(r.ExtraSpecs) {
-		specs = append(specs, spec{key: specEncryption, capability: specEncryption, want: "<is> true"})
+	if extraspec.Encrypted(r.ExtraSpecs) {
+		specs = append(specs, spec{key: extraspec.EncryptionKey, capability: extraspec.EncryptionKey, want: "<is> true"})
 	}
 	protocol := false
 	for key, want := range r.ExtraSpecs {
@@ -77,8 +78,8 @@ func (r *Request) matchedSpecs() []spec {
 // forgone reports a feature that users of the share are not to have: any pool can do without.
 func forgone(capability, want string) bool {
 	switch capability {
-	case specSnapshots, specFromSnapshot, specRevert, specMountSnapshot, specInheritAccess, specMountPointName:
-		return !truth(want) && !strings.HasPrefix(strings.TrimSpace(want), "<")
+	case extraspec.SnapshotsKey, extraspec.FromSnapshotKey, extraspec.RevertKey, extraspec.MountSnapshotKey, extraspec.InheritAccessKey, extraspec.MountPointNameKey:
+		return !extraspec.Truth(want) && !strings.HasPrefix(strings.TrimSpace(want), "<")
 	}
 	return false
 }
@@ -243,4 +244,8 @@ func (s *search) snapshot(e *poolEntry) string {
 
 func (s *search) holdsSnapshot(e *poolEntry) bool {
 	return slices.Contains(s.SnapshotPools, PoolRef{HostID: e.host.GetId(), Pool: e.pool.GetName()})
+}
+
+func replicationTypeName(t tarnv1.ReplicationType) string {
+	return strings.ToLower(strings.TrimPrefix(t.String(), "REPLICATION_TYPE_"))
 }

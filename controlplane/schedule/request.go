@@ -1,8 +1,7 @@
 package schedule
 
 import (
-	"strings"
-
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -84,7 +83,7 @@ func (r *Request) derived() bool { return r.Active != nil || len(r.SnapshotPools
 
 // allowedZones returns the zones that the type allows; nil allows all.
 func (r *Request) allowedZones() []string {
-	return splitList(r.ExtraSpecs[specZones])
+	return extraspec.SplitList(r.ExtraSpecs[extraspec.ZonesKey])
 }
 
 func (r *Request) zoneReplicas(zone string) int {
@@ -114,14 +113,4 @@ func (r *Request) onPool(hostID, pool string) bool {
 		}
 	}
 	return false
-}
-
-func splitList(s string) []string {
-	var out []string
-	for part := range strings.SplitSeq(s, ",") {
-		if part = strings.TrimSpace(part); part != "" {
-			out = append(out, part)
-		}
-	}
-	return out
 }

@@ -14,6 +14,3 @@ func (r *Request) Unmet(h *tarnv1.Host, p *tarnv1.Pool) string {
 	}
 	return ""
 }
-
-// ClientKeys returns the extra specs that only concern the share's own clients.
-func ClientKeys() []string { return []string{OwnerKey, GroupKey, ModeKey, SquashKey} }

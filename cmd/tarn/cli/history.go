@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"tarn/controlplane/client"
-	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -102,7 +102,7 @@ func historiesText(s *tarnv1.Share) string {
 	var lines []string
 	for _, h := range s.GetHistories() {
 		line := placeText(h) + ": keeps " + h.GetKeep()
-		if h.GetKeep() == "" || strings.EqualFold(h.GetKeep(), schedule.KeepNone) {
+		if h.GetKeep() == "" || strings.EqualFold(h.GetKeep(), extraspec.KeepNone) {
 			line = placeText(h) + ": no policy"
 		}
 		if text := extentText(h.GetExtent()); text != "" {
@@ -129,7 +129,7 @@ func originText(s *tarnv1.Share) string {
 
 // checkKeep refuses a retention policy that cannot be read; "" is none.
 func checkKeep(flag, policy string) error {
-	if _, err := schedule.ParseKeep(policy); err != nil && policy != "" {
+	if _, err := extraspec.ParseKeep(policy); err != nil && policy != "" {
 		return usage("%s %w", flag, err)
 	}
 	return nil
@@ -159,7 +159,7 @@ func (a *app) confirmKeep(ctx context.Context, r *tarnv1.Replica, policy string)
 	if err != nil {
 		return err
 	}
-	policy = cmp.Or(policy, schedule.KeepText(s, nil))
+	policy = cmp.Or(policy, extraspec.KeepText(s, nil))
 	tried, err := a.api.Shares.GetShareRetention(ctx, &tarnv1.GetShareRetentionRequest{Id: s.GetId(), Keep: &policy})
 	for _, on := range tried.GetReplicas() {
 		switch p := on.GetPreview(); {

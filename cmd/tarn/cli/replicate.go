@@ -18,7 +18,7 @@ import (
 	"tarn/agent"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane/client"
-	"tarn/controlplane/schedule"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -280,7 +280,7 @@ func (c *replicateCmd) tellHistory(w io.Writer, policy string, snapshots int) {
 		fmt.Fprintf(w, "  %s on %s becomes its copy, and is sent only what it lacks\n", c.Copy, c.To)
 	case snapshots == 0:
 		fmt.Fprintf(w, "  all its files are sent to %s\n", to)
-	case c.NoHistory || strings.EqualFold(copied, schedule.KeepNone):
+	case c.NoHistory || strings.EqualFold(copied, extraspec.KeepNone):
 		fmt.Fprintf(w, "  all its files are sent to %s, without the snapshots that it has now\n", to)
 	default:
 		fmt.Fprintf(w, "  all its files are sent to %s, with those of its snapshots that the policy keeps\n", to)
@@ -311,7 +311,7 @@ func (c *replicateCmd) keepHistory(ctx context.Context, a *app, s *tarnv1.Share)
 	switch policy := c.policy(s.GetExtraSpecs()); {
 	case c.Keep == "" && !fresh:
 		return nil
-	case strings.EqualFold(policy, schedule.KeepNone):
+	case strings.EqualFold(policy, extraspec.KeepNone):
 		req.UnsetKeys = []string{"tarn:keep"}
 	case policy != s.GetExtraSpecs()["tarn:keep"]:
 		req.ExtraSpecs["tarn:keep"] = policy

@@ -1,6 +1,7 @@
-package schedule
+package extraspec
 
 import (
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -10,53 +11,6 @@ import (
 
 	tarnv1 "tarn/proto/tarn/v1"
 )
-
-func TestMatches(t *testing.T) {
-	cases := []struct {
-		have, want string
-		ok         bool
-	}{
-		{"true", "True", true},
-		{"true", "<is> True", true},
-		{"1", "yes", true},
-		{"false", "<is> true", false},
-		{"ZFS", "zfs", true},
-		{"NFS_CIFS", "<in> NFS", true},
-		{"NFS", "<in> CIFS", false},
-		{"ssd", "<or> hdd <or> ssd", true},
-		{"tape", "<or> hdd <or> ssd", false},
-		{"10", "= 5", true},
-		{"4", "= 5", false},
-		{"10", ">= 10", true},
-		{"10", "<= 9", false},
-		{"10", "== 10.0", true},
-		{"10", "!= 10", false},
-		{"x", ">= 1", false},
-		{"b", "s== b", true},
-		{"b", "s!= b", false},
-		{"b", "s< c", true},
-		{"b", "s>= b", true},
-		{"b", "s> b", false},
-		{"a,b", "b", true},
-		{"a,b", "c", false},
-	}
-	for _, c := range cases {
-		if got := matches(c.have, c.want); got != c.ok {
-			t.Errorf("matches(%q, %q) = %v", c.have, c.want, got)
-		}
-	}
-}
-
-func TestMatchedKey(t *testing.T) {
-	for key, want := range map[string]string{
-		"dedupe": "dedupe", "capabilities:Dedupe": "dedupe", "vendor:x": "", "tarn:rpo": "",
-		"availability_zones": "", "replication_type": "", "snapshot_support": "snapshot_support",
-	} {
-		if got := matchedKey(key); got != want {
-			t.Errorf("matchedKey(%q) = %q, want %q", key, got, want)
-		}
-	}
-}
 
 func TestValidateExtraSpecs(t *testing.T) {
 	cases := []struct {
@@ -126,7 +80,7 @@ func TestValidateExtraSpecs(t *testing.T) {
 		{"long", strings.Repeat("v", 256), "1 to 255 bytes"},
 	}
 	for _, c := range cases {
-		v := ValidateExtraSpecs(map[string]string{"driver_handles_share_servers": "false", c.key: c.value})
+		v := Validate(map[string]string{"driver_handles_share_servers": "false", c.key: c.value})
 		switch {
 		case c.rule == "" && len(v) > 0:
 			t.Errorf("%s=%s: refused: %v", c.key, c.value, v)
@@ -134,13 +88,13 @@ func TestValidateExtraSpecs(t *testing.T) {
 			t.Errorf("%s=%s: got %v, want %q", c.key, c.value, v, c.rule)
 		}
 	}
-	if v := ValidateExtraSpecs(nil); len(v) != 1 || v[0].GetField() != "extra_specs.driver_handles_share_servers" {
+	if v := Validate(nil); len(v) != 1 || v[0].GetField() != "extra_specs.driver_handles_share_servers" {
 		t.Errorf("no specs: got %v", v)
 	}
 }
 
 func TestParseSpecs(t *testing.T) {
-	got, err := ParseSpecs(map[string]string{
+	got, err := Parse(map[string]string{
 		"driver_handles_share_servers": "False", "replication_type": "dr", "snapshot_support": "true",
 		"availability_zones": "a,b", "provisioning:min_share_size": "2", "tarn:rpo": "10s", "tarn:rate_limit": "2k", "tarn:squash": "all",
 		"tarn:keep": "1h:all,1d:1h", "tarn:encryption": "on", "tarn:auto_failover": "30s", "tarn:fsid_on_loss": "keep",
@@ -156,14 +110,14 @@ func TestParseSpecs(t *testing.T) {
 	if diff := cmp.Diff(want, got); err != nil || diff != "" {
 		t.Errorf("%v %s", err, diff)
 	}
-	if d, _ := ParseSpecs(map[string]string{"driver_handles_share_servers": "0"}); d.RPO != time.Minute || d.Mode != 0o777 || d.Owner != 0 || d.Group != 0 {
+	if d, _ := Parse(map[string]string{"driver_handles_share_servers": "0"}); d.RPO != time.Minute || d.Mode != 0o777 || d.Owner != 0 || d.Group != 0 {
 		t.Errorf("defaults: RPO %v, root directory of %d:%d with mode %o; want one minute and 0:0 0777", d.RPO, d.Owner, d.Group, d.Mode)
 	}
-	v := ValidateExtraSpecs(map[string]string{specDHSS: "false", specEncryption: "on", specFromSnapshot: "true"})
-	if len(v) != 1 || v[0].GetField() != "extra_specs."+specEncryption {
+	v := Validate(map[string]string{ServersKey: "false", EncryptionKey: "on", FromSnapshotKey: "true"})
+	if len(v) != 1 || v[0].GetField() != "extra_specs."+EncryptionKey {
 		t.Errorf("clones of encrypted shares: got %v", v)
 	}
-	_, err = ParseSpecs(map[string]string{"provisioning:min_share_size": "9", "provisioning:max_share_size": "3"})
+	_, err = Parse(map[string]string{"provisioning:min_share_size": "9", "provisioning:max_share_size": "3"})
 	if err == nil || !strings.Contains(err.Error(), "and 1 more") {
 		t.Errorf("got %v, want two violations", err)
 	}
@@ -175,10 +129,10 @@ func FuzzValidateExtraSpecs(f *testing.F) {
 	f.Add("tarn:rate_limit", "5G")
 	f.Add("\xff", "<is>")
 	f.Fuzz(func(t *testing.T, key, value string) {
-		specs := map[string]string{specDHSS: "false", key: value}
-		parsed, err := ParseSpecs(specs)
-		if (err == nil) != (len(ValidateExtraSpecs(specs)) == 0) {
-			t.Fatal("ParseSpecs and ValidateExtraSpecs disagree")
+		specs := map[string]string{ServersKey: "false", key: value}
+		parsed, err := Parse(specs)
+		if (err == nil) != (len(Validate(specs)) == 0) {
+			t.Fatal("Parse and Validate disagree")
 		}
 		if err == nil && (parsed.RPO < MinRPO || parsed.RPO > MaxRPO || parsed.RateLimitBytesPerSecond < 0) {
 			t.Fatalf("out of range: %+v", parsed)
@@ -189,7 +143,7 @@ func FuzzValidateExtraSpecs(f *testing.F) {
 // TestEveryKeyIsDocumented reads the document, so that a new key cannot be forgotten.
 func TestEveryKeyIsDocumented(t *testing.T) {
 	doc := readDoc(t, "../../docs/reference/share-types.md")
-	keys := sortedKeys(map[string]string{})
+	var keys []string
 	for key := range (&Specs{}).readers() {
 		keys = append(keys, key)
 	}
@@ -199,4 +153,13 @@ func TestEveryKeyIsDocumented(t *testing.T) {
 			t.Errorf("docs/reference/share-types.md does not describe %s", key)
 		}
 	}
+}
+
+func readDoc(t *testing.T, path string) string {
+	t.Helper()
+	b, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(b)
 }

@@ -52,7 +52,7 @@ func (s *state) chosen(share *tarnv1.Share) *tarnv1.Replica {
 	return replicas[0]
 }
 
-// ShareStatus is the status that ProjectShare sets, without the copy: the chosen replica's,
+// ShareStatus is the status that ExpandShare sets, without the copy: the chosen replica's,
 // behind which a resize shows when all else is well.
 func (s *state) ShareStatus(share *tarnv1.Share) tarnv1.Status {
 	return shownStatus(share, s.chosen(share))
@@ -66,8 +66,8 @@ func shownStatus(share *tarnv1.Share, r *tarnv1.Replica) tarnv1.Status {
 	return st
 }
 
-// ProjectShare returns a clone of share with its output-only fields set from this view.
-func (s *state) ProjectShare(share *tarnv1.Share) *tarnv1.Share {
+// ExpandShare returns a clone of share with its output-only fields set from this view.
+func (s *state) ExpandShare(share *tarnv1.Share) *tarnv1.Share {
 	out := changeShare(share)
 	clearShareOutput(out)
 	r := s.chosen(share)
@@ -88,7 +88,7 @@ func (s *state) ProjectShare(share *tarnv1.Share) *tarnv1.Share {
 			}
 		}
 		if showsExports(share, r) {
-			out.ExportLocations = append(out.ExportLocations, withoutFormerAddress(share, projectExports(r))...)
+			out.ExportLocations = append(out.ExportLocations, withoutFormerAddress(share, expandExports(r))...)
 		}
 	}
 	out.HasReplicas, out.AccessRulesStatus = states >= 2, rules
@@ -123,7 +123,7 @@ func progressOf(r *tarnv1.Replica) string {
 	return ""
 }
 
-func projectExports(r *tarnv1.Replica) []*tarnv1.ExportLocation {
+func expandExports(r *tarnv1.Replica) []*tarnv1.ExportLocation {
 	var out []*tarnv1.ExportLocation
 	for _, e := range r.GetExportLocations() {
 		e = proto.CloneOf(e)
@@ -134,7 +134,7 @@ func projectExports(r *tarnv1.Replica) []*tarnv1.ExportLocation {
 	return out
 }
 
-// SnapshotStatus is the status that ProjectSnapshot sets, without the copy. It aggregates over the instances on active and in_sync replicas,
+// SnapshotStatus is the status that ExpandSnapshot sets, without the copy. It aggregates over the instances on active and in_sync replicas,
 // so that a copy which lags or failed does not hide a good one.
 func (s *state) SnapshotStatus(snap *tarnv1.Snapshot) tarnv1.Status {
 	if snap.GetDeleting() {
@@ -227,9 +227,9 @@ func (s *state) ruleState(rule *tarnv1.AccessRule) tarnv1.AccessRuleState {
 	return tarnv1.AccessRuleState_ACCESS_RULE_STATE_QUEUED_TO_APPLY
 }
 
-// ProjectHost returns a clone with what replicas promise of its pools. The allocated
+// ExpandHost returns a clone with what replicas promise of its pools. The allocated
 // capacity is as of registration.
-func (s *state) ProjectHost(h *tarnv1.Host) *tarnv1.Host {
+func (s *state) ExpandHost(h *tarnv1.Host) *tarnv1.Host {
 	out := proto.CloneOf(h)
 	out.ReplicaCount = 0
 	for _, p := range out.GetPools() {

@@ -1,4 +1,4 @@
-package schedule
+package extraspec
 
 import (
 	"strings"
@@ -13,7 +13,7 @@ func keepOf(specs map[string]string) *tarnv1.KeepPolicy {
 }
 
 func TestReplicaHasItsOwnPolicy(t *testing.T) {
-	share := &tarnv1.Share{ExtraSpecs: map[string]string{specKeep: "1h:all"}}
+	share := &tarnv1.Share{ExtraSpecs: map[string]string{KeepKey: "1h:all"}}
 	for own, rules := range map[string]int{"": 1, "none": 0, "None": 0, "48h:1h,90d:1d,1825d:30d": 3} {
 		if got := Keep(share, &tarnv1.Replica{Keep: own}); len(got.GetRules()) != rules {
 			t.Errorf("%q gives %v", own, got)
@@ -31,13 +31,13 @@ func TestKeepReachesAgents(t *testing.T) {
 	if keepOf(map[string]string{"tarn:rpo": "1s"}) != nil {
 		t.Error("a type without tarn:keep has a policy")
 	}
-	got := keepOf(map[string]string{specKeep: "1h:all, 24h:1h,claim:autosnap_"})
+	got := keepOf(map[string]string{KeepKey: "1h:all, 24h:1h,claim:autosnap_"})
 	if len(got.GetRules()) != 2 || got.GetRules()[0].GetUpTo().AsDuration() != time.Hour || got.GetRules()[0].GetEvery().AsDuration() != 0 ||
 		got.GetRules()[1].GetEvery().AsDuration() != time.Hour || len(got.GetClaims()) != 1 {
 		t.Errorf("policy %v", got)
 	}
 	// A share may carry what an older version took: nothing goes then.
-	if got := keepOf(map[string]string{specKeep: "24h:1h,30d:90m"}); got.GetRules()[0].GetEvery().AsDuration() != 0 || got.GetRules()[0].GetUpTo().AsDuration() != longestAge {
+	if got := keepOf(map[string]string{KeepKey: "24h:1h,30d:90m"}); got.GetRules()[0].GetEvery().AsDuration() != 0 || got.GetRules()[0].GetUpTo().AsDuration() != longestAge {
 		t.Errorf("unreadable policy became %v", got)
 	}
 }

@@ -1,4 +1,4 @@
-package schedule
+package extraspec
 
 import (
 	"cmp"
@@ -71,7 +71,7 @@ func Keep(share *tarnv1.Share, r *tarnv1.Replica) *tarnv1.KeepPolicy {
 // KeepText returns the retention policy of a replica as it was written: its own, or else its share's.
 // With a nil replica it returns the share's.
 func KeepText(share *tarnv1.Share, r *tarnv1.Replica) string {
-	return cmp.Or(r.GetKeep(), share.GetExtraSpecs()[specKeep])
+	return cmp.Or(r.GetKeep(), share.GetExtraSpecs()[KeepKey])
 }
 
 // ParseKeep reads a policy such as "1h:all,24h:1h,30d:1d". This one keeps all snapshots up to the

@@ -1,10 +1,10 @@
-package schedule
+package extraspec
 
 import (
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
-	"sort"
 	"strconv"
 	"strings"
 	"time"
@@ -12,49 +12,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-const (
-	specSnapshots      = "snapshot_support"
-	specFromSnapshot   = "create_share_from_snapshot_support"
-	specRevert         = "revert_to_snapshot_support"
-	specMountSnapshot  = "mount_snapshot_support"
-	specInheritAccess  = "snapshot_inherit_share_access_support"
-	specMountPointName = "mount_point_name_support"
-	specMinSize        = "provisioning:min_share_size"
-	specMaxSize        = "provisioning:max_share_size"
-	specMaxExtend      = "provisioning:max_share_extend_size"
-	specRPO            = "tarn:rpo"
-	specRateLimit      = "tarn:rate_limit"
-	specKeep           = "tarn:keep"
-	specSquash         = SquashKey
-	specAutoFailover   = "tarn:auto_failover"
-	specFsidOnLoss     = "tarn:fsid_on_loss"
-	specOnIsolation    = "tarn:on_isolation"
-	specQuota          = "tarn:quota"
-	specAddress        = "tarn:address"
-	specAddressPool    = "tarn:address_pool"
-	specLockGrace      = "tarn:lock_grace"
-	specReplicas       = "tarn:replicas"
-	specEncryption     = EncryptionKey
-	tarnScope          = "tarn:"
-)
-
-// EncryptionKey is the extra spec of encrypted shares, and the capability of pools
-// that can keep and replicate them.
-const EncryptionKey = "tarn:encryption"
-
-// The extra specs that say who can use a share's root directory, and as whom.
-const (
-	OwnerKey  = "tarn:owner"
-	GroupKey  = "tarn:group"
-	ModeKey   = "tarn:mode"
-	SquashKey = "tarn:squash"
-)
-
 // DefaultMode lets every client write that an access rule admits, under any user id.
 const DefaultMode = 0o777
-
-// ServersKey is the extra spec that asks for share servers.
-const ServersKey = "driver_handles_share_servers"
 
 // DefaultRPO is the lag that a type without tarn:rpo promises.
 const DefaultRPO = time.Minute
@@ -93,13 +52,13 @@ type Specs struct {
 	KeepFsidOnLoss                    bool          // clients go on as if nothing was lost
 }
 
-// SpecError is the error of ParseSpecs.
-type SpecError struct {
+// Error is the error of Parse.
+type Error struct {
 	Violations []*tarnv1.FieldViolation
 }
 
 // Error names the first violation and counts the others.
-func (e *SpecError) Error() string {
+func (e *Error) Error() string {
 	v := e.Violations[0]
 	text := fmt.Sprintf("extra spec %s: %s", v.GetField(), v.GetRule())
 	if n := len(e.Violations) - 1; n > 0 {
@@ -108,18 +67,18 @@ func (e *SpecError) Error() string {
 	return text
 }
 
-// ValidateExtraSpecs returns every rule that a set of extra specs breaks, in the
+// Validate returns every rule that a set of extra specs breaks, in the
 // order of the keys; none when it is good. Fields are "extra_specs.<key>".
-func ValidateExtraSpecs(specs map[string]string) []*tarnv1.FieldViolation {
+func Validate(specs map[string]string) []*tarnv1.FieldViolation {
 	_, violations := parse(specs)
 	return violations
 }
 
-// ParseSpecs reads extra specs. Its error is a *SpecError.
-func ParseSpecs(specs map[string]string) (Specs, error) {
+// Parse reads extra specs. Its error is a *Error.
+func Parse(specs map[string]string) (Specs, error) {
 	out, violations := parse(specs)
 	if len(violations) > 0 {
-		return Specs{}, &SpecError{Violations: violations}
+		return Specs{}, &Error{Violations: violations}
 	}
 	return out, nil
 }
@@ -132,11 +91,11 @@ func parse(specs map[string]string) (Specs, []*tarnv1.FieldViolation) {
 	violate := func(key, rule string) {
 		bad = append(bad, &tarnv1.FieldViolation{Field: "extra_specs." + shorten(key), Rule: rule})
 	}
-	if _, ok := specs[specDHSS]; !ok {
-		violate(specDHSS, "is required: false, or true for shares of share networks")
+	if _, ok := specs[ServersKey]; !ok {
+		violate(ServersKey, "is required: false, or true for shares of share networks")
 	}
 	readers := out.readers()
-	for _, key := range sortedKeys(specs) {
+	for _, key := range slices.Sorted(maps.Keys(specs)) {
 		value := specs[key]
 		read, known := readers[key]
 		lower := strings.ToLower(key)
@@ -154,33 +113,30 @@ func parse(specs map[string]string) (Specs, []*tarnv1.FieldViolation) {
 			// Taken for a spec without a meaning it would do nothing, and nobody would know.
 			violate(key, "is unknown; "+lower+" is meant")
 		case strings.HasPrefix(lower, tarnScope):
-			violate(key, "is unknown; the keys of tarn are "+strings.Join(tarnKeys(), ", "))
+			violate(key, "is unknown; the keys of tarn are "+strings.Join(tarnKeys(readers), ", "))
 		}
 	}
 	if out.Encryption && out.CreateShareFromSnapshotSupport {
-		violate(specEncryption, "excludes "+specFromSnapshot+": a clone cannot have a key of its own")
+		violate(EncryptionKey, "excludes "+FromSnapshotKey+": a clone cannot have a key of its own")
 	}
 	if out.AutoFailover > 0 && !mirrored(out.ReplicationType) {
-		violate(specAutoFailover, "needs "+specReplicationType+" readable or dr: there is nothing else to fail over to")
+		violate(AutoFailoverKey, "needs "+ReplicationTypeKey+" readable or dr: there is nothing else to fail over to")
 	}
-	if n := specs[specReplicas]; n != "" && !mirrored(out.ReplicationType) {
-		violate(specReplicas, "needs "+specReplicationType+" readable or dr")
+	if n := specs[ReplicasKey]; n != "" && !mirrored(out.ReplicationType) {
+		violate(ReplicasKey, "needs "+ReplicationTypeKey+" readable or dr")
 	}
 	if out.AutoFailover > 0 && ServesInIsolation(specs, false) {
-		violate(specAutoFailover, "excludes "+specOnIsolation+"=serve: an owner that is not heard of may still serve")
+		violate(AutoFailoverKey, "excludes "+OnIsolationKey+"=serve: an owner that is not heard of may still serve")
 	}
 	if out.MaxShareSizeGiB > 0 && out.MinShareSizeGiB > out.MaxShareSizeGiB {
-		violate(specMinSize, "is larger than "+specMaxSize)
+		violate(MinSizeKey, "is larger than "+MaxSizeKey)
 	}
 	return out, bad
 }
 
-// tarnKeys are the keys of tarn's own scope.
-func tarnKeys() []string {
-	return []string{
-		specAddress, specAddressPool, specAutoFailover, specEncryption, specFsidOnLoss, GroupKey, specKeep, specLockGrace,
-		ModeKey, specOnIsolation, OwnerKey, specQuota, specRateLimit, specReplicas, specRPO, specSquash,
-	}
+// tarnKeys returns the sorted keys of readers that are in the scope "tarn:".
+func tarnKeys(readers map[string]func(string) error) []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(readers)), func(key string) bool { return !strings.HasPrefix(key, tarnScope) })
 }
 
 func mirrored(t tarnv1.ReplicationType) bool {
@@ -197,44 +153,35 @@ func shorten(key string) string {
 // readers maps each key with a meaning to what reads it into s.
 func (s *Specs) readers() map[string]func(string) error {
 	return map[string]func(string) error{
-		specDHSS:            boolInto(&s.DriverHandlesShareServers),
-		specReplicationType: func(v string) (err error) { s.ReplicationType, err = parseReplicationType(v); return err },
-		specSnapshots:       boolInto(&s.SnapshotSupport),
-		specFromSnapshot:    boolInto(&s.CreateShareFromSnapshotSupport),
-		specRevert:          boolInto(&s.RevertToSnapshotSupport),
-		specMountSnapshot:   boolInto(&s.MountSnapshotSupport),
-		specInheritAccess:   boolInto(&s.SnapshotInheritShareAccessSupport),
-		specMountPointName:  boolInto(&s.MountPointNameSupport),
-		specZones:           func(v string) (err error) { s.AvailabilityZones, err = parseZones(v); return err },
-		specMinSize:         sizeInto(&s.MinShareSizeGiB),
-		specMaxSize:         sizeInto(&s.MaxShareSizeGiB),
-		specMaxExtend:       sizeInto(&s.MaxShareExtendSizeGiB),
-		specRPO:             func(v string) (err error) { s.RPO, err = parseRPO(v); return err },
-		specRateLimit:       func(v string) (err error) { s.RateLimitBytesPerSecond, err = parseRate(v); return err },
-		specKeep:            func(v string) (err error) { s.Keep, err = ParseKeep(v); return err },
-		specEncryption:      boolInto(&s.Encryption),
-		specSquash:          func(v string) (err error) { s.Squash, err = parseSquash(v); return err },
-		OwnerKey:            func(v string) (err error) { s.Owner, err = parseID(v); return err },
-		GroupKey:            func(v string) (err error) { s.Group, err = parseID(v); return err },
-		ModeKey:             func(v string) (err error) { s.Mode, err = parseMode(v); return err },
-		specAutoFailover:    func(v string) (err error) { s.AutoFailover, err = parseAutoFailover(v); return err },
-		specAddress:         checkAddress,
-		specAddressPool:     func(string) error { return nil }, // the state knows the pools
-		specLockGrace:       checkLockGrace,
-		specReplicas:        checkReplicas,
-		specOnIsolation:     oneOf("serve", "stop"),
-		specQuota:           oneOf("size", "none"),
-		specFsidOnLoss:      func(v string) (err error) { s.KeepFsidOnLoss, err = parseFsidOnLoss(v); return err },
+		ServersKey:         boolInto(&s.DriverHandlesShareServers),
+		ReplicationTypeKey: func(v string) (err error) { s.ReplicationType, err = parseReplicationType(v); return err },
+		SnapshotsKey:       boolInto(&s.SnapshotSupport),
+		FromSnapshotKey:    boolInto(&s.CreateShareFromSnapshotSupport),
+		RevertKey:          boolInto(&s.RevertToSnapshotSupport),
+		MountSnapshotKey:   boolInto(&s.MountSnapshotSupport),
+		InheritAccessKey:   boolInto(&s.SnapshotInheritShareAccessSupport),
+		MountPointNameKey:  boolInto(&s.MountPointNameSupport),
+		ZonesKey:           func(v string) (err error) { s.AvailabilityZones, err = parseZones(v); return err },
+		MinSizeKey:         sizeInto(&s.MinShareSizeGiB),
+		MaxSizeKey:         sizeInto(&s.MaxShareSizeGiB),
+		MaxExtendKey:       sizeInto(&s.MaxShareExtendSizeGiB),
+		RPOKey:             func(v string) (err error) { s.RPO, err = parseRPO(v); return err },
+		RateLimitKey:       func(v string) (err error) { s.RateLimitBytesPerSecond, err = parseRate(v); return err },
+		KeepKey:            func(v string) (err error) { s.Keep, err = ParseKeep(v); return err },
+		EncryptionKey:      boolInto(&s.Encryption),
+		SquashKey:          func(v string) (err error) { s.Squash, err = parseSquash(v); return err },
+		OwnerKey:           func(v string) (err error) { s.Owner, err = parseID(v); return err },
+		GroupKey:           func(v string) (err error) { s.Group, err = parseID(v); return err },
+		ModeKey:            func(v string) (err error) { s.Mode, err = parseMode(v); return err },
+		AutoFailoverKey:    func(v string) (err error) { s.AutoFailover, err = parseAutoFailover(v); return err },
+		AddressKey:         checkAddress,
+		AddressPoolKey:     func(string) error { return nil }, // the state knows the pools
+		LockGraceKey:       checkLockGrace,
+		ReplicasKey:        checkReplicas,
+		OnIsolationKey:     oneOf("serve", "stop"),
+		QuotaKey:           oneOf("size", "none"),
+		FsidOnLossKey:      func(v string) (err error) { s.KeepFsidOnLoss, err = parseFsidOnLoss(v); return err },
 	}
-}
-
-func sortedKeys(m map[string]string) []string {
-	keys := make([]string, 0, len(m))
-	for k := range m {
-		keys = append(keys, k)
-	}
-	sort.Strings(keys)
-	return keys
 }
 
 func oneOf(values ...string) func(string) error {
@@ -257,7 +204,7 @@ func checkReplicas(v string) error {
 }
 
 func boolInto(into *bool) func(string) error {
-	return func(v string) (err error) { *into, err = parseBool(v); return err }
+	return func(v string) (err error) { *into, err = ParseBool(v); return err }
 }
 
 func sizeInto(into *int64) func(string) error {
@@ -274,7 +221,7 @@ func sizeInto(into *int64) func(string) error {
 // RateLimit returns tarn:rate_limit in bytes per second; 0 for no limit. An invalid value counts
 // as absent.
 func RateLimit(specs map[string]string) int64 {
-	v, ok := specs[specRateLimit]
+	v, ok := specs[RateLimitKey]
 	if !ok {
 		return 0
 	}
@@ -287,7 +234,7 @@ func RateLimit(specs map[string]string) int64 {
 
 // Squash returns tarn:squash. Default root. An invalid value counts as absent.
 func Squash(specs map[string]string) tarnv1.Squash {
-	squash, err := parseSquash(specs[specSquash])
+	squash, err := parseSquash(specs[SquashKey])
 	if err != nil {
 		return tarnv1.Squash_SQUASH_ROOT
 	}
@@ -309,7 +256,7 @@ func Root(specs map[string]string) *tarnv1.RootDirectory {
 // AutoFailover returns tarn:auto_failover: the largest loss with which the leader may begin a
 // failover by itself. 0 means never. An invalid value counts as absent.
 func AutoFailover(specs map[string]string) time.Duration {
-	v, ok := specs[specAutoFailover]
+	v, ok := specs[AutoFailoverKey]
 	if !ok {
 		return 0
 	}
@@ -321,13 +268,13 @@ func AutoFailover(specs map[string]string) time.Duration {
 }
 
 // Encrypted tells whether a type's shares are encrypted.
-func Encrypted(specs map[string]string) bool { return truth(specs[specEncryption]) }
+func Encrypted(specs map[string]string) bool { return Truth(specs[EncryptionKey]) }
 
 // ServesInIsolation reports that tarn:on_isolation is serve. Without that spec it returns byDefault.
 func ServesInIsolation(specs map[string]string, byDefault bool) bool {
-	v := specs[specOnIsolation]
+	v := specs[OnIsolationKey]
 	return v == "serve" || v == "" && byDefault
 }
 
 // NoQuota reports that tarn:quota is none: the share's size is not enforced.
-func NoQuota(specs map[string]string) bool { return specs[specQuota] == "none" }
+func NoQuota(specs map[string]string) bool { return specs[QuotaKey] == "none" }

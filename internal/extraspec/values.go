@@ -1,4 +1,4 @@
-package schedule
+package extraspec
 
 import (
 	"errors"
@@ -12,8 +12,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// parseBool takes what OpenStack takes for a boolean, with or without "<is>".
-func parseBool(s string) (bool, error) {
+// ParseBool takes what OpenStack takes for a boolean, with or without "<is>".
+func ParseBool(s string) (bool, error) {
 	s = strings.TrimSpace(strings.TrimPrefix(strings.TrimSpace(s), "<is>"))
 	switch strings.ToLower(s) {
 	case "true", "t", "yes", "y", "on", "1":
@@ -34,10 +34,6 @@ func parseReplicationType(s string) (tarnv1.ReplicationType, error) {
 		return tarnv1.ReplicationType_REPLICATION_TYPE_DR, nil
 	}
 	return 0, errors.New("must be writable, readable or dr")
-}
-
-func replicationTypeName(t tarnv1.ReplicationType) string {
-	return strings.ToLower(strings.TrimPrefix(t.String(), "REPLICATION_TYPE_"))
 }
 
 func parseSquash(s string) (tarnv1.Squash, error) {
@@ -73,7 +69,7 @@ func parseMode(s string) (uint32, error) {
 }
 
 func parseZones(s string) ([]string, error) {
-	zones := splitList(s)
+	zones := SplitList(s)
 	if len(zones) == 0 {
 		return nil, errors.New("must be a comma-separated list of zones")
 	}
@@ -126,7 +122,7 @@ func parseRate(s string) (int64, error) {
 
 func checkAddress(v string) error {
 	if _, err := netip.ParseAddr(v); err != nil {
-		return errors.New("must be an IP address without a length, as in 10.0.5.100; the name of a pool goes into " + specAddressPool)
+		return errors.New("must be an IP address without a length, as in 10.0.5.100; the name of a pool goes into " + AddressPoolKey)
 	}
 	return nil
 }
@@ -141,6 +137,23 @@ func checkLockGrace(v string) error {
 
 // LockGrace returns tarn:lock_grace; 0 if it is absent or invalid.
 func LockGrace(specs map[string]string) time.Duration {
-	d, _ := time.ParseDuration(specs[specLockGrace])
+	d, _ := time.ParseDuration(specs[LockGraceKey])
 	return d
+}
+
+// Truth returns the value of a boolean extra spec; false if the spec is absent or invalid.
+func Truth(s string) bool {
+	v, err := ParseBool(s)
+	return err == nil && v
+}
+
+// SplitList splits a comma-separated value into its trimmed, non-empty elements.
+func SplitList(s string) []string {
+	var out []string
+	for part := range strings.SplitSeq(s, ",") {
+		if part = strings.TrimSpace(part); part != "" {
+			out = append(out, part)
+		}
+	}
+	return out
 }

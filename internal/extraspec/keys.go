@@ -1,0 +1,43 @@
+package extraspec
+
+// Keys that Manila defines. docs/reference/share-types.md describes every key.
+const (
+	ServersKey         = "driver_handles_share_servers"
+	ReplicationTypeKey = "replication_type"
+	ZonesKey           = "availability_zones"
+	SnapshotsKey       = "snapshot_support"
+	FromSnapshotKey    = "create_share_from_snapshot_support"
+	RevertKey          = "revert_to_snapshot_support"
+	MountSnapshotKey   = "mount_snapshot_support"
+	InheritAccessKey   = "snapshot_inherit_share_access_support"
+	MountPointNameKey  = "mount_point_name_support"
+	MinSizeKey         = "provisioning:min_share_size"
+	MaxSizeKey         = "provisioning:max_share_size"
+	MaxExtendKey       = "provisioning:max_share_extend_size"
+)
+
+// tarnScope is the prefix of the keys that tarn defines. Unknown keys with this prefix are invalid.
+const tarnScope = "tarn:"
+
+// Keys that tarn defines.
+const (
+	AddressKey      = "tarn:address"
+	AddressPoolKey  = "tarn:address_pool"
+	AutoFailoverKey = "tarn:auto_failover"
+	EncryptionKey   = "tarn:encryption" // also the capability of pools that support encrypted shares
+	FsidOnLossKey   = "tarn:fsid_on_loss"
+	GroupKey        = "tarn:group"
+	KeepKey         = "tarn:keep"
+	LockGraceKey    = "tarn:lock_grace"
+	ModeKey         = "tarn:mode"
+	OnIsolationKey  = "tarn:on_isolation"
+	OwnerKey        = "tarn:owner"
+	QuotaKey        = "tarn:quota"
+	RateLimitKey    = "tarn:rate_limit"
+	ReplicasKey     = "tarn:replicas"
+	RPOKey          = "tarn:rpo"
+	SquashKey       = "tarn:squash"
+)
+
+// ClientKeys returns the keys that affect only the share's own NFS clients.
+func ClientKeys() []string { return []string{OwnerKey, GroupKey, ModeKey, SquashKey} }
