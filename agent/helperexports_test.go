@@ -3,13 +3,13 @@ package agent
 import (
 	"context"
 	"net"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
 
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -34,14 +34,7 @@ func nfs4(t *testing.T, h *host, path string, args ...string) (string, error) {
 func TestUnprivilegedAgentExportsThroughItsHelper(t *testing.T) {
 	p, ca := newPlane(), newCA(t)
 	h, _ := newZFSHost(t, p, ca)
-	for _, program := range []string{"ganesha.nfsd", "dbus-daemon", "nfs-cat", "nfs-cp", "unshare"} {
-		if _, err := exec.LookPath(program); err != nil {
-			if os.Getenv("TARN_REQUIRE_ALL") == "1" {
-				t.Fatal(err)
-			}
-			t.Skipf("skipped: %v", err)
-		}
-	}
+	testenv.Programs(t, "ganesha.nfsd", "dbus-daemon", "nfs-cat", "nfs-cp", "unshare")
 	h.cfg.Export = ExportConfig{Server: exportGanesha, Listen: free(t), AnyPort: true}
 	h.withHelper()
 	share, replica := ids(t)

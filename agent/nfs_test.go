@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -26,12 +27,7 @@ func nfsCopy(ctx context.Context, t *testing.T, h *host, local, to string) *exec
 // The embedded server lives in the agent. When that is stopped in the middle of a
 // client's writes and goes on after the end of its lease, it confirms nothing more.
 func TestStoppedAgentConfirmsNoWritesOverNFS(t *testing.T) {
-	if _, err := exec.LookPath("nfs-cp"); err != nil {
-		if os.Getenv("TARN_REQUIRE_ALL") == "1" {
-			t.Fatal("nfs-cp is missing and nothing may be skipped")
-		}
-		t.Skip("nfs-cp is not installed (Debian package libnfs-utils)")
-	}
+	testenv.Programs(t, "nfs-cp")
 	p, ca := newPlane(), newCA(t)
 	h := newHost(t, p, ca, "a")
 	h.cfg.Export = ExportConfig{Server: exportEmbedded, Listen: free(t), AnyPort: true}

@@ -13,22 +13,17 @@ import (
 	"strings"
 	"testing"
 
+	"tarn/internal/testenv"
+
 	"github.com/prometheus/client_golang/prometheus"
 	"sigs.k8s.io/yaml"
 )
 
-// promtool runs Debian's promtool, or skips saying so. TARN_REQUIRE_ALL=1 makes
-// its absence a failure.
+// promtool runs Prometheus' promtool in dir, and fails the test if it reports an error.
 func promtool(t *testing.T, dir, stdin string, args ...string) {
 	t.Helper()
-	path, err := exec.LookPath("promtool")
-	if err != nil {
-		if os.Getenv("TARN_REQUIRE_ALL") == "1" {
-			t.Fatal("promtool is required and not installed (Debian package prometheus)")
-		}
-		t.Skip("SKIPPED: promtool is not installed (Debian package prometheus)")
-	}
-	cmd := exec.CommandContext(t.Context(), path, args...)
+	testenv.Programs(t, "promtool")
+	cmd := exec.CommandContext(t.Context(), "promtool", args...)
 	cmd.Dir, cmd.Stdin = dir, strings.NewReader(stdin)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Errorf("promtool %s: %v\n%s", strings.Join(args, " "), err, out)

@@ -25,27 +25,6 @@ type exporter interface {
 	Run(ctx context.Context) error
 }
 
-// need skips a test that wants programs which are not installed, or fails where
-// nothing may be skipped.
-func need(t *testing.T, programs ...string) {
-	t.Helper()
-	for _, p := range programs {
-		if _, err := exec.LookPath(p); err != nil {
-			if os.Getenv("TARN_REQUIRE_ALL") == "1" {
-				t.Fatalf("%s is missing and nothing may be skipped", p)
-			}
-			t.Skipf("%s is not installed: see docs/use/nfs.md for the Debian packages", p)
-		}
-	}
-}
-
-func needRoot(t *testing.T) {
-	t.Helper()
-	if os.Getuid() != 0 {
-		t.Skip("only root can run this server")
-	}
-}
-
 // until waits for a condition; what it returned last is told if it never holds.
 func until(t *testing.T, patience time.Duration, ask func() error) {
 	t.Helper()

@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"tarn/internal/testenv"
 )
 
 func startEmbedded(t *testing.T, dir, listen string, serving func(string, bool) bool) (*Embedded, netip.AddrPort) {
@@ -26,7 +28,7 @@ func startEmbedded(t *testing.T, dir, listen string, serving func(string, bool) 
 }
 
 func TestEmbeddedEnforcesRules(t *testing.T) {
-	need(t, "nfs-cat", "nfs-cp", "nfs-ls")
+	testenv.Programs(t, "nfs-cat", "nfs-cp", "nfs-ls")
 	dir := t.TempDir()
 	e, server := startEmbedded(t, dir, "127.0.0.1:0", nil)
 	data := filepath.Join(dir, "data")
@@ -49,7 +51,7 @@ func TestEmbeddedEnforcesRules(t *testing.T) {
 // After a promotion the rule that only read on a secondary writes on the new
 // owner, another server, and the former owner serves nothing.
 func TestEmbeddedPromotion(t *testing.T) {
-	need(t, "nfs-cat", "nfs-cp")
+	testenv.Programs(t, "nfs-cat", "nfs-cp")
 	dirA, dirB := t.TempDir(), t.TempDir()
 	a, serverA := startEmbedded(t, dirA, "127.0.0.1:0", nil)
 	b, serverB := startEmbedded(t, dirB, "127.0.0.1:0", nil)
@@ -69,7 +71,7 @@ func TestEmbeddedPromotion(t *testing.T) {
 }
 
 func TestEmbeddedOverIPv6(t *testing.T) {
-	need(t, "nfs-cat", "nfs-cp")
+	testenv.Programs(t, "nfs-cat", "nfs-cp")
 	dir := t.TempDir()
 	e, server := startEmbedded(t, dir, "[::1]:0", nil)
 	path := share(t, filepath.Join(dir, "s"))

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -57,8 +58,8 @@ func startGanesha(t *testing.T, dir string, listen netip.AddrPort) *Ganesha {
 
 func newGanesha(t *testing.T, dir string, listen netip.AddrPort) *Ganesha {
 	t.Helper()
-	needRoot(t)
-	need(t, "ganesha.nfsd", "dbus-daemon", "nfs-cat", "nfs-cp", "nfs-ls")
+	testenv.Root(t)
+	testenv.Programs(t, "ganesha.nfsd", "dbus-daemon", "nfs-cat", "nfs-cp", "nfs-ls")
 	g, err := NewGanesha(GaneshaConfig{
 		Table: filepath.Join(dir, "exports.json"), Host: "127.0.0.1", Dir: filepath.Join(dir, "g"), Listen: listen, AnyPort: true,
 	})

@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"tarn/internal/testenv"
 	"tarn/zfs/zfstest/realzfs"
 )
 
@@ -27,14 +28,10 @@ const insideRole = "TARN_EXPORT_TEST_ZFS_FUSE"
 
 // TestGaneshaOnZFSFuse runs TestInsideZFSFuse where it disturbs nobody.
 func TestGaneshaOnZFSFuse(t *testing.T) {
-	needRoot(t)
-	need(t, "zfs-fuse", "zpool", "ganesha.nfsd", "dbus-daemon", "nfs-cat", "nfs-cp", "nfs-ls")
-	if _, err := os.Stat("/dev/fuse"); err != nil {
-		if os.Getenv("TARN_REQUIRE_ALL") == "1" {
-			t.Fatalf("no FUSE here, and nothing may be skipped: %v", err)
-		}
-		t.Skipf("no FUSE here: %v", err)
-	}
+	testenv.Root(t)
+	testenv.Programs(t, "zfs-fuse", "zpool", "ganesha.nfsd", "dbus-daemon", "nfs-cat", "nfs-cp", "nfs-ls")
+	_, err := os.Stat("/dev/fuse")
+	testenv.Require(t, "FUSE", err)
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

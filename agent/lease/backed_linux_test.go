@@ -18,6 +18,8 @@ import (
 	"testing"
 	"time"
 
+	"tarn/internal/testenv"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -227,12 +229,7 @@ func nftTool(t *testing.T) string {
 	if err != nil {
 		path, err = exec.LookPath("/usr/sbin/nft")
 	}
-	if err != nil {
-		if os.Getenv("TARN_REQUIRE_ALL") != "" && os.Geteuid() == 0 {
-			t.Fatal("nft is needed: install nftables")
-		}
-		t.Skip("nft is not installed")
-	}
+	testenv.Require(t, "nft", err)
 	return path
 }
 

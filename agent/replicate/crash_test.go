@@ -30,9 +30,6 @@ type crashes struct{ first, stride, atOnce int }
 // because it had no such operation any more.
 func (cs crashes) each(t *testing.T, scenario func(*testing.T, crash) *atomic.Bool) {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("-short: every crash point takes a run of its own")
-	}
 	for _, after := range []bool{false, true} {
 		var tried atomic.Int64
 		var through atomic.Bool

@@ -13,6 +13,7 @@ import (
 	"github.com/google/uuid"
 
 	"tarn/controlplane/identity"
+	"tarn/internal/testenv"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 	"tarn/zfs/zfstest/realzfs"
@@ -115,19 +116,12 @@ func (p *pair) syncoid(t *testing.T, run string) {
 	output(t, "syncoid", "--no-privilege-elevation", "--identifier="+run, p.home, p.backup)
 }
 
-// needSyncoid says why there is none; where everything is required it fails.
 func needSyncoid(t *testing.T) {
 	t.Helper()
-	_, err := os.Stat("/usr/sbin/syncoid")
-	switch {
-	case err == nil:
-	case os.Getenv("TARN_VM") != "":
+	if os.Getenv("TARN_VM") != "" {
 		t.Skip("the virtual machine has no perl for syncoid; zfs-fuse shows this")
-	case os.Getenv("TARN_REQUIRE_ALL") == "1":
-		t.Fatal("syncoid is required (Debian: apt-get install sanoid)")
-	default:
-		t.Skip("no syncoid (Debian: apt-get install sanoid)")
 	}
+	testenv.Programs(t, "/usr/sbin/syncoid")
 }
 
 // send copies as a tool does; the first snapshot whole, others as increments from base.

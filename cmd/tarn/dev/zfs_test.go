@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"tarn/internal/testenv"
 )
 
 func TestEngineIsWhatTheMachineHas(t *testing.T) {
@@ -45,12 +47,9 @@ func TestEngineIsWhatTheMachineHas(t *testing.T) {
 // newZFSCluster has real pools; its agents are processes that only wait.
 func newZFSCluster(t *testing.T) *Cluster {
 	t.Helper()
-	if _, err := available("zfs"); err != nil {
-		if os.Getenv("TARN_REQUIRE_ALL") == "1" && os.Geteuid() == 0 {
-			t.Fatal(err)
-		}
-		t.Skip(err)
-	}
+	testenv.Root(t)
+	_, err := available("zfs")
+	testenv.Require(t, "ZFS", err)
 	binary, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

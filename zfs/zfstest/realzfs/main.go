@@ -2,6 +2,7 @@ package realzfs
 
 import (
 	"errors"
+	"flag"
 	"fmt"
 	"os"
 	"os/exec"
@@ -45,7 +46,8 @@ const daemon = "/usr/sbin/zfs-fuse"
 // Main runs the tests of a package and gives the exit status. Where zfs-fuse is needed it
 // runs the test binary once more in a mount namespace.
 func Main(m *testing.M) int {
-	if os.Geteuid() != 0 || os.Getenv(envDaemon) != "" {
+	flag.Parse()
+	if testing.Short() || os.Geteuid() != 0 || os.Getenv(envDaemon) != "" {
 		return m.Run()
 	}
 	if os.Getenv(envDir) != "" {

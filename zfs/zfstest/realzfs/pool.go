@@ -16,6 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"tarn/internal/testenv"
 	"tarn/zfs"
 )
 
@@ -30,14 +31,8 @@ type Pool struct {
 // required of root it fails.
 func Require(t testing.TB) {
 	t.Helper()
-	err := Unavailable()
-	switch {
-	case err == nil:
-	case os.Getenv("TARN_REQUIRE_ALL") == "1" && os.Geteuid() == 0:
-		t.Fatalf("real ZFS is required: %v", err)
-	default:
-		t.Skipf("no real ZFS: %v", err)
-	}
+	testenv.Root(t)
+	testenv.Require(t, "real ZFS", Unavailable())
 }
 
 // NewPool makes a pool of a size in MiB (at least 64). options are further arguments

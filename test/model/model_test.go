@@ -1,4 +1,4 @@
-package replicate
+package model
 
 import (
 	"os"
@@ -11,8 +11,8 @@ import (
 
 // An explicit-state model of who may write and of what becomes of the data
 // (docs/internals/design/0003-model.md), over the product's own decisions: raftfsm.FSM, reconcile.Step,
-// observe.Leases, assignment.ForHost and Entitled, lease.Holder and Asked, and of this
-// package the worker's adopt, refresh, step, execute, pulled and observation. What the
+// observe.Leases, assignment.ForHost and Entitled, lease.Holder and Asked, and the
+// replica's worker through replicate.Stepper. What the
 // model adds is the world around them: ZFS and the export server of two hosts, the
 // network, clocks, the dead-man, operators and clients, and what goes wrong.
 //
@@ -94,6 +94,7 @@ func TestModel(t *testing.T) {
 			continue
 		}
 		t.Run(sc.name, func(t *testing.T) {
+			t.Parallel()
 			o := scopeOf(sc.set)
 			if slowModel() {
 				o.limit = slowLimit

@@ -1,4 +1,4 @@
-package replicate
+package model
 
 import (
 	"fmt"
@@ -84,7 +84,7 @@ func standingMutants() []mutant {
 		{name: "a standing right outlives a reboot", law: "I1", scope: takenOver, change: func(r *rules) { r.outlivesBoot = true }},
 		{name: "a standing owner is said to be off, and is not", law: "I1", scope: func(o *options) { noThirdVote(o); o.attests = 1 }, change: func(r *rules) { r.blind = true }},
 		{name: "after a wrong word the worker ignores the end of its right", law: "I1", scope: wrongWord, change: func(r *rules) {
-			r.step = func(s *state) action { return step(with(s, func(s *state) { s.lease = true })) }
+			r.step = ignoreLease
 		}},
 	}
 }

@@ -1,4 +1,4 @@
-package replicate
+package model
 
 import (
 	"fmt"
@@ -120,7 +120,7 @@ func (m *machine) begin() world {
 	box := &box{}
 	for i, d := range []*dataset{&own, &copied} {
 		was := *d
-		box.set(d, m.rules.resting(marks{share: modelShare, replica: hostNames[i], role: roleNames[d.role], epoch: 1}))
+		box.set(d, m.rules.resting(modelShare, hostNames[i], roleNames[d.role], 1))
 		d.readOnly = was.readOnly // the one that serves is at rest no more
 	}
 	a := agent{up: true, disk: disk{main: own, exported: exportedRW}, right: right{

@@ -1,9 +1,10 @@
-package replicate
+package model
 
 import (
 	"time"
 
 	"tarn/agent/lease"
+	"tarn/agent/replicate"
 	"tarn/controlplane/assignment"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -30,13 +31,13 @@ type rules struct {
 	// entitled is assignment.Entitled.
 	entitled func(view *raftfsm.View, host string, shares []*tarnv1.LeaseShare) (granted, revoked []*tarnv1.LeaseShare)
 	// step is the worker's.
-	step func(*state) action
+	step func(replicate.Stepper) replicate.Action
 	// acked is when the worker's side of a promotion is done.
-	acked func(*state) bool
+	acked func(replicate.Stepper) bool
 	// harmless is when the dead-man may forget a replica.
 	harmless func(*tarnv1.ReplicaReport) bool
 	// report is what the agent says of a replica, as Worker.observation has it.
-	report func(*state, *tarnv1.ReplicaReport)
+	report func(*tarnv1.ReplicaReport)
 	// leader is what the leader proposes besides reconcile.Step's commands.
 	leader func(*decided) []*raftv1.Command
 	// edit changes a command before it is proposed.
@@ -47,7 +48,7 @@ type rules struct {
 	// version of commands that the members of the cluster agree on.
 	version uint32
 	// resting are the properties of a dataset at rest.
-	resting func(marks) map[string]string
+	resting func(share, replica, role string, epoch uint64) map[string]string
 	// older: assignments of an older revision are followed, too.
 	older bool
 	// blind: operators attest without looking.
@@ -67,14 +68,14 @@ func theProduct() *rules {
 		sent:      func(a lease.Asked, _ time.Duration) lease.Asked { return a },
 		judge:     lease.Asked.Judge,
 		entitled:  assignment.Entitled,
-		step:      step,
-		acked:     (*state).acked,
-		harmless:  Harmless,
-		report:    func(*state, *tarnv1.ReplicaReport) {},
+		step:      func(s replicate.Stepper) replicate.Action { return s.Next(nil) },
+		acked:     replicate.Stepper.Done,
+		harmless:  replicate.Harmless,
+		report:    func(*tarnv1.ReplicaReport) {},
 		leader:    func(*decided) []*raftv1.Command { return nil },
 		edit:      func(*decided, *raftv1.Command) {},
 		forge:     func(*decided, *raftv1.Command) []*raftv1.Command { return nil },
 		version:   raftfsm.CommandVersion,
-		resting:   resting,
+		resting:   replicate.RestingProperties,
 	}
 }

@@ -1,4 +1,4 @@
-package replicate
+package model
 
 import (
 	"fmt"

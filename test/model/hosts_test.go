@@ -1,8 +1,9 @@
-package replicate
+package model
 
 import (
 	"slices"
 
+	"tarn/agent/replicate"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -196,8 +197,8 @@ func (m *machine) burst(w world, i int, emit func(world, deed)) {
 }
 
 // lateIndex numbers decisions that may be carried out late.
-func (m *machine) lateIndex(a *agent, k kind) uint8 {
-	if k == doMark && m.ctl.assignments.get(a.mem.asg).GetRole() != tarnv1.Role_ROLE_ACTIVE {
+func (m *machine) lateIndex(a *agent, k replicate.ActionKind) uint8 {
+	if k == replicate.ActionMark && m.ctl.assignments.get(a.mem.asg).GetRole() != tarnv1.Role_ROLE_ACTIVE {
 		return 0 // rests on no lease
 	}
 	return uint8(max(0, slices.Index(lateKinds, k)))
@@ -207,13 +208,13 @@ func (m *machine) lateIndex(a *agent, k kind) uint8 {
 func (m *machine) catchUp(w world, i int, emit func(world, deed)) {
 	a := m.agents.get(w.agents[i])
 	asg := m.ctl.assignments.get(a.mem.asg)
-	act := action{kind: lateKinds[a.mem.late], readOnly: asg.GetRole() != tarnv1.Role_ROLE_ACTIVE}
+	act := replicate.NewAction(lateKinds[a.mem.late], asg.GetRole() != tarnv1.Role_ROLE_ACTIVE)
 	d := deed{what: deedLate, host: uint8(i), arg: uint16(a.mem.late)}
 	recheck := a.mem.recheck
 	a.mem.late, a.mem.recheck = 0, false
 	key := workKey{mem: a.mem, disk: a.disk, past: w.past, host: uint8(i), lease: m.holds(&a, uint8(i))}
-	if act.kind == doMark {
-		act = m.seen(key, m.box(key, -1)).s.marksFor(rolePrimary, asg.GetEpoch(), "")
+	if act.Kind() == replicate.ActionMark {
+		act = m.seen(key, m.box(key, -1)).MarkAsOwner()
 	}
 	if done := m.carryOut(key, act); len(done) > 0 {
 		a.mem, a.disk = done[0].mem, done[0].disk
@@ -238,7 +239,7 @@ func (m *machine) atRest(w world, i int, does *work, emit func(world, deed)) {
 		emit(m.with(w, i, settled), deed{what: deedSettle, host: host})
 	}
 	from := m.agents.get(w.agents[1-i])
-	if does.does != doPull || !from.up || from.mem.asg == 0 {
+	if does.does != replicate.ActionPull || !from.up || from.mem.asg == 0 {
 		return
 	}
 	key := placeKey{w.agents[i], w.agents[1-i], w.past, host}
@@ -297,7 +298,7 @@ type placeKey struct {
 // snapshot is the one that the cadence takes; past is 0 if it takes none.
 func (m *machine) snapshot(a agent, at placeKey) (o outcome) {
 	b := m.box(workKey{mem: a.mem, disk: a.disk, past: at.past, host: at.host}, -1)
-	tracked, ok := m.seen(workKey{mem: a.mem, disk: a.disk, past: at.past, host: at.host}, b).tracked()
+	tracked, ok := m.seen(workKey{mem: a.mem, disk: a.disk, past: at.past, host: at.host}, b).Tracked()
 	if !ok {
 		return o
 	}

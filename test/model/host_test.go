@@ -1,6 +1,7 @@
-package replicate
+package model
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"tarn/agent/naming"
+	"tarn/agent/replicate"
 	"tarn/agent/retention"
 	"tarn/zfs"
 )
@@ -150,10 +152,10 @@ var errKilled = errors.New("the process died here")
 
 // box is a host as a Worker sees it: an Engine and an Exporter on a disk.
 type box struct {
-	Engine // what is not below must not be called
-	disk   disk
-	past   history
-	name   string // of the replica
+	replicate.Engine // what is not below must not be called
+	disk             disk
+	past             history
+	name             string // of the replica
 	// changes counts what was changed; the process dies before the change after dieAt.
 	changes, dieAt int
 	full           bool // there is no number left for a snapshot
@@ -169,9 +171,15 @@ const (
 
 var modelTime = time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
 
-func (b *box) layout() layout {
-	return layout{pool: modelPool, base: modelBase, share: modelShare, replica: b.name}
-}
+// The names and marks that a worker stores in a pool. They are a released format.
+const (
+	divergentDir                                        = modelPool + "/" + modelBase + "/.divergent"
+	markRole, markEpoch, markOp                         = "tarn:role", "tarn:epoch", "tarn:op"
+	rolePrimary, roleReplica, roleFenced, roleDivergent = "primary", "replica", "fenced", "divergent"
+	noOp, rebasePrefix                                  = "none", "rebase:"
+)
+
+func datasetOf(replica string) string { return modelPool + "/" + modelBase + "/" + replica }
 
 // AllProperties: properties are no part of the model.
 func (b *box) AllProperties(_ context.Context, name string, _ bool) (map[string]zfs.Properties, error) {
@@ -180,7 +188,7 @@ func (b *box) AllProperties(_ context.Context, name string, _ bool) (map[string]
 
 // find gives the dataset of a name, nil if there is none.
 func (b *box) find(name string) *dataset {
-	if name == b.layout().dataset() && b.disk.main.there {
+	if name == datasetOf(b.name) && b.disk.main.there {
 		return &b.disk.main
 	}
 	for i := range b.disk.asides {
@@ -192,12 +200,16 @@ func (b *box) find(name string) *dataset {
 }
 
 func (b *box) asideName(d *dataset) string {
-	return b.layout().aside(uint64(d.nameEpoch), int(d.nameNth))
+	name := divergentDir + "/" + b.name + "-" + strconv.Itoa(int(d.nameEpoch))
+	if d.nameNth > 0 {
+		name += "-" + strconv.Itoa(int(d.nameNth))
+	}
+	return name
 }
 
 func (b *box) nameOf(d *dataset) string {
 	if d == &b.disk.main {
-		return b.layout().dataset()
+		return datasetOf(b.name)
 	}
 	return b.asideName(d)
 }
@@ -260,12 +272,14 @@ func (b *box) show(d *dataset) zfs.Dataset {
 			}
 		}
 	}
-	m := marks{share: modelShare, replica: b.name, role: roleNames[d.role], epoch: uint64(d.epoch), op: opName(d.op)}
-	for k, v := range m.properties() {
+	for k, v := range map[string]string{
+		"tarn:share": modelShare, "tarn:replica": b.name, markRole: roleNames[d.role],
+		markEpoch: strconv.Itoa(int(d.epoch)), markOp: cmp.Or(opName(d.op), noOp),
+	} {
 		out.User[k] = zfs.Property{Value: v, Source: zfs.SourceLocal}
 	}
-	if m.role == roleReplica { // no other tool takes snapshots
-		out.User[markReceived] = zfs.Property{Value: retention.Always.String(), Source: zfs.SourceLocal}
+	if roleNames[d.role] == roleReplica { // no other tool takes snapshots
+		out.User["tarn:received"] = zfs.Property{Value: retention.Always.String(), Source: zfs.SourceLocal}
 	}
 	return out
 }
@@ -348,7 +362,7 @@ func (b *box) versions(d *dataset) (list []zfs.Version) {
 }
 
 func (b *box) Create(_ context.Context, name string, _ map[string]string, _ bool) error {
-	if name == b.layout().divergents() {
+	if name == divergentDir {
 		return nil // directories are no part of the model
 	}
 	return fmt.Errorf("the model creates no dataset %s: %w", name, zfs.ErrUnsupported)
@@ -380,9 +394,9 @@ func (b *box) set(d *dataset, props map[string]string) {
 		case markOp:
 			d.op = opNumber(v)
 		case zfs.PropReadOnly:
-			d.readOnly = v == on
+			d.readOnly = v == "on"
 		case zfs.PropCanMount:
-			d.bootMount = v == on
+			d.bootMount = v == "on"
 		}
 	}
 }

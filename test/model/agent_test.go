@@ -1,13 +1,13 @@
-package replicate
+package model
 
 import (
 	"context"
 	"log/slog"
 	"time"
 
-	"tarn/agent/catalog"
 	"tarn/agent/lease"
 	"tarn/agent/naming"
+	"tarn/agent/replicate"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -68,12 +68,12 @@ const (
 
 // lateKinds are decisions that rest on the lease, or end one, and that a pause of the
 // process may put off.
-var lateKinds = []kind{doIdle, doWritable, doMount, doExport, doMark}
+var lateKinds = []replicate.ActionKind{replicate.ActionIdle, replicate.ActionWritable, replicate.ActionMount, replicate.ActionExport, replicate.ActionMark}
 
 // work is what a worker makes of a moment.
 type work struct {
 	mem  memory // after looking, before acting
-	does kind
+	does replicate.ActionKind
 	// outcomes of what it does: the first whole, the others cut by its death.
 	outcomes []outcome
 	report   uint16 // as of this look
@@ -101,63 +101,57 @@ type leaseWord bool
 func (l leaseWord) Held(string, string, uint64) bool { return bool(l) }
 func (l leaseWord) Changed() <-chan struct{}         { return nil }
 
-// nobody is a Source and a HeadFeed that are not asked.
-type nobody struct {
-	Source
-	HeadFeed
+// unusedSource is a Source and a HeadFeed that must not be called.
+type unusedSource struct {
+	replicate.Source
+	replicate.HeadFeed
 }
 
-// worker makes the product's Worker as it would be with that memory and disk.
-func (m *machine) worker(key workKey, b *box) *Worker {
-	w, err := NewWorker(Config{
-		ReplicaID: b.name, ShareID: modelShare, Pool: modelPool, Base: modelBase, Engine: b, Source: nobody{}, Feed: nobody{},
+// worker returns the product's worker with the memory and disk of key, following asg.
+func (m *machine) worker(key workKey, b *box, asg *tarnv1.Assignment) replicate.Stepper {
+	w, err := replicate.NewStepper(replicate.Config{
+		ReplicaID: b.name, ShareID: modelShare, Pool: modelPool, Base: modelBase, Engine: b, Source: unusedSource{}, Feed: unusedSource{},
 		Board: m.board, Cadence: m.cadence, Exports: b, Lease: leaseWord(key.lease), Publish: func(*tarnv1.ReplicaReport) {},
 		Logger: slog.New(slog.DiscardHandler),
-	})
+	}, asg, key.mem.expand(), modelDatasetGUID)
 	if err != nil {
 		panic(err)
 	}
-	w.assigned = m.ctl.assignments.get(key.mem.asg)
-	w.s.a, w.s.l, w.s.backoff = w.assigned, w.l, func(kind) bool { return false }
-	key.mem.restore(w)
 	return w
 }
 
-func (mem memory) restore(w *Worker) {
-	w.s.released, w.s.opened, w.s.looked = mem.released, mem.opened, !mem.entering
-	w.s.confirmed, w.s.modified = mem.confirmed, mem.modified
-	w.s.props.own, w.s.props.of = zfs.Properties{}, modelDatasetGUID
-	w.s.wantPull, w.s.caughtUp, w.stale = true, mem.caughtUp, true
+// expand converts the compact form that the search stores into the worker's.
+func (mem memory) expand() replicate.Memory {
+	out := replicate.Memory{
+		Released: mem.released, Opened: mem.opened, Looked: !mem.entering,
+		Confirmed: mem.confirmed, Modified: mem.modified, CaughtUp: mem.caughtUp,
+	}
 	if mem.export != 0 {
-		w.s.export = &exportState{active: mem.export-1 != exportedNone, readOnly: mem.export-1 == exportedRO}
+		out.ExportKnown, out.Exported, out.ReadOnly = true, mem.export-1 != exportedNone, mem.export-1 == exportedRO
 	}
 	if mem.diverged != 0 {
-		g := zfs.GUID(mem.diverged - 1)
-		w.s.diverged = &g
+		out.Diverged, out.Common = true, zfs.GUID(mem.diverged-1)
 	}
+	return out
 }
 
-// keep reads back what restore writes.
-func (mem memory) keep(w *Worker) memory {
+// keep returns the worker's memory in the compact form.
+func (mem memory) keep(w replicate.Stepper) memory {
+	in := w.Memory()
 	out := memory{
-		asg: mem.asg, released: w.s.released, entering: !w.s.looked,
-		confirmed: w.s.confirmed, modified: w.s.modified, caughtUp: w.s.caughtUp,
-		held: w.s.heldLast != 0 && w.s.heldLast == w.s.f.versions.Newest().GUID,
-		// Only a former owner's intent log is ever read.
-		opened: w.s.opened && w.s.f.marks.role == rolePrimary,
+		asg: mem.asg, released: in.Released, entering: !in.Looked, opened: in.Opened,
+		confirmed: in.Confirmed, modified: in.Modified, caughtUp: in.CaughtUp, held: in.HeadHeld,
 	}
-	if e := w.s.export; e != nil {
-		switch {
-		case !e.active:
-			out.export = 1 + exportedNone
-		case e.readOnly:
-			out.export = 1 + exportedRO
-		default:
-			out.export = 1 + exportedRW
-		}
+	switch {
+	case in.ReadOnly:
+		out.export = 1 + exportedRO
+	case in.Exported:
+		out.export = 1 + exportedRW
+	case in.ExportKnown:
+		out.export = 1 + exportedNone
 	}
-	if w.s.diverged != nil {
-		out.diverged = 1 + uint8(*w.s.diverged)
+	if in.Diverged {
+		out.diverged = 1 + uint8(in.Common)
 	}
 	return out
 }
@@ -177,28 +171,22 @@ func (m *machine) box(key workKey, dieAt int) *box {
 	return &box{disk: key.disk, past: m.pasts.get(key.past), name: hostNames[key.host], dieAt: dieAt}
 }
 
-// seen is a worker that has looked at its disk.
-func (m *machine) seen(key workKey, b *box) *Worker {
-	w := m.worker(key, b)
-	if err := w.refresh(context.Background()); err != nil {
+// seen returns a worker that has read its disk.
+func (m *machine) seen(key workKey, b *box) replicate.Stepper {
+	w := m.worker(key, b, m.ctl.assignments.get(key.mem.asg))
+	if err := w.Refresh(context.Background(), key.mem.held); err != nil {
 		panic(err)
-	}
-	if key.mem.held {
-		w.s.heldLast = w.s.f.versions.Newest().GUID
 	}
 	return w
 }
 
 func (m *machine) think(key workKey) *work {
 	w := m.seen(key, m.box(key, -1))
-	act := m.rules.step(&w.s)
-	out := &work{mem: key.mem.keep(w), does: act.kind}
-	out.rests = act.kind == doIdle || act.kind == doRefuse || act.kind == doPull
-	report := w.observation()
-	if m.rules.acked(&w.s) {
-		w.acknowledge(report)
-	}
-	m.rules.report(&w.s, report)
+	act := m.rules.step(w)
+	out := &work{mem: key.mem.keep(w), does: act.Kind()}
+	out.rests = act.Kind() == replicate.ActionIdle || act.Kind() == replicate.ActionRefuse || act.Kind() == replicate.ActionPull
+	report := w.Report(m.rules.acked(w))
+	m.rules.report(report)
 	out.report, out.harmless = m.ctl.report(report), m.rules.harmless(report)
 	if out.rests {
 		return out
@@ -208,7 +196,7 @@ func (m *machine) think(key workKey) *work {
 }
 
 // carryOut executes an action whole, and cut before each of its changes but the first.
-func (m *machine) carryOut(key workKey, act action) []outcome {
+func (m *machine) carryOut(key workKey, act replicate.Action) []outcome {
 	var list []outcome
 	for dieAt := -1; ; dieAt++ {
 		if dieAt == 0 {
@@ -216,7 +204,7 @@ func (m *machine) carryOut(key workKey, act action) []outcome {
 		}
 		b := m.box(key, dieAt)
 		w := m.seen(key, b)
-		err := w.execute(context.Background(), act)
+		err := w.Execute(context.Background(), act)
 		switch {
 		case b.full:
 			return list // no room in the model: such runs end here
@@ -242,16 +230,13 @@ func (m *machine) adopt(a *agent, host uint8, past uint16) {
 	next, known := m.adopted[key]
 	if !known {
 		b := m.box(workKey{mem: a.mem, disk: a.disk, past: past, host: host}, -1)
+		var before *tarnv1.Assignment
+		if a.mem.asg != 0 {
+			before = m.ctl.assignments.get(a.mem.asg)
+		}
 		mem := a.mem
-		if mem.asg == 0 {
-			mem.asg = a.asg
-		}
-		w := m.worker(workKey{mem: mem, disk: a.disk, past: past, host: host}, b)
-		if a.mem.asg == 0 {
-			w.s.a = nil
-		}
-		w.assigned = m.ctl.assignments.get(a.asg)
-		w.adopt()
+		w := m.worker(workKey{mem: mem, disk: a.disk, past: past, host: host}, b, before)
+		w.Assign(m.ctl.assignments.get(a.asg))
 		mem.asg = a.asg
 		next = mem.keep(w)
 		next.held, next.opened = a.mem.held, a.mem.opened
@@ -284,7 +269,7 @@ func (r right) rights(host uint8, now time.Duration) *lease.Holder {
 func wantedShare(host, epoch uint8) lease.Share {
 	return lease.Share{
 		ShareID: modelShare, ReplicaID: hostNames[host], Epoch: uint64(epoch),
-		Target: lease.Target{Dataset: layout{pool: modelPool, base: modelBase, replica: hostNames[host]}.dataset()},
+		Target: lease.Target{Dataset: datasetOf(hostNames[host])},
 	}
 }
 
@@ -316,7 +301,7 @@ type heldKey struct {
 // pull does one step of replication from the other host's disk.
 func (m *machine) pull(a *agent, host uint8, from *agent, past uint16) (memory, disk, bool) {
 	asg, source := m.ctl.assignments.get(a.mem.asg), m.ctl.assignments.get(from.mem.asg)
-	grant, err := (&Worker{assigned: source}).Grant(hostNames[host])
+	grant, err := m.worker(workKey{}, &box{name: hostNames[1-host]}, source).Grant(hostNames[host])
 	if err != nil || grant.Epoch != asg.GetEpoch() || !from.disk.main.there {
 		return a.mem, a.disk, false
 	}
@@ -324,16 +309,17 @@ func (m *machine) pull(a *agent, host uint8, from *agent, past uint16) (memory, 
 	b := m.box(key, -1)
 	there := &box{disk: from.disk, past: b.past, name: hostNames[1-host]}
 	w := m.seen(key, b)
-	r := m.transfer(b, there.versions(&there.disk.main), w.s.f.versions)
-	w.pull = &running{cancel: func() {}}
-	w.pulled(r)
-	w.s.wantPull = true
+	r := m.transfer(b, there.versions(&there.disk.main), b.versions(&b.disk.main))
+	held := w.Pulled(r.step, r.versions, r.err)
 	mem := key.mem.keep(w)
-	mem.held = false
-	if w.s.heldLast != 0 {
-		mem.held = uint8(w.s.heldLast) == newest(b.disk.main.snaps)
-	}
+	mem.held = held != 0 && uint8(held) == newest(b.disk.main.snaps)
 	return mem, b.disk, true
+}
+
+type pullResult struct {
+	step     stream.Step
+	versions []zfs.Version
+	err      error
 }
 
 // transfer is a receive without -F.
@@ -359,7 +345,7 @@ func (m *machine) transfer(b *box, source, have []zfs.Version) (r pullResult) {
 		}
 		d.dirty = false
 		d.snaps |= bit(uint8(to.GUID))
-		r.asked, r.versions = catalog.Now(), b.versions(d)
+		r.versions = b.versions(d)
 	}
 	return r
 }

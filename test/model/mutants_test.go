@@ -1,10 +1,11 @@
-package replicate
+package model
 
 import (
 	"slices"
 	"time"
 
 	"tarn/agent/lease"
+	"tarn/agent/replicate"
 	"tarn/controlplane/assignment"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -54,7 +55,7 @@ func leaseMutants() []mutant {
 		}},
 		{name: "grant noted after the state was read", law: "I1", scope: func(o *options) { forcedOnce(o); o.parts = true }, change: func(r *rules) { r.noteLate = true }},
 		{name: "the worker does not ask for its lease", law: "I1", scope: forcedOnce, change: func(r *rules) {
-			r.step = func(s *state) action { return step(with(s, func(s *state) { s.lease = true })) }
+			r.step = ignoreLease
 		}},
 		{name: "renewals continue in FENCING", law: "I1", scope: forcedOnce, change: func(r *rules) { r.entitled = inFencing(true) }},
 		{name: "renewals continue in FENCING until a proof is committed", law: "I1", scope: func(o *options) { forcedOnce(o); o.plans = true }, change: func(r *rules) {
@@ -74,11 +75,9 @@ func leaseMutants() []mutant {
 	}
 }
 
-// with is a step on a state that looks different.
-func with(s *state, change func(*state)) *state {
-	other := *s
-	change(&other)
-	return &other
+// ignoreLease decides as if the lease were held.
+func ignoreLease(s replicate.Stepper) replicate.Action {
+	return s.Next(func(p *replicate.Premises) { p.Lease = true })
 }
 
 // anyAnswer takes every answer for one to this request.
@@ -130,14 +129,16 @@ func promotionMutants() []mutant {
 			}
 		}},
 		{name: "dataset boots writable", law: "I1", scope: func(o *options) { forcedOnce(o); o.boots = 1 }, change: func(r *rules) {
-			r.resting = func(m marks) map[string]string {
-				props := resting(m)
-				props[zfs.PropCanMount] = on
+			r.resting = func(share, replica, role string, epoch uint64) map[string]string {
+				props := replicate.RestingProperties(share, replica, role, epoch)
+				props[zfs.PropCanMount] = "on"
 				return props
 			}
 		}},
 		{name: "demotion acked before done", law: "I1", scope: plannedOnce, change: func(r *rules) {
-			r.acked = func(s *state) bool { return s.a.GetRole() == tarnv1.Role_ROLE_FENCED && !s.a.GetSeal() || s.acked() }
+			r.acked = func(s replicate.Stepper) bool {
+				return s.Assignment().GetRole() == tarnv1.Role_ROLE_FENCED && !s.Assignment().GetSeal() || s.Done()
+			}
 			r.step = hasty
 		}},
 		{name: "a forced promotion whose owner has stopped cannot be given back", law: "I12", scope: forcedOnce, change: func(r *rules) { r.version = 1 }},
@@ -158,21 +159,21 @@ func promotionMutants() []mutant {
 			}
 		}},
 		{name: "the epoch's mark is not written before the data are served", law: "I2", scope: plannedOnce, change: func(r *rules) {
-			r.step = func(s *state) action {
-				return step(with(s, func(s *state) {
-					if s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE && s.lease {
-						s.f.marks.role, s.f.marks.epoch = rolePrimary, s.a.GetEpoch()
+			r.step = func(s replicate.Stepper) replicate.Action {
+				return s.Next(func(p *replicate.Premises) {
+					if s.Assignment().GetRole() == tarnv1.Role_ROLE_ACTIVE && p.Lease {
+						p.Role, p.Epoch = rolePrimary, s.Assignment().GetEpoch()
 					}
-				}))
+				})
 			}
 		}},
 		{name: "an assignment below the dataset's epoch is followed", law: "I2", scope: func(o *options) { plannedOnce(o); o.crashes, o.lags = 1, 1 }, change: func(r *rules) {
-			r.step = func(s *state) action {
-				return step(with(s, func(s *state) {
-					if s.f.ds != nil && s.ahead() {
-						s.f.marks.epoch = s.a.GetEpoch() - 1
+			r.step = func(s replicate.Stepper) replicate.Action {
+				return s.Next(func(p *replicate.Premises) {
+					if s.Fenced() {
+						p.Epoch = s.Assignment().GetEpoch() - 1
 					}
-				}))
+				})
 			}
 		}},
 		{slow: true, name: "older assignments are followed", scope: func(o *options) { plannedOnce(o); o.lags = 1 }, change: func(r *rules) { r.older = true }},
@@ -180,11 +181,11 @@ func promotionMutants() []mutant {
 }
 
 // hasty tells of a demotion before it is begun: nothing is left to be done.
-func hasty(s *state) action {
-	if s.a.GetRole() == tarnv1.Role_ROLE_FENCED && !s.a.GetSeal() {
-		return do(doIdle)
+func hasty(s replicate.Stepper) replicate.Action {
+	if s.Assignment().GetRole() == tarnv1.Role_ROLE_FENCED && !s.Assignment().GetSeal() {
+		return replicate.NewAction(replicate.ActionIdle, false)
 	}
-	return step(s)
+	return s.Next(nil)
 }
 
 func proofOf(d *decided, proof tarnv1.FencingProof) *raftv1.Command {
@@ -206,11 +207,11 @@ func dataMutants() []mutant {
 	return []mutant{
 		{name: "zfs receive -F", law: "I7", scope: writing, change: func(r *rules) { r.receiveForced = true }},
 		{name: "a sealed target goes on receiving", law: "I9", scope: writing, change: func(r *rules) {
-			r.acked = func(s *state) bool { return s.a.GetSeal() || s.acked() }
+			r.acked = func(s replicate.Stepper) bool { return s.Assignment().GetSeal() || s.Done() }
 			r.step = sealless
 		}},
 		{name: "a secondary is exported for writing", law: "I11", scope: plannedOnce, change: func(r *rules) {
-			r.step = func(s *state) action { a := step(s); a.readOnly = false; return a }
+			r.step = func(s replicate.Stepper) replicate.Action { return s.Next(nil).ReadWrite() }
 		}},
 		{name: "the loss report leaves a user's snapshot out, which the state machine refuses", slow: true, scope: alone, change: func(r *rules) {
 			r.edit = func(_ *decided, cmd *raftv1.Command) {
@@ -232,7 +233,7 @@ func dataMutants() []mutant {
 		}},
 		{name: "the state machine takes in snapshots that a committed loss report lacks", law: "I5", scope: alone, change: func(r *rules) { r.version = 1 }},
 		{name: "a snapshot is told before it has arrived", law: "I4", scope: func(o *options) { o.users = 1 }, change: func(r *rules) {
-			r.report = func(s *state, report *tarnv1.ReplicaReport) {
+			r.report = func(report *tarnv1.ReplicaReport) {
 				for _, x := range report.GetSnapshots() {
 					x.Present = x.GetGuid() != 0
 				}
@@ -242,9 +243,9 @@ func dataMutants() []mutant {
 }
 
 // sealless lets the target of a forced failover follow its source as before.
-func sealless(s *state) action {
-	if !s.a.GetSeal() {
-		return step(s)
+func sealless(s replicate.Stepper) replicate.Action {
+	if !s.Assignment().GetSeal() {
+		return s.Next(nil)
 	}
-	return do(doPull)
+	return replicate.NewAction(replicate.ActionPull, false)
 }

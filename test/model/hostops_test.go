@@ -1,4 +1,4 @@
-package replicate
+package model
 
 import (
 	"context"
@@ -37,7 +37,7 @@ func (b *box) Rename(_ context.Context, from, to string) error {
 	return nil
 }
 
-// asideParts reads epoch and number back from a name of layout.aside.
+// asideParts reads epoch and number back from a name of asideName.
 func asideParts(name string) (epoch, nth uint8) {
 	parts := strings.Split(name[strings.LastIndexByte(name, '/')+1:], "-")
 	epoch = number(parts[1])
@@ -53,7 +53,7 @@ func (b *box) Clone(_ context.Context, snapshot, name string, props map[string]s
 	if d == nil {
 		return missing("clone", snapshot)
 	}
-	if name != b.layout().dataset() || b.disk.main.there {
+	if name != datasetOf(b.name) || b.disk.main.there {
 		return fmt.Errorf("the model clones to the replica's own name, not to %s: %w", name, zfs.ErrUnsupported)
 	}
 	for _, v := range b.versions(d) {
