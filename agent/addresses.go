@@ -14,7 +14,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// end returns that of a replica's right to write, 0 if it has no end, and whether it is held.
+// end returns when a replica's right to write expires (0 for a standing right, which never does), and
+// whether the right is held now.
 func (l *hostLease) end(replicaID string) (time.Duration, bool) {
 	r, ok := l.Right(replicaID)
 	if r.Standing {
@@ -23,7 +24,8 @@ func (l *hostLease) end(replicaID string) (time.Duration, bool) {
 	return r.Until, ok && l.Held(r.ShareID, r.ReplicaID, r.Epoch)
 }
 
-// leasedExports tells the exporter how long the addresses of one replica may last, and who waits for them.
+// leasedExports wraps the exporter for one replica. For a writable export at an endpoint it adds the
+// lease's end, at which the address expires, and the clients that were last connected to it.
 type leasedExports struct {
 	replicate.Exporter
 	slots              slots
@@ -46,7 +48,8 @@ func (e leasedExports) Apply(ctx context.Context, mountpoint string, want *tarnv
 	return e.Exporter.Apply(ctx, mountpoint, want, readOnly)
 }
 
-// renewAddresses passes the ends of leases on, and has workers repair their endpoints, until ctx ends.
+// renewAddresses periodically extends the endpoints' addresses to the current ends of their leases,
+// and asks workers to export again where an endpoint is broken. It runs until ctx ends.
 func (a *Agent) renewAddresses(ctx context.Context) error {
 	for failing := false; len(a.cfg.Interfaces) > 0 && wait(ctx, a.cfg.Lease.Renew/4) == nil; {
 		found, err := a.exports.Renew(ctx, a.lease.ends())
@@ -67,7 +70,7 @@ func (a *Agent) renewAddresses(ctx context.Context) error {
 	return nil
 }
 
-// ends returns those of the replicas that are written at an endpoint.
+// ends returns the lease's end, by replica id, for each writable replica that has an endpoint.
 func (l *hostLease) ends() map[string]time.Duration {
 	ends := map[string]time.Duration{}
 	for _, as := range l.workers.assignments() {
@@ -90,10 +93,10 @@ func endpointsOf(ctx context.Context, exports Exporter) (map[string]string, erro
 	return replicas, err
 }
 
-// maxTags of a host fit into one capability.
+// maxTags limits the interface tags of a host, so that they fit into one capability value.
 const maxTags = 30
 
-func (c Config) interfaces(v *config.Problems) {
+func (c Config) validateInterfaces(v *config.Problems) {
 	var tags []string
 	for i, link := range c.Interfaces {
 		key := fmt.Sprintf("interface[%d].", i)

@@ -12,32 +12,32 @@ import (
 	"tarn/metrics"
 )
 
-// Agent is one storage host's part in the cluster. Make it with New, Run it once. Each part
-// has those that it needs; none has the Agent.
+// Agent runs one storage host as a member of the cluster. Create it with New and call Run once. Each
+// component refers to the other components that it needs; none refers back to the Agent.
 type Agent struct {
 	cfg      Config
 	registry *prometheus.Registry
-	liveness *liveness   // whether the loops of the other parts go round
-	clones   *cloneGuard // whether a copy of this machine goes on in its place
+	liveness *liveness   // tracks whether the main loops make progress
+	clones   *cloneGuard // stops service when a clone of this machine acts as the host
 
-	storage *hostStorage // the datasets
-	pools   *hostPools   // what is above and beside the replicas
+	storage *hostStorage // the storage engine
+	pools   *hostPools   // pool health, free space, orphans and purges
 	workers *workers     // one for each replica
-	lease   *hostLease   // the right to write, and its end
+	lease   *hostLease   // the rights to write, and the dead-man that enforces their end
 	exports Exporter     // serves shares to clients
-	nfs     *nfsServer   // whether that works
+	nfs     *nfsServer   // probes whether the NFS server responds
 
 	control  *controlLink      // calls to the control plane
-	renewer  *identity.Renewer // of the certificate for them; nil: no need
-	follower *follower         // does what the control plane assigns
-	reporter *reporter         // tells it what is here
-	streams  *streams          // data for other agents, and news from them
-	ring     *ringPart         // gossip; nil: none
+	renewer  *identity.Renewer // renews the host's certificate; nil with an in-process control plane
+	follower *follower         // polls and applies the assignments
+	reporter *reporter         // reports the host's state to the control plane
+	streams  *streams          // serves streams to other agents, and listens for their new snapshots
+	ring     *ringPart         // gossip membership; nil if gossip is off
 }
 
-// New checks cfg (after Defaults), opens the storage and prepares everything; it
-// starts nothing and calls nobody. The Agent holds the storage's lock from here
-// on: end it with Run, or with Close if Run is never called.
+// New applies the defaults to cfg, validates it, opens the storage and builds all components. It
+// starts no goroutine and makes no network call. The Agent then holds the storage's lock, which Run
+// releases; call Close instead if Run is never called.
 func New(cfg Config) (*Agent, error) {
 	cfg = cfg.Defaults()
 	if problems := cfg.Validate(); len(problems) > 0 {
@@ -57,7 +57,8 @@ func New(cfg Config) (*Agent, error) {
 	return a, nil
 }
 
-// build opens what the host has on its disk, and the way to the control plane.
+// build loads the host's identity and saved state from disk, opens the storage, and creates the
+// clients for the control plane and for other agents.
 func (a *Agent) build(cfg Config) error {
 	a.registry = metrics.NewRegistry(metrics.Build{Version: cfg.Version, Revision: cfg.Revision})
 	counters := metrics.NewAgent(a.registry)
@@ -91,11 +92,11 @@ func (a *Agent) build(cfg Config) error {
 		return err
 	}
 	a.cfg, a.liveness = cfg, newLiveness(cfg)
-	return a.join(cfg, peers, held, counters)
+	return a.assemble(cfg, peers, held, counters)
 }
 
-// join makes the parts that work together, each after those that it needs.
-func (a *Agent) join(cfg Config, peers *peers, held *heldSettings, counters *metrics.Agent) (err error) {
+// assemble creates the remaining components in dependency order.
+func (a *Agent) assemble(cfg Config, peers *peers, held *heldSettings, counters *metrics.Agent) (err error) {
 	news := make(signal, 1)
 	a.workers = newWorkers(cfg)
 	if a.lease, err = newHostLease(cfg, a.control, a.workers, a.liveness, a.clones, counters, news); err != nil {
@@ -135,14 +136,14 @@ func (a *Agent) join(cfg Config, peers *peers, held *heldSettings, counters *met
 	return err
 }
 
-// HostID is the host's identity, of the certificate.
+// HostID returns the host's id, as stated in its certificate.
 func (a *Agent) HostID() string { return a.control.host }
 
-// Registry holds the agent's metrics.
+// Registry returns the registry of the agent's metrics.
 func (a *Agent) Registry() *prometheus.Registry { return a.registry }
 
-// Ready returns nil while assignments have been received and can be acted on: every
-// pool is there, the NFS server and the control plane answer, and no other life of the host goes on.
+// Ready returns nil if the agent has received assignments and can act on them: all pools are usable,
+// the NFS server and the control plane respond, and no clone has superseded this machine.
 func (a *Agent) Ready() error {
 	if a.clones.superseded() {
 		return fmt.Errorf("%w: %s", ErrAnotherLife, a.clones.remedy())
@@ -150,7 +151,7 @@ func (a *Agent) Ready() error {
 	if a.workers.Revision() == 0 {
 		return errors.New("no assignments received from the control plane yet")
 	}
-	return errors.Join(a.pools.Err(), a.nfs.trouble(), a.control.silence(a.cfg.ReportInterval+a.cfg.Lease.Duration))
+	return errors.Join(a.pools.Err(), a.nfs.failure(), a.control.checkContact(a.cfg.ReportInterval+a.cfg.Lease.Duration))
 }
 
 // Close releases the storage of an Agent that will not Run.

@@ -15,15 +15,16 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// lifeFile below the data directory says that this machine, in this of its lives, is a copy
-// that had to stop: a new session of its agent would take the host over from the other.
+// lifeFile, in the data directory, records that a clone of this machine (for example a resumed VM
+// snapshot) has superseded it during the current boot. The agent must then not register again: a new
+// session would displace the clone as the host.
 const lifeFile = "another_life"
 
-// ErrAnotherLife says that another copy of this machine goes on as the host.
+// ErrAnotherLife means that a clone of this machine is acting as the host.
 var ErrAnotherLife = errors.New("another copy of this machine, memory and all, goes on as this host: nothing is served here")
 
-// cloneGuard keeps this machine from serving while a clone of it goes on as the host, as far as
-// it was told. Safe for concurrent use.
+// cloneGuard keeps this machine from serving once the control plane has reported that a clone of it is
+// acting as the host. Safe for concurrent use.
 type cloneGuard struct {
 	file, machine string
 	log           *slog.Logger
@@ -33,8 +34,8 @@ type cloneGuard struct {
 	stop func()
 }
 
-// openCloneGuard reads what this machine was told before. Which life of a machine that was is
-// part of its name: a reboot ends it.
+// openCloneGuard reads from lifeFile whether this machine was superseded earlier. The machine string
+// identifies one boot, so a record from before a reboot is deleted.
 func openCloneGuard(dir, machine string, log *slog.Logger) (*cloneGuard, error) {
 	g := &cloneGuard{file: filepath.Join(dir, lifeFile), machine: machine, stop: func() {}, log: log}
 	text, err := os.ReadFile(g.file)
@@ -54,14 +55,14 @@ func openCloneGuard(dir, machine string, log *slog.Logger) (*cloneGuard, error) 
 	return g, nil
 }
 
-// superseded reports that another life goes on, and this one must not.
+// superseded reports whether a clone is acting as the host, so that this machine must not.
 func (g *cloneGuard) superseded() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.over
 }
 
-// untilSuperseded returns a context that ends when this life is over.
+// untilSuperseded returns a child of ctx that is canceled when this machine is superseded.
 func (g *cloneGuard) untilSuperseded(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	g.mu.Lock()
@@ -72,8 +73,8 @@ func (g *cloneGuard) untilSuperseded(ctx context.Context) (context.Context, cont
 	return ctx, cancel
 }
 
-// supersede stops this life for good: the lease says that another copy of this agent goes on.
-// All rights are gone already.
+// supersede records that a clone is acting as the host, and cancels the agent's work. The lease keeper
+// calls it after it has dropped all rights to write.
 func (g *cloneGuard) supersede() {
 	if err := durable.Replace(g.file, []byte(g.machine+"\n")); err != nil {
 		g.log.Error("do not start this agent again before a reboot: it would take the host over from its other life", "err", fmt.Errorf("write %s: %w", g.file, err))
@@ -84,15 +85,15 @@ func (g *cloneGuard) supersede() {
 	g.stop()
 }
 
-// remedy is the way out, for whoever looks after this machine.
+// remedy returns the instructions for the operator of a superseded machine.
 func (g *cloneGuard) remedy() string {
 	return "reboot this machine: it then takes the host over when the other one is off. If the other one is off for good: remove " + g.file +
 		" and restart the agent. If this is to be a host of its own, it needs an identity and a data directory of its own: tarn operator token create agent"
 }
 
-// stayAside is what is left of an agent whose other life goes on, until ctx ends: what was
-// served for writing stays out of reach, and the control plane is told now and then.
-func (a *Agent) stayAside(ctx context.Context) error {
+// runSuperseded is the main loop of a superseded agent. Until ctx ends it keeps formerly writable
+// replicas unexported and unmounted, and periodically reports its state to the control plane.
+func (a *Agent) runSuperseded(ctx context.Context) error {
 	a.liveness.expectOnly(loopReports)
 	a.cfg.Logger.Error("another life of this host goes on", "err", ErrAnotherLife, "next", a.clones.remedy())
 	return runAll(ctx, a.pools.Watch.Run, func(ctx context.Context) error { // pools may come back
@@ -104,7 +105,7 @@ func (a *Agent) stayAside(ctx context.Context) error {
 					a.cfg.Logger.Error("what this life served could not be taken out of reach yet", "err", err)
 				}
 			}
-			a.tellAnotherLife(ctx, sequence)
+			a.reportSuperseded(ctx, sequence)
 			if wait(ctx, a.cfg.ReportInterval) != nil {
 				return nil
 			}
@@ -112,9 +113,10 @@ func (a *Agent) stayAside(ctx context.Context) error {
 	})
 }
 
-// tellAnotherLife reports under a session that nobody has registered, so that not even a
-// leader of an older release takes it for the host's.
-func (a *Agent) tellAnotherLife(ctx context.Context, sequence uint64) {
+// reportSuperseded tells the control plane that this machine is a superseded clone. It uses an
+// unregistered session id, so that even a leader of an older release cannot mistake the report for one
+// of the real host.
+func (a *Agent) reportSuperseded(ctx context.Context, sequence uint64) {
 	_, err := call(ctx, a.control, "Report", callTimeout, a.control.Report, &tarnv1.ReportRequest{
 		HostId: a.control.host, SessionId: "another life, " + a.control.session, Sequence: sequence, AnotherLife: true,
 	})

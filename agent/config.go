@@ -14,11 +14,12 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Config of an agent, as in agent.toml. Durations are Go's ("1m30s"), sizes are
-// bytes with an optional unit ("100GiB"). Zero values take the defaults named
-// here; see Defaults.
+// Config is the configuration of an agent, as read from agent.toml. Durations use Go's syntax
+// ("1m30s"), and sizes are bytes with an optional unit ("100GiB"). Defaults replaces zero values with
+// the defaults named here.
 type Config struct {
-	// Name is for people, unique in the cluster: the host in host@backend#pool. Required.
+	// Name is the host's readable name, unique in the cluster: the host in host@backend#pool.
+	// Required.
 	Name string `toml:"name"`
 	// DataDir holds the host's id, the export table and the dead-man's socket. Required.
 	DataDir string `toml:"data_dir"`
@@ -29,8 +30,8 @@ type Config struct {
 	Advertise string `toml:"advertise"`
 	// ExportHost is the name or address in export paths. Default: the host of Advertise.
 	ExportHost string `toml:"export_host"`
-	// Join names control-plane nodes, host:port; one is enough. Required, unless Gossip.Join
-	// names a member of the ring, which knows them.
+	// Join lists control-plane nodes as host:port; one is enough. Required, unless Gossip.Join names a
+	// ring member from which the nodes can be learned.
 	Join []string `toml:"join"`
 	// AvailabilityZone of the host, up to 255 bytes. Required.
 	AvailabilityZone string `toml:"availability_zone"`
@@ -42,8 +43,8 @@ type Config struct {
 	Base string `toml:"base"`
 	// PKIDir holds ca.pem, node.pem and node.key. Default: pki below DataDir.
 	PKIDir string `toml:"pki_dir"`
-	// ReportInterval at which everything is reported at the least; it must be below
-	// the control plane's hosts.ttl. Default: half of lease.duration, at most 5 s.
+	// ReportInterval is the longest time between two full reports. It must be below the control
+	// plane's hosts.ttl. Default: half of lease.duration, at most 5 s.
 	ReportInterval time.Duration `toml:"report_interval"`
 
 	Pools  []PoolConfig  `toml:"pool"`
@@ -59,11 +60,11 @@ type Config struct {
 	Interfaces []Interface      `toml:"interface"`
 	Helper     HelperConfig     `toml:"helper"`
 
-	// What a file cannot hold. All may be zero.
+	// The remaining fields are set by the calling program, not in the file. All are optional.
 
-	// DeadmanCommand starts the helper that enforces the lease: program and
-	// arguments, to which the helper's directory is added. It must call
-	// RunDeadman. Empty: no helper, so that the end of a lease proves nothing.
+	// DeadmanCommand is the program and arguments that start the dead-man; the data directory is
+	// appended. The program must call RunDeadman. If it is empty, no dead-man runs, and an expired
+	// lease does not prove that the host has stopped writing.
 	DeadmanCommand []string `toml:"-"`
 	// Logger receives the agent's messages. Nil: one made from Log, on stderr.
 	Logger *slog.Logger `toml:"-"`
@@ -72,8 +73,7 @@ type Config struct {
 	Revision string `toml:"-"`
 	// ControlPlane replaces the client made from Join.
 	ControlPlane ControlPlane `toml:"-"`
-	// Machine replaces what tells this machine's present life from other machines' and
-	// from its other lives.
+	// Machine overrides the string that identifies this machine and its current boot.
 	Machine string `toml:"-"`
 	// Socket is used instead of opening Listen. Run closes it.
 	Socket net.Listener `toml:"-"`
@@ -81,23 +81,23 @@ type Config struct {
 	AdminSocket net.Listener `toml:"-"`
 }
 
-// Interface is one on which the host may have service addresses.
+// Interface is a network interface on which the host may have service addresses.
 type Interface = endpoint.Interface
 
 // PoolConfig is one pool of the host.
 type PoolConfig struct {
 	// Name of the pool, the first component of its datasets. Required.
 	Name string `toml:"name"`
-	// Path is the pool's directory. Required with storage "dir", not allowed with
-	// others: they find a pool by its name.
+	// Path is the pool's directory. It is required with storage "dir", and not allowed with other
+	// engines, which find a pool by its name.
 	Path string `toml:"path"`
-	// Capacity bounds what the pool stores. Default: what its file system has. Storage
+	// Capacity limits the bytes that the pool stores. Default: the size of its file system. Storage
 	// "dir" only.
 	Capacity Size `toml:"capacity"`
-	// Mountpoint is the directory below which the replicas are mounted, each in one of
-	// its own. Default: what their datasets inherit, /NAME/BASE. Storage "zfs" only.
+	// Mountpoint is the directory below which each replica is mounted in a subdirectory. Default: the
+	// inherited mountpoint, /NAME/BASE. Storage "zfs" only.
 	Mountpoint string `toml:"mountpoint"`
-	// AvailabilityZone of the pool, where it is not the host's. Default: the host's.
+	// AvailabilityZone is the pool's zone. Default: the host's zone.
 	AvailabilityZone string `toml:"availability_zone"`
 	// ReplicationDomain: pools in one domain replicate to each other. Default:
 	// none, so that no replicas are placed here.
@@ -110,103 +110,101 @@ type PoolConfig struct {
 	Capabilities map[string]string `toml:"capabilities"`
 }
 
-// ExportConfig says what serves shares to NFS clients.
+// ExportConfig selects and configures the NFS server that serves shares to clients.
 type ExportConfig struct {
-	// Server is none (only a table of who may reach what), embedded (NFSv3 in the
-	// agent), kernel (nfsd and exportfs) or ganesha. Default none.
+	// Server is none (exports are only recorded in a table), embedded (NFSv3 in the agent), kernel
+	// (nfsd and exportfs) or ganesha. Default none.
 	Server string `toml:"server"`
-	// Listen is IP:port of the embedded server, NFSv3, or of a Ganesha that the agent
-	// runs itself, NFSv4. Neither needs rpcbind.
+	// Listen is the IP:port of the embedded server (NFSv3), or of a Ganesha that the agent runs itself
+	// (NFSv4). Neither needs rpcbind.
 	Listen string `toml:"listen"`
-	// ExportsDir is a directory that a Ganesha includes which somebody else runs; for
-	// the kernel's server, where a file per export is kept. Default with kernel:
-	// /etc/exports.d.
+	// ExportsDir is the directory in which one file per export is kept, for the kernel's server or for
+	// an externally managed Ganesha that includes it. Default with kernel: /etc/exports.d.
 	ExportsDir string `toml:"exports_dir"`
-	// Bus is the address of the message bus of somebody else's Ganesha. Default system.
+	// Bus is the D-Bus address of an externally managed Ganesha. Default system.
 	Bus string `toml:"bus"`
 	// AnyPort admits clients from ports of 1024 and above.
 	AnyPort bool `toml:"any_port"`
-	// Threads of the kernel's server at each service address and share server. Default 8.
+	// Threads is the number of nfsd threads for each service address and share server. Default 8.
 	Threads int `toml:"threads"`
 }
 
 // EncryptionConfig says where the keys of encrypted shares are. Storage "zfs" only.
 type EncryptionConfig struct {
-	// KeyDir holds one file per encrypted share, for the agent's user alone. Default:
-	// keys below DataDir.
+	// KeyDir holds one key file per encrypted share, readable only by the agent's user. Default: keys
+	// below DataDir.
 	KeyDir string `toml:"key_dir"`
 }
 
-// HelperConfig is for an agent that runs as an ordinary user: a helper with root's rights
-// (tarn helper) then does for it what takes them. Storage "zfs" only.
+// HelperConfig configures the helper (tarn helper), a root process that performs privileged operations
+// for an agent that runs as an ordinary user. Storage "zfs" only.
 type HelperConfig struct {
-	// Socket of the helper. Default: none, so that the agent needs the rights itself.
+	// Socket is the helper's Unix socket. Default: none; the agent then needs the privileges itself.
 	Socket string `toml:"socket"`
-	// DeadmanSocket is that of a second helper, which does nothing but start dead-men.
-	// Default: Socket.
+	// DeadmanSocket is the socket of a second helper, which only starts dead-men. Default: Socket.
 	DeadmanSocket string `toml:"deadman_socket"`
-	// User that the agent runs as, by name or number: the only one that is served.
-	// Default tarn-agent.
+	// User is the name or UID that the agent runs as. The helper accepts calls only from this user and
+	// from root. Default tarn-agent.
 	User string `toml:"user"`
-	// Adopt lets datasets of the pools outside of Base be taken over and given back.
+	// Adopt allows the helper to adopt datasets outside of Base, and to give them back.
 	Adopt bool `toml:"adopt"`
-	// DataDir is the helper's own, for root alone: export table, dead-man's hand-over.
-	// Default /var/lib/tarn-helper.
+	// DataDir is the helper's root-only directory. It holds the export table and the dead-man's
+	// handover state. Default /var/lib/tarn-helper.
 	DataDir string `toml:"data_dir"`
 }
 
-// LeaseConfig is the right to serve writes (docs/operate/fencing.md). Duration and
-// renewal must be what the control plane is configured with.
+// LeaseConfig sets the timing of the lease, the host's right to serve writes
+// (docs/operate/fencing.md). Duration and Renew must match the control plane's configuration.
 type LeaseConfig struct {
-	// Duration of a grant, from when its request was sent. Default 10 s.
+	// Duration is how long a lease lasts, counted from when its request was sent. Default 10 s.
 	Duration time.Duration `toml:"duration"`
 	// Renew is the time between renewals. Default 2 s.
 	Renew time.Duration `toml:"renew"`
-	// Margin before the end at which the host stops serving by itself. Default 4 s.
+	// Margin is how long before the lease's end the agent voluntarily stops serving. Default 4 s.
 	Margin time.Duration `toml:"margin"`
 }
 
-// FenceConfig says what ends this host's right to write when the agent cannot, and what
-// the control plane may conclude from its silence (docs/operate/fencing.md).
+// FenceConfig selects the mechanism that stops this host's writes when the agent cannot, and thus
+// whether the control plane may assume that a silent host has stopped (docs/operate/fencing.md).
 type FenceConfig struct {
-	// Class is watchdog (a watchdog resets the host), kernel (the packet filter cuts
-	// clients off), helper (the dead-man process alone) or none (nothing may be concluded;
-	// the dead-man is there all the same). Default helper.
+	// Class is the fence class: "watchdog" (a watchdog resets the host), "kernel" (the packet filter
+	// cuts clients off), "helper" (the dead-man alone) or "none" (the dead-man runs, but the control
+	// plane does not rely on it). Default: fence class helper.
 	Class string `toml:"class"`
 	// Watchdog is the device. Default with class watchdog: /dev/watchdog.
 	Watchdog string `toml:"watchdog"`
-	// WatchdogTimeout without food until it resets the host: whole seconds, at most half of
-	// lease.margin. Default 2 s.
+	// WatchdogTimeout is how long the watchdog waits for a keepalive before it resets the host: whole
+	// seconds, at most half of lease.margin. Default 2 s.
 	WatchdogTimeout time.Duration `toml:"watchdog_timeout"`
 	// Ports of the NFS server. Default with class kernel: 2049.
 	Ports []int `toml:"ports"`
-	// Nft is the program of the packet filter. Default with class kernel: /usr/sbin/nft.
+	// Nft is the path of nft(8). Default with class kernel: /usr/sbin/nft.
 	Nft string `toml:"nft"`
 }
 
-// StreamConfig of replication streams.
+// StreamConfig configures replication streams.
 type StreamConfig struct {
-	// RateLimit of each stream that this host receives, bytes per second; the lower
-	// of this and the share's own counts. 0 is none.
+	// RateLimit limits each stream that this host receives, in bytes per second. The lower of this and
+	// the share's own limit applies. 0 means no limit.
 	RateLimit Size `toml:"rate_limit"`
-	// StallTimeout ends a stream that moves no byte for so long. Default 10 min.
+	// StallTimeout aborts a stream that transfers no byte for this long. Default 10 min.
 	StallTimeout time.Duration `toml:"stall_timeout"`
-	// ReceiveTimeout ends a zfs receive that takes nothing of a stream that waits for it.
-	// Default 10 min: a pool that deletes very much is busy for minutes.
+	// ReceiveTimeout aborts a zfs receive that reads none of its pending input for this long. Default
+	// 10 min, because a pool that deletes much data is busy for minutes.
 	ReceiveTimeout time.Duration `toml:"receive_timeout"`
-	// MaxStreams that this host sends at once. Default 64.
+	// MaxStreams is the most streams that this host sends at once. Default 64.
 	MaxStreams int `toml:"max_streams"`
-	// PlainNetworks are trusted: the bytes of streams to and from hosts there travel
-	// without TLS, when both hosts say so. Default: none.
+	// PlainNetworks lists trusted networks. Stream data to and from hosts there is sent without TLS if
+	// both hosts are configured for it. Default: none.
 	PlainNetworks []Network `toml:"plain_networks"`
-	// PlainListen is host:port of the port for them. Default: none, so that this host
-	// sends everything inside TLS.
+	// PlainListen is the host:port for streams without TLS. Default: none, so that this host sends
+	// everything over TLS.
 	PlainListen string `toml:"plain_listen"`
 	// PlainAdvertise is IP:port under which others reach PlainListen. Default: PlainListen.
 	PlainAdvertise string `toml:"plain_advertise"`
 }
 
-// maxReportInterval is what a control plane with default settings puts up with.
+// maxReportInterval is the longest report interval that is safe with a default control plane.
 const maxReportInterval = 5 * time.Second
 
 // Defaults returns c with every zero value that has a default replaced by it.
@@ -249,7 +247,7 @@ func (c Config) Defaults() Config {
 	return c
 }
 
-// pool is the configuration of one; ok is false if the host has none of that name.
+// pool returns the configuration of the named pool; ok is false if the host has no such pool.
 func (c Config) pool(name string) (p PoolConfig, ok bool) {
 	for _, p := range c.Pools {
 		if p.Name == name {
@@ -259,10 +257,10 @@ func (c Config) pool(name string) (p PoolConfig, ok bool) {
 	return PoolConfig{}, false
 }
 
-// root is the dataset above all replicas of a pool.
+// root returns the name of the parent dataset of all replicas in a pool.
 func (c Config) root(pool string) string { return path.Join(pool, c.Base) }
 
-// dataset is that of an assigned replica.
+// dataset returns the name of an assigned replica's dataset.
 func (c Config) dataset(as *tarnv1.Assignment) string {
 	return path.Join(c.root(as.GetPool()), as.GetReplicaId())
 }

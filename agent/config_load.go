@@ -22,8 +22,8 @@ const (
 	StorageZFS = "zfs"
 )
 
-// LoadConfig reads an agent.toml, applies Defaults and validates. Every problem
-// is in the error, keys that do not exist with their line.
+// LoadConfig reads an agent.toml, applies Defaults and validates the result. The error lists every
+// problem, and gives the line numbers of unknown keys.
 func LoadConfig(path string) (Config, error) { return config.Load[Config](path) }
 
 // Validate returns every rule that c breaks, each naming its key. It expects
@@ -31,8 +31,8 @@ func LoadConfig(path string) (Config, error) { return config.Load[Config](path) 
 func (c Config) Validate() []error {
 	v := &config.Problems{}
 	v.Check(c.DataDir != "", "data_dir is required")
-	partName(v, "name", c.Name)
-	partName(v, "backend", c.Backend)
+	checkNamePart(v, "name", c.Name)
+	checkNamePart(v, "backend", c.Backend)
 	v.Check(c.AvailabilityZone != "" && len(c.AvailabilityZone) <= gossip.MaxZone,
 		"availability_zone is %q, 1 to %d bytes are needed", c.AvailabilityZone, gossip.MaxZone)
 	v.Check(c.Storage == StorageDir || c.Storage == StorageZFS, "storage: this build has no engine %q: use zfs, or dir for a playground", c.Storage)
@@ -50,23 +50,23 @@ func (c Config) Validate() []error {
 	c.Stream.validate(v)
 	c.Export.validate(v)
 	c.Gossip.Validate(v)
-	c.helper(v)
+	c.validateHelper(v)
 	c.Lease.validate(v)
 	c.Fence.validate(v, c.Lease.Margin)
 	c.Log.Validate(v)
-	c.pools(v)
-	c.interfaces(v)
+	c.validatePools(v)
+	c.validateInterfaces(v)
 	return v.All
 }
 
-func (c Config) pools(v *config.Problems) {
+func (c Config) validatePools(v *config.Problems) {
 	v.Check(len(c.Pools) > 0, "pool: at least one [[pool]] is needed")
 	var names, paths []string
 	for i, p := range c.Pools {
 		key := fmt.Sprintf("pool[%d].", i)
 		v.Check(zfs.ValidateComponent(p.Name) == nil, "%sname is %q, one component of a dataset name is needed", key, p.Name)
 		v.Check(!slices.Contains(names, p.Name), "%sname %q is taken by another pool", key, p.Name)
-		paths = append(paths, p.place(v, key, c.Storage, paths))
+		paths = append(paths, p.checkLocation(v, key, c.Storage, paths))
 		v.Check(p.ReservedPercentage >= 0 && p.ReservedPercentage < 100, "%sreserved_percentage is %d, 0 to 99 are allowed", key, p.ReservedPercentage)
 		v.Check(p.MaxOverSubscriptionRatio >= 1 && p.MaxOverSubscriptionRatio <= 1000,
 			"%smax_over_subscription_ratio is %g, 1 to 1000 are allowed", key, p.MaxOverSubscriptionRatio)
@@ -78,9 +78,9 @@ func (c Config) pools(v *config.Problems) {
 	}
 }
 
-// place checks where a pool is, which each engine is told in its own way, and gives
-// the directory that no other pool may have; "" for none.
-func (p PoolConfig) place(v *config.Problems, key, storage string, taken []string) string {
+// checkLocation validates the keys that locate a pool, which differ by storage engine. It returns the
+// pool's directory, which no other pool may use, or "" if none is configured.
+func (p PoolConfig) checkLocation(v *config.Problems, key, storage string, taken []string) string {
 	v.Check(p.Capacity >= 0, "%scapacity must not be negative", key)
 	dir, name := p.Path, "path"
 	if storage == StorageZFS {
@@ -99,7 +99,7 @@ func (p PoolConfig) place(v *config.Problems, key, storage string, taken []strin
 	return dir
 }
 
-func (c Config) helper(v *config.Problems) {
+func (c Config) validateHelper(v *config.Problems) {
 	h := c.Helper
 	if h.Socket == "" {
 		v.Check(h.DeadmanSocket == "", "helper.deadman_socket without helper.socket")
@@ -137,8 +137,8 @@ func (e ExportConfig) validate(v *config.Problems) {
 	v.Check(e.ExportsDir == "" || filepath.IsAbs(e.ExportsDir), "export.exports_dir is %q, an absolute path is needed", e.ExportsDir)
 }
 
-// validate checks the agent's part of the law of leases: a lease survives two
-// lost renewals, and there is time to stop.
+// validate checks the agent's share of the lease timing rules: a lease must survive two lost renewals,
+// and leave a margin in which to stop serving.
 func (l LeaseConfig) validate(v *config.Problems) {
 	v.Check(l.Renew >= 50*time.Millisecond, "lease.renew is %s, 50ms or more is allowed", l.Renew)
 	v.Check(l.Margin >= 50*time.Millisecond, "lease.margin is %s, 50ms or more is allowed", l.Margin)
@@ -147,14 +147,14 @@ func (l LeaseConfig) validate(v *config.Problems) {
 		"lease.renew is %s, three of them must fit into duration-margin = %s", l.Renew, l.Duration-l.Margin)
 }
 
-// partName is for parts of host@backend#pool.
-func partName(v *config.Problems, key, name string) {
+// checkNamePart checks that name can be a component of host@backend#pool.
+func checkNamePart(v *config.Problems, key, name string) {
 	v.Check(name != "" && len(name) <= 255 && !strings.ContainsAny(name, "@#/ \t\r\n\x00"),
 		"%s is %q, 1 to 255 bytes without spaces, @, # and / are needed", key, name)
 }
 
-// Size is a number of bytes, in TOML an integer or a string with a unit: k, M, G
-// and T are powers of 1000, Ki, Mi, Gi and Ti of 1024, a final B is optional.
+// Size is a number of bytes. In TOML it is an integer or a string with a unit: k, M, G and T are
+// powers of 1000; Ki, Mi, Gi and Ti are powers of 1024. A final B is optional.
 type Size int64
 
 // UnmarshalTOML reads an integer or a string.
@@ -171,7 +171,7 @@ func (s *Size) UnmarshalTOML(value any) error {
 	return fmt.Errorf("size %v is neither a number nor a string", value)
 }
 
-// ParseSize reads "4096", "100GiB", "1.5T".
+// ParseSize parses a size such as "4096", "100GiB" or "1.5T".
 func ParseSize(text string) (Size, error) {
 	rest := strings.TrimSuffix(strings.TrimSpace(text), "B")
 	base := 1000.0
@@ -198,8 +198,8 @@ func ParseSize(text string) (Size, error) {
 // Network is an IP prefix in its canonical form, such as 10.1.0.0/16.
 type Network netip.Prefix
 
-// UnmarshalText reads a prefix. Host bits have to be zero: who writes 10.1.2.3/16
-// may have meant something else.
+// UnmarshalText parses a prefix. It rejects nonzero host bits, as in 10.1.2.3/16, because they suggest
+// a typing error.
 func (n *Network) UnmarshalText(text []byte) error {
 	p, err := netip.ParsePrefix(string(text))
 	if err != nil {

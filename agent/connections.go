@@ -6,8 +6,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// connections has the clients that were last seen at the service addresses of shares, on this host
-// or on the owner's. The zero value is ready.
+// connections remembers, by share, the clients last seen at the share's service address, whether on
+// this host or on the owner's host. The zero value is ready to use.
 type connections struct {
 	mu      sync.Mutex
 	byShare map[string][]string
@@ -30,7 +30,8 @@ func (c *connections) of(shareID string) []string {
 	return c.byShare[shareID]
 }
 
-// report returns those of the active replicas, and forgets shares that are not assigned.
+// report returns the clients of the shares whose service address is on this host, and forgets shares
+// that are no longer assigned.
 func (c *connections) report(assignments []*tarnv1.Assignment) (all []*tarnv1.Connections) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -15,28 +15,28 @@ import (
 	"tarn/controlplane/identity"
 )
 
-// callTimeout bounds one call to the control plane with all its attempts.
+// callTimeout limits one call to the control plane, including its retries.
 const callTimeout = 10 * time.Second
 
-// nodesFile below the data directory has the addresses of all control-plane nodes.
+// nodesFile, in the data directory, caches the addresses of all control-plane nodes.
 const nodesFile = "control_nodes"
 
-// controlLink is the way to the control plane, for one session of one host.
+// controlLink is the connection to the control plane, for one session of one host.
 type controlLink struct {
 	ControlPlane
 	host, session string
 	client        *client.Client
-	dialer        *identity.Dialer // of client
+	dialer        *identity.Dialer // used by client
 	// requests counts calls by procedure and result.
 	requests *prometheus.CounterVec
-	// answered is when the control plane last did, in Unix nanoseconds; 0: never.
+	// answered is the time of the last successful call in Unix nanoseconds, or 0 if there was none.
 	answered atomic.Int64
-	// registered is the index of the log at which this session was registered; 0: not yet.
+	// registered is the Raft log index at which this session was registered, or 0 before that.
 	registered atomic.Uint64
 }
 
-// newControlLink calls nobody. One attempt takes no longer than a lease can spare, so that
-// a node that hangs is left in time.
+// newControlLink creates the client without connecting. Each attempt of a call is limited to the
+// lease's renewal interval, so that the client moves on from a hung node before the lease expires.
 func newControlLink(cfg Config, material *identity.Material, revoked *identity.Revocations, requests *prometheus.CounterVec) (*controlLink, error) {
 	session, err := uuid.NewV7()
 	if err != nil {
@@ -58,8 +58,8 @@ func newControlLink(cfg Config, material *identity.Material, revoked *identity.R
 	return c, nil
 }
 
-// silence is an error if the control plane has not answered for longer than limit.
-func (c *controlLink) silence(limit time.Duration) error {
+// checkContact returns an error if the control plane has not answered for longer than limit.
+func (c *controlLink) checkContact(limit time.Duration) error {
 	since := time.Since(time.Unix(0, c.answered.Load()))
 	if since <= limit {
 		return nil
@@ -67,8 +67,8 @@ func (c *controlLink) silence(limit time.Duration) error {
 	return fmt.Errorf("the control plane has not answered for %s; its nodes are %s", since.Round(time.Second), strings.Join(c.client.Nodes(), ", "))
 }
 
-// call makes one bounded call to the control plane, counts it and notes when the
-// control plane last answered.
+// call makes one call to the control plane with a timeout, counts it in the metrics, and records the
+// time if it succeeds.
 func call[Req, Resp any](ctx context.Context, c *controlLink, procedure string, timeout time.Duration,
 	method func(context.Context, Req) (Resp, error), req Req,
 ) (Resp, error) {

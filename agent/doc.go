@@ -1,15 +1,13 @@
-// Package agent is what runs on a storage host.
+// Package agent is the daemon that runs on a storage host.
 //
-// It hides how a host takes part in the cluster: it registers its pools, pulls
-// its assignments, keeps one replicate.Worker per assigned replica, reports what
-// they observe, holds the lease without which nothing is writable, serves
-// streams to other agents, gossips, and shows metrics. Everything is
-// level-triggered: the whole set of assignments is compared with what runs.
+// It registers the host's pools, polls its assignments, runs one replicate.Worker per assigned
+// replica, reports their state, holds the lease without which nothing is writable, serves streams to
+// other agents, gossips, and exposes metrics. It is level-triggered: it compares the full set of
+// assignments with the running workers.
 //
-// It may import its own sub-packages, zfs, metrics, proto, and of the control plane
-// what faces agents: client, identity and gossip.
+// It may import its own sub-packages, zfs, metrics, proto, and the agent-facing packages of the
+// control plane: client, identity and gossip.
 //
-// It promises that a host that starts serves nothing for writing until it has a
-// lease, that nothing unassigned is ever destroyed, and that Run returns with no
-// share writable.
+// It guarantees that a starting host serves no writes until it has a lease, that it never destroys an
+// unassigned dataset, and that no share is writable when Run returns (except with ErrRestart).
 package agent

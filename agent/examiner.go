@@ -18,17 +18,17 @@ import (
 	"tarn/zfs"
 )
 
-// examiner answers inquiries with what is on this host. It changes nothing.
+// examiner answers the leader's inquiries from this host's storage and workers. It is read-only.
 type examiner struct {
 	cfg     Config
 	storage Storage
 	workers *workers
 }
 
-// errQuestion is the answer to what this version does not know.
+// errQuestion is the answer to a kind of inquiry that this version does not support.
 var errQuestion = errors.New("this host's agent does not know the question; upgrade it")
 
-// answer finds the answer to one question.
+// answer dispatches one inquiry by its kind. A failure is returned in the answer's Error field.
 func (e *examiner) answer(ctx context.Context, i *tarnv1.Inquiry) *tarnv1.InquiryAnswer {
 	out, err := &tarnv1.InquiryAnswer{Id: i.GetId()}, errQuestion
 	switch q := i.GetQuestion().(type) {
@@ -82,7 +82,8 @@ func (e *examiner) listHistory(ctx context.Context, q *tarnv1.HistoryQuestion) (
 	return worker.History(ctx, q)
 }
 
-// foreseeAdoption says what taking a dataset over would come to.
+// foreseeAdoption previews the adoption of a dataset: it describes the dataset, any obstacle, and the
+// processes that have it open.
 func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	if len(q.GetCopyOf()) > 0 {
 		return e.foreseeCopy(ctx, q)
@@ -95,18 +96,18 @@ func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 	if err != nil {
 		return nil, fmt.Errorf("look at the dataset: %w", err)
 	}
-	if err := e.obstacle(pool, q.GetDataset(), found); found.GetObstacle() == "" && err != nil {
+	if err := e.checkAdoptable(pool, q.GetDataset(), found); found.GetObstacle() == "" && err != nil {
 		found.Obstacle = err.Error()
 	}
 	if found.GetMounted() && found.GetMountpoint() != "" {
-		found.OpenBy, _ = users{e.cfg, zfs.NewUsers()}.local(ctx, found.GetMountpoint()) // the takeover itself finds out for certain
+		found.OpenBy, _ = users{e.cfg, zfs.NewUsers()}.local(ctx, found.GetMountpoint()) // best effort: the adoption itself checks again
 	}
 	found.Dataset = q.GetDataset()
 	return found, nil
 }
 
-// obstacle is what the helper or the NFS server would refuse of a dataset.
-func (e *examiner) obstacle(pool, dataset string, found *tarnv1.ManageFinding) error {
+// checkAdoptable returns the reason why the helper or the NFS server would refuse the dataset, or nil.
+func (e *examiner) checkAdoptable(pool, dataset string, found *tarnv1.ManageFinding) error {
 	if e.cfg.Helper.Socket != "" && path.Dir(dataset) != e.cfg.root(pool) {
 		if !e.cfg.Helper.Adopt {
 			return fmt.Errorf("the helper may not touch datasets outside of %s: write `adopt = true` below [helper] in /etc/tarn/agent.toml, then `systemctl restart tarn-agent`", e.cfg.root(pool))
@@ -125,7 +126,8 @@ func (e *examiner) obstacle(pool, dataset string, found *tarnv1.ManageFinding) e
 	return cmp.Or(export.KernelObstacle(export.KernelConfig{}, found.GetMountpoint(), slices.Contains(found.GetSwitchedOff(), propShareNFS)), e.cfg.CheckExports())
 }
 
-// foreseeCopy looks at the dataset that has the newest of the snapshots in question, and is none of tarn's.
+// foreseeCopy finds the dataset outside of tarn's base that has the newest of the snapshots in
+// q.CopyOf, and previews its adoption as a secondary. The finding is empty if no dataset matches.
 func (e *examiner) foreseeCopy(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	holders := map[uint64]string{}
 	for _, p := range e.cfg.Pools {
@@ -149,7 +151,8 @@ func (e *examiner) foreseeCopy(ctx context.Context, q *tarnv1.ManageQuestion) (*
 	return &tarnv1.ManageFinding{}, nil
 }
 
-// foreseeBase says how a dataset that is elsewhere would go on from a replica here.
+// foreseeBase previews how a dataset on another host, with the snapshots in q.Have, would continue
+// replicating from a replica on this host.
 func (e *examiner) foreseeBase(ctx context.Context, q *tarnv1.BaseQuestion) (*tarnv1.BaseFinding, error) {
 	worker, err := e.worker(q.GetReplicaId())
 	if err != nil {
@@ -166,13 +169,14 @@ func (e *examiner) foreseeBase(ctx context.Context, q *tarnv1.BaseQuestion) (*ta
 	return found, nil
 }
 
-// describeCopy finds a copy on any pool and says how to read it.
+// describeCopy searches all pools for a divergent copy, and returns its details with instructions for
+// reading it.
 func (e *examiner) describeCopy(ctx context.Context, q *tarnv1.DivergentQuestion) (*tarnv1.DivergentDetail, error) {
 	var problems []error
 	for _, p := range e.cfg.Pools {
 		detail, err := replicate.NewCopies(e.storage, e.cfg.root(p.Name)).Detail(ctx, zfs.GUID(q.GetGuid()))
 		if err == nil {
-			detail.Reading = e.reading(detail)
+			detail.Reading = e.readInstructions(detail)
 			return detail, nil
 		}
 		if !errors.Is(err, zfs.ErrNotExist) {
@@ -185,8 +189,8 @@ func (e *examiner) describeCopy(ctx context.Context, q *tarnv1.DivergentQuestion
 	return nil, errors.New("no divergent copy of this GUID is on the host any more")
 }
 
-// reading says how to look at a copy on this host without changing it.
-func (e *examiner) reading(d *tarnv1.DivergentDetail) []string {
+// readInstructions tells an operator how to read a divergent copy on this host without changing it.
+func (e *examiner) readInstructions(d *tarnv1.DivergentDetail) []string {
 	dataset := d.GetCopy().GetDataset()
 	pool, _, _ := strings.Cut(dataset, "/")
 	if e.cfg.Storage == StorageDir {

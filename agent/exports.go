@@ -25,18 +25,17 @@ const (
 	exportGanesha  = "ganesha"
 )
 
-// Exporter serves shares to clients. Run keeps alive what it needs for that, until
-// its context ends.
+// Exporter serves shares to clients. Run keeps the necessary servers running until its context ends.
 type Exporter interface {
 	replicate.Exporter
 	Run(ctx context.Context) error
 	List(ctx context.Context) ([]export.Export, error)
-	// Renew and Features are those of endpoint.Host.
+	// Renew and Features are documented at endpoint.Host.
 	Renew(ctx context.Context, ends map[string]time.Duration) ([]endpoint.Status, error)
 	Features(ctx context.Context) (map[string]string, error)
 }
 
-// newExporter returns what serves shares here: the helper, if there is one.
+// newExporter returns a client of the helper if one is configured, and a local exporter otherwise.
 func newExporter(cfg Config, l *hostLease) (Exporter, error) {
 	if cfg.Helper.Socket != "" {
 		return privsep.Client{Socket: cfg.Helper.Socket}, nil
@@ -44,7 +43,8 @@ func newExporter(cfg Config, l *hostLease) (Exporter, error) {
 	return openExports(cfg, l.mayServe, cfg.Logger)
 }
 
-// openExports makes the host's own server, and what adds endpoints to it.
+// openExports creates the host's main NFS server and wraps it in an endpoint.Host, which adds service
+// addresses and share servers.
 func openExports(cfg Config, serving func(string, bool) bool, log *slog.Logger) (*endpoint.Host, error) {
 	own, err := openServer(cfg, serving, log)
 	if err != nil {
@@ -58,7 +58,7 @@ func openExports(cfg Config, serving func(string, bool) bool, log *slog.Logger) 
 	})
 }
 
-// openServerAt makes a server of the host's kind for an endpoint.
+// openServerAt creates an NFS server of the configured kind for one endpoint.
 func openServerAt(p endpoint.Place, cfg Config, serving func(string, bool) bool, log *slog.Logger) (endpoint.Server, error) {
 	e, host := cfg.Export, p.Address.String()
 	table := filepath.Join(p.Dir, "exports-"+e.Server+".json")
@@ -82,8 +82,8 @@ func openServerAt(p endpoint.Place, cfg Config, serving func(string, bool) bool,
 	return nil, fmt.Errorf("export server %q serves no address", e.Server)
 }
 
-// openServer makes the exporter that cfg names. Each kind has its own table, so
-// that none takes another's exports for its own.
+// openServer creates the host's main NFS server, of the kind that cfg names. Each kind has a separate
+// table file, so that it cannot mistake the exports of another kind for its own.
 func openServer(cfg Config, serving func(string, bool) bool, log *slog.Logger) (endpoint.Server, error) {
 	e := cfg.Export
 	table := filepath.Join(cfg.DataDir, "exports-"+e.Server+".json")
@@ -111,7 +111,7 @@ func openServer(cfg Config, serving func(string, bool) bool, log *slog.Logger) (
 	return nil, fmt.Errorf("this build has no export server %q", e.Server)
 }
 
-// CheckExports tells what would keep the kernel's server from serving the replicas of a pool.
+// CheckExports returns an error if the kernel's NFS server could not serve the replicas of some pool.
 func (c Config) CheckExports() error {
 	for _, p := range c.Pools {
 		dir := cmp.Or(p.Mountpoint, "/"+c.root(p.Name))

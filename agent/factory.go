@@ -14,9 +14,9 @@ import (
 	"tarn/zfs"
 )
 
-// workerFactory makes the workers of replicas, and reports what they say.
+// workerFactory creates the workers of replicas, and forwards their reports and metrics.
 type workerFactory struct {
-	common   replicate.Config // what all workers have in common
+	common   replicate.Config // configuration shared by all workers
 	storage  *hostStorage
 	pools    *hostPools
 	surveys  map[string]*retention.Survey // by pool
@@ -24,11 +24,11 @@ type workerFactory struct {
 	nfs      *nfsServer
 	reports  *reports
 	counters *metrics.Agent
-	// New endpoints and deletions take turns.
+	// These limit how many endpoints are created, and how many replicas are deleted, at once.
 	slots, deletions slots
 }
 
-// newWorkerFactory takes what workers need from the other parts.
+// newWorkerFactory builds the workers' common configuration from the agent's other components.
 func newWorkerFactory(cfg Config, storage *hostStorage, exports Exporter, l *hostLease, p *hostPools, s *streams, nfs *nfsServer, r *reports, counters *metrics.Agent) (f *workerFactory, err error) {
 	f = &workerFactory{storage: storage, pools: p, surveys: map[string]*retention.Survey{}, lease: l, nfs: nfs, reports: r, counters: counters}
 	f.slots, f.deletions = make(slots, endpointsAtOnce), make(slots, deletionsAtOnce)
@@ -40,7 +40,7 @@ func newWorkerFactory(cfg Config, storage *hostStorage, exports Exporter, l *hos
 		PaceDeletion: f.deletions.take,
 		Damage:       p.damages.Of, Exports: exports, Publish: f.publish, Pause: f.pause, Settle: s.server.Settle, Users: users{cfg, zfs.NewUsers()}.of, Hooks: f.hooks(), Logger: cfg.Logger,
 	}
-	if cfg.Storage != StorageDir { // which cannot encrypt
+	if cfg.Storage != StorageDir { // storage "dir" cannot encrypt
 		f.common.Keys, err = keys.Open(cfg.Encryption.KeyDir)
 	}
 	return f, err
@@ -52,7 +52,7 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (*replicate.Worker, error) {
 	if cadence == nil {
 		return nil, fmt.Errorf("host has no pool %q", as.GetPool())
 	}
-	// Nothing is made on a pool before the datasets above the replicas are what they have to be.
+	// No worker may use a pool before its base dataset exists with the right properties.
 	if err := f.pools.Unprepared(as.GetPool()); err != nil {
 		return nil, err
 	}
@@ -76,8 +76,8 @@ func (f *workerFactory) pause(ctx context.Context, replicaID string) error {
 	return nil
 }
 
-// ownLease wakes a worker for its own replica alone: with a thousand shares on a host, a new
-// one is no news for the others.
+// ownLease is the lease as one worker sees it: Changed fires only for that worker's replica. On a host
+// with a thousand shares, a new lease must not wake all the other workers.
 type ownLease struct {
 	*lease.Keeper
 	replicaID string
@@ -86,16 +86,16 @@ type ownLease struct {
 // Changed implements replicate.Lease.
 func (l ownLease) Changed() <-chan struct{} { return l.Keeper.Changed(l.replicaID) }
 
-// publish passes on a worker's report, and lets the dead-man forget what cannot
-// be written here any more.
+// publish queues a worker's report for the control plane. If the report shows that the replica can no
+// longer be written, it also releases the replica from the dead-man.
 func (f *workerFactory) publish(r *tarnv1.ReplicaReport) {
 	if as := f.lease.workers.assignment(r.GetReplicaId()); as != nil && replicate.Harmless(r) {
-		f.lease.harmless(as)
+		f.lease.markSettled(as)
 	}
-	f.reports.publish(f.nfs.tell(r))
+	f.reports.publish(f.nfs.addFailure(r))
 }
 
-// refused implements factory: the assignment is reported as one that no worker can follow.
+// refused implements factory. It reports the replica with the error POOL_UNAVAILABLE.
 func (f *workerFactory) refused(as *tarnv1.Assignment, err error) {
 	f.reports.publish(&tarnv1.ReplicaReport{
 		ReplicaId: as.GetReplicaId(), ShareId: as.GetShareId(), LagBytes: -1, DirtyBytes: -1,
@@ -106,7 +106,7 @@ func (f *workerFactory) refused(as *tarnv1.Assignment, err error) {
 // failed implements factory.
 func (f *workerFactory) failed() { f.counters.WorkerRestarts.WithLabelValues("error").Inc() }
 
-// left implements factory: what is known of the replica is dropped.
+// left implements factory. It drops the replica's lease state, reports and metrics.
 func (f *workerFactory) left(as *tarnv1.Assignment) {
 	f.lease.Forget(as.GetReplicaId())
 	f.reports.forget(as.GetReplicaId())

@@ -31,7 +31,7 @@ func (f FenceConfig) defaults() FenceConfig {
 	return f
 }
 
-// backing is what the dead-man's helper has behind it.
+// backing returns the watchdog or packet filter that backs up the dead-man in this fence class.
 func (f FenceConfig) backing() lease.Backing {
 	switch f.Class {
 	case classWatchdog:

@@ -15,19 +15,20 @@ import (
 )
 
 const (
-	// pollWait is how long an assignments poll hangs when nothing changes; half of it by chance.
+	// pollWait is the longest wait of a long poll for assignments. Each poll waits a random time
+	// between half and all of it.
 	pollWait = 30 * time.Second
-	// pollGrace is what the answer may take beyond that.
+	// pollGrace is added to the poll's wait to get the call's timeout.
 	pollGrace = 10 * time.Second
-	// stalePause follows an answer older than what is known: that node lags behind.
+	// stalePause is the pause after a lagging node has answered with an older revision.
 	stalePause = 200 * time.Millisecond
-	// A pass over all assignments is followed by a pause gatherFactor times as long, up to gatherMost.
-	// So a host with thousands takes many changes in one pass.
+	// After applying assignments, the follower pauses gatherFactor times as long as that took, at most
+	// gatherMost. A host with thousands of replicas thus handles many changes in one batch.
 	gatherFactor = 20
 	gatherMost   = 50 * time.Millisecond
 )
 
-// follower makes the host do what it is assigned.
+// follower polls the host's assignments and applies them to the lease, the workers and the purges.
 type follower struct {
 	control  *controlLink
 	host     *registration
@@ -38,11 +39,11 @@ type follower struct {
 	purges   *pools.Purges
 	live     *liveness
 	log      *slog.Logger
-	assigned assigned.Set // acted on
+	assigned assigned.Set // the assignments applied so far
 }
 
-// Run polls the assignments of a registered host until ctx ends. Any control-plane node
-// answers; one that is behind is not believed.
+// Run polls the assignments of a registered host until ctx ends. Any control-plane node may answer;
+// answers with an older revision than the current one are ignored.
 func (f *follower) Run(ctx context.Context) error {
 	for failures := 0; ; {
 		f.live.beat(loopFollow)
@@ -54,7 +55,7 @@ func (f *follower) Run(ctx context.Context) error {
 			failures = 0
 		case connect.CodeOf(err) == connect.CodeNotFound:
 			f.log.Warn("control plane does not know this host; registering again", "err", err)
-			if err := f.enlist(ctx); err != nil && ctx.Err() == nil {
+			if err := f.register(ctx); err != nil && ctx.Err() == nil {
 				return err
 			}
 		default:
@@ -67,8 +68,8 @@ func (f *follower) Run(ctx context.Context) error {
 	}
 }
 
-// begin registers the host. If the control plane does not answer within patience, the replicas
-// that the agent before was serving go on meanwhile.
+// begin registers the host. If that takes longer than patience, it meanwhile starts workers for the
+// replicas whose rights to write were saved by the previous agent process.
 func (f *follower) begin(ctx context.Context, patience time.Duration) error {
 	if resumed := f.lease.resumed; len(resumed) > 0 {
 		done := make(chan struct{})
@@ -84,21 +85,22 @@ func (f *follower) begin(ctx context.Context, patience time.Duration) error {
 			}
 		}()
 	}
-	return f.enlist(ctx)
+	return f.register(ctx)
 }
 
-// enlist registers the host, as a part of this loop.
-func (f *follower) enlist(ctx context.Context) error {
-	f.live.rest(loopFollow) // the storage says what it can do
+// register registers the host, and counts each attempt as an iteration of the follower's loop.
+func (f *follower) register(ctx context.Context) error {
+	f.live.rest(loopFollow) // querying the storage's capabilities may block indefinitely
 	return f.host.register(ctx, func() { f.live.beat(loopFollow) })
 }
 
-// poll asks once and acts on the answer. What follows a failure is the whole set.
+// poll makes one long poll and applies the answer. With changes false, as after a failure, it requests
+// the full set of assignments instead of a delta.
 func (f *follower) poll(ctx context.Context, changes bool) error {
 	hang := pollWait/2 + rand.N(pollWait/2)
 	known := f.assigned.Revision
 	var since uint64
-	if known == 0 { // a node that has just started would take away what the agent before has left
+	if known == 0 { // a lagging node's answer would revoke rights resumed from the previous agent
 		since = f.control.registered.Load()
 	}
 	resp, err := call(ctx, f.control, "Assignments", hang+pollGrace, f.control.Assignments, &tarnv1.AssignmentsRequest{
@@ -122,8 +124,8 @@ func (f *follower) poll(ctx context.Context, changes bool) error {
 	return wait(ctx, min(gatherFactor*time.Since(begun), gatherMost))
 }
 
-// assign makes what runs here equal to the whole set of assignments. Rights that
-// are over end before anything else changes.
+// assign applies a change of the assignments. It updates the lease first, so that revoked rights to
+// write end before anything else changes.
 func (f *follower) assign(c assigned.Change, purges []*tarnv1.PurgeOrder) {
 	f.log.Debug("assignments", "revision", c.Revision, "replicas", f.assigned.Len())
 	if c.Whole {

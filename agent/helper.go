@@ -22,20 +22,20 @@ import (
 	"tarn/zfs"
 )
 
-// HelperOptions are what a helper is told besides its configuration.
+// HelperOptions are the parameters of a helper that do not come from agent.toml.
 type HelperOptions struct {
-	// Deadman is the program that calls RunDeadmanWithin, and its first arguments; the
-	// directory and the datasets are added.
+	// Deadman is the program that calls RunDeadmanWithin, with its first arguments. The allowed
+	// datasets and the data directory are appended.
 	Deadman []string
 	// DeadmanOnly starts dead-men and does nothing else.
 	DeadmanOnly bool
-	// Serving, if set, is called when calls are taken.
+	// Serving, if set, is called once the helper accepts calls.
 	Serving func()
 }
 
-// RunHelper is the whole of the helper's process: it does with root's rights what an
-// agent that runs as cfg.Helper.User may ask for, until ctx ends. cfg is the agent's
-// own configuration, which that user must not be able to write (CheckHelperFile).
+// RunHelper is the main function of the helper process. Until ctx ends it performs, as root, the
+// operations that an agent running as cfg.Helper.User may request. cfg is the agent's configuration,
+// which that user must not be able to write (see CheckHelperFile).
 func RunHelper(ctx context.Context, cfg Config, o HelperOptions) error {
 	log := cfg.Logger
 	if log == nil {
@@ -45,7 +45,7 @@ func RunHelper(ctx context.Context, cfg Config, o HelperOptions) error {
 		o.Serving = func() {}
 	}
 	if cfg.Helper.Socket == "" {
-		// No error: a service manager starts helper and agent together.
+		// This is not an error: the service manager always starts the helper with the agent.
 		log.Info("helper.socket is not set: this agent does everything itself, and the helper nothing")
 		o.Serving()
 		<-ctx.Done()
@@ -58,7 +58,7 @@ func RunHelper(ctx context.Context, cfg Config, o HelperOptions) error {
 	if err := os.MkdirAll(cfg.Helper.DataDir, 0o700); err != nil {
 		return fmt.Errorf("create the helper's directory: %w", err)
 	}
-	// Its dead-men use the watchdog or the packet filter, with root's rights.
+	// The dead-men that the helper starts run as root, and use this watchdog or packet filter.
 	if err := lease.Configure(cfg.Helper.DataDir, cfg.Fence.backing()); err != nil {
 		return err
 	}
@@ -87,7 +87,8 @@ func RunHelper(ctx context.Context, cfg Config, o HelperOptions) error {
 	return group.Wait()
 }
 
-// helperExports opens the servers of shares in the helper, and leaves word for the dead-man.
+// helperExports creates the NFS servers in the helper, and records them on disk so that the dead-man
+// can find them.
 func helperExports(ctx context.Context, cfg Config, log *slog.Logger) (Exporter, error) {
 	cfg.DataDir = cfg.Helper.DataDir
 	exporter, err := openExports(cfg, nil, log)
@@ -97,7 +98,7 @@ func helperExports(ctx context.Context, cfg Config, log *slog.Logger) (Exporter,
 	return exporter, export.Succeed(ctx, cfg.DataDir, exporter)
 }
 
-// policy is what of the configuration the helper holds calls against.
+// policy returns the rules against which the helper checks calls.
 func (c Config) policy() privsep.Policy {
 	p := privsep.Policy{Base: c.Base, KeyDir: c.Encryption.KeyDir}
 	for _, pool := range c.Pools {
@@ -106,7 +107,7 @@ func (c Config) policy() privsep.Policy {
 	return p
 }
 
-// deadman is the command of a dead-man that fences below the base and nowhere else.
+// deadman returns the command line of a dead-man that may fence only below the pools' base datasets.
 func (c Config) deadman(program []string) []string {
 	if len(program) == 0 {
 		return nil
@@ -118,8 +119,8 @@ func (c Config) deadman(program []string) []string {
 	return append(command, c.Helper.DataDir)
 }
 
-// startDeadman has the helper start the dead-man, with rights that the agent lacks; nil
-// without a helper.
+// startDeadman returns a function that starts the dead-man as root through the helper. It returns nil
+// if no helper is configured.
 func (h HelperConfig) startDeadman() func(orders, answers *os.File) (lease.Process, error) {
 	if h.DeadmanSocket == "" {
 		return nil
@@ -129,7 +130,7 @@ func (h HelperConfig) startDeadman() func(orders, answers *os.File) (lease.Proce
 	}
 }
 
-// userID takes a name or a number. Root needs no helper.
+// userID resolves a user name or a decimal number to a UID.
 func userID(name string) (uint32, error) {
 	if n, err := strconv.ParseUint(name, 10, 32); err == nil {
 		return uint32(n), nil
@@ -142,8 +143,8 @@ func userID(name string) (uint32, error) {
 	return uint32(n), err
 }
 
-// CheckHelperFile refuses a configuration that anybody but root can change: it says what
-// root's helper does.
+// CheckHelperFile returns an error unless only root can change the configuration file. The file
+// controls the operations that the helper performs as root.
 func CheckHelperFile(file string) error {
 	info, err := os.Stat(file)
 	if err != nil {
@@ -156,8 +157,8 @@ func CheckHelperFile(file string) error {
 	return nil
 }
 
-// RunDeadmanWithin is RunDeadman for a helper, which does not trust who gives the orders:
-// only datasets of ZFS at or below those named are fenced.
+// RunDeadmanWithin is RunDeadman for a dead-man that the helper starts. It does not trust the agent's
+// orders, and fences only ZFS datasets at or below those in within.
 func RunDeadmanWithin(dir string, within []string, log *slog.Logger) error {
 	clients := endpoint.NewSeverer(dir)
 	return lease.DeadmanMain(dir, func(t lease.Target) error {
@@ -170,8 +171,9 @@ func RunDeadmanWithin(dir string, within []string, log *slog.Logger) error {
 	}, log)
 }
 
-// RecallAdopted tells the helper of a new installation which replicas on its pools were taken over,
-// so that they keep their paths. It is for root, before the helper starts.
+// RecallAdopted rebuilds the helper's record of adopted datasets from the marks on the pools, so that
+// adopted replicas keep their mountpoints in a new installation. It must run as root, before the
+// helper starts.
 func RecallAdopted(ctx context.Context, cfg Config) error {
 	adopted, err := privsep.OpenAdopted(cfg.Helper.DataDir, true)
 	if err != nil {

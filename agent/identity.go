@@ -16,11 +16,11 @@ import (
 	"tarn/internal/durable"
 )
 
-// hostIDFile below the data directory ties the data to one identity.
+// hostIDFile, in the data directory, binds the directory to one host id.
 const hostIDFile = "host_id"
 
-// loadIdentity reads the certificate and checks that it is an agent's, and the
-// one that this data directory belongs to. A new directory takes the id on.
+// loadIdentity loads the certificate, and checks that it has the agent role and matches the data
+// directory's host id. A new directory is bound to the certificate's id.
 func loadIdentity(cfg Config) (*identity.Material, error) {
 	material, err := identity.LoadMaterial(cfg.PKIDir)
 	if err != nil {
@@ -33,7 +33,8 @@ func loadIdentity(cfg Config) (*identity.Material, error) {
 	return material, checkHostID(filepath.Join(cfg.DataDir, hostIDFile), id.ID)
 }
 
-// checkHostID refuses another host's certificate: its replicas are not here.
+// checkHostID compares id with the one stored at path, and stores it if there is none. It rejects
+// another host's certificate, because that host's replicas are not on this machine.
 func checkHostID(path, id string) error {
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -44,7 +45,7 @@ func checkHostID(path, id string) error {
 	}
 	found := strings.TrimSpace(string(text))
 	if found == "" {
-		return writeHostID(path, id) // What a crash of an older version left.
+		return writeHostID(path, id) // An older version could leave an empty file after a crash.
 	}
 	if found != id {
 		return fmt.Errorf("data directory belongs to host %s, the certificate to %s: restore the certificate, or start with an empty data directory", found, id)
@@ -52,10 +53,10 @@ func checkHostID(path, id string) error {
 	return nil
 }
 
-// ForgetHost lets a data directory take on the id of the next certificate.
+// ForgetHost removes the data directory's host id, so that the next certificate sets a new one.
 func ForgetHost(dataDir string) error { return os.RemoveAll(filepath.Join(dataDir, hostIDFile)) }
 
-// writeHostID leaves the whole file or none: half an id would keep this host out for good.
+// writeHostID writes the id atomically: a truncated id would lock this host out permanently.
 func writeHostID(path, id string) error {
 	if err := durable.Replace(path, []byte(id+"\n")); err != nil {
 		return fmt.Errorf("write host id: %w", err)
@@ -63,7 +64,7 @@ func writeHostID(path, id string) error {
 	return nil
 }
 
-// peerID is the host id of the agent that calls.
+// peerID returns the host id of the calling agent, from its client certificate.
 func peerID(r *http.Request) (string, error) {
 	if r.TLS == nil {
 		return "", fmt.Errorf("%w: connection without TLS", identity.ErrIdentity)
@@ -81,12 +82,13 @@ func peerID(r *http.Request) (string, error) {
 	return peer.ID, nil
 }
 
-// untilExpiry serves nobody longer than its certificate lasts: what is under way ends
-// with it, and a new connection shows the certificate that the peer has by then.
+// untilExpiry cancels each request when the client's certificate expires. In the last sixth of the
+// certificate's lifetime it also closes the connection after each request, so that the peer reconnects
+// with its renewed certificate.
 func untilExpiry(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 {
-			next.ServeHTTP(w, r) // PeerID refuses it.
+			next.ServeHTTP(w, r) // peerID rejects the request.
 			return
 		}
 		leaf := r.TLS.PeerCertificates[0]
@@ -99,9 +101,9 @@ func untilExpiry(next http.Handler) http.Handler {
 	})
 }
 
-// dialer gives the TLS configuration for calling one host: an agent of this
-// cluster, and no other host than that.
-func dialer(material *identity.Material) func(hostID string) *tls.Config {
+// peerTLSConfig returns a function that gives the TLS configuration for calling one host. That
+// configuration accepts only an agent of this cluster with the given host id.
+func peerTLSConfig(material *identity.Material) func(hostID string) *tls.Config {
 	return func(hostID string) *tls.Config {
 		cfg := material.ClientConfig(identity.RoleAgent)
 		cluster := cfg.VerifyConnection

@@ -11,14 +11,14 @@ import (
 )
 
 const (
-	// maxOpen bounds the questions that wait for an answer here.
+	// maxOpen limits the inquiries that are queued or whose answer is not yet delivered.
 	maxOpen = 64
 	// answerTimeout bounds how long one answer may take.
 	answerTimeout = 15 * time.Second
 )
 
-// inquiries answers the leader's questions, one after the other, with what is on
-// this host. Answering changes nothing. Safe for concurrent use.
+// inquiries queues the leader's read-only questions about this host, and answers them one at a time.
+// Safe for concurrent use.
 type inquiries struct {
 	answer func(context.Context, *tarnv1.Inquiry) *tarnv1.InquiryAnswer
 	ready  signal // there is an answer to send
@@ -34,8 +34,8 @@ func newInquiries(answer func(context.Context, *tarnv1.Inquiry) *tarnv1.InquiryA
 	return &inquiries{answer: answer, ready: ready, kick: make(signal, 1), known: map[string]bool{}}
 }
 
-// ask takes questions in. Those that are known already are passed over: the leader
-// repeats a question until it has the answer.
+// ask queues questions. It skips known ones, since the leader repeats a question until it has the
+// answer, and those beyond maxOpen.
 func (q *inquiries) ask(questions []*tarnv1.Inquiry) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -49,7 +49,7 @@ func (q *inquiries) ask(questions []*tarnv1.Inquiry) {
 	q.kick.send()
 }
 
-// run answers until ctx ends.
+// run answers queued questions until ctx ends.
 func (q *inquiries) run(ctx context.Context) error {
 	for {
 		select {
@@ -80,7 +80,7 @@ func (q *inquiries) next() *tarnv1.Inquiry {
 	return i
 }
 
-// take gives the answers for the next report; sent or notSent has to follow.
+// take removes and returns the answers for the next report. The caller must then call sent or notSent.
 func (q *inquiries) take() []*tarnv1.InquiryAnswer {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -89,7 +89,7 @@ func (q *inquiries) take() []*tarnv1.InquiryAnswer {
 	return answers
 }
 
-// sent forgets answers that the leader has.
+// sent forgets answers that the leader has received.
 func (q *inquiries) sent(answers []*tarnv1.InquiryAnswer) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -98,9 +98,9 @@ func (q *inquiries) sent(answers []*tarnv1.InquiryAnswer) {
 	}
 }
 
-// notSent keeps answers for the next report. If the report was refused as it was, the
-// next one says so instead: an answer must not keep everything else from being heard,
-// nor be asked for again.
+// notSent requeues the answers of a failed report. If the leader rejected the report as invalid, it
+// replaces each answer with an error, so that a bad answer neither blocks all later reports nor is
+// requested again.
 func (q *inquiries) notSent(answers []*tarnv1.InquiryAnswer, err error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -110,7 +110,7 @@ func (q *inquiries) notSent(answers []*tarnv1.InquiryAnswer, err error) {
 	}
 	for _, a := range answers {
 		if a.GetAnswer() == nil {
-			delete(q.known, a.GetId()) // the refusal was refused, too
+			delete(q.known, a.GetId()) // this was an error answer already
 			continue
 		}
 		q.done = append(q.done, &tarnv1.InquiryAnswer{Id: a.GetId(), Error: "the control plane does not take the host's answer: upgrade both"})

@@ -26,7 +26,7 @@ type hostLease struct {
 	workers *workers
 	actions *prometheus.CounterVec
 	saved   *savedRights
-	// resumed are the assignments of the rights that the agent before has left.
+	// resumed holds the assignments whose rights to write were saved by the previous agent process.
 	resumed []*tarnv1.Assignment
 }
 
@@ -70,14 +70,14 @@ func (r renewer) RenewLease(ctx context.Context, req *tarnv1.RenewLeaseRequest) 
 	registered := r.control.registered.Load() != 0
 	resp, err := r.control.RenewLease(ctx, req)
 	if registered {
-		r.lease.heed(ctx, err)
+		r.lease.endStandingIfRejected(ctx, err)
 	}
 	return resp, err
 }
 
-// heed ends the standing rights if the control plane has turned this agent away: the host was
-// removed or revoked, or another machine is registered as it.
-func (l *hostLease) heed(ctx context.Context, err error) {
+// endStandingIfRejected ends the standing rights if err shows that the control plane has rejected this
+// agent: the host was removed or revoked, or another machine is registered as this host.
+func (l *hostLease) endStandingIfRejected(ctx context.Context, err error) {
 	if _, follower := client.Detail[*tarnv1.NotLeader](err); follower || !connect.IsWireError(err) {
 		return
 	}
@@ -88,19 +88,19 @@ func (l *hostLease) heed(ctx context.Context, err error) {
 	}
 }
 
-// covers reports that a dataset may be written now.
+// covers reports whether the host currently holds the right to write the dataset.
 func (l *hostLease) covers(dataset string) bool {
 	r, ok := l.Right(path.Base(dataset))
 	return ok && r.Target.Dataset == dataset && l.Held(r.ShareID, r.ReplicaID, r.Epoch)
 }
 
-// openDeadman prepares the dead-man, if there is to be one.
+// openDeadman prepares the dead-man. It returns a nil guard if none is configured.
 func (l *hostLease) openDeadman(news signal) (guard lease.Guard, err error) {
 	if len(l.cfg.DeadmanCommand) == 0 && l.cfg.Helper.Socket == "" {
 		l.cfg.Logger.Warn("no dead-man helper: the end of a lease proves nothing, forced promotions need an operator's word")
 		return nil, nil
 	}
-	// A helper with root's rights goes by its own configuration.
+	// With a helper, the helper configures the dead-man itself.
 	if l.cfg.Helper.Socket == "" {
 		if err := lease.Configure(l.cfg.DataDir, l.cfg.Fence.backing()); err != nil {
 			return nil, err
@@ -113,19 +113,20 @@ func (l *hostLease) openDeadman(news signal) (guard lease.Guard, err error) {
 	return l.deadman, err
 }
 
-// fenced hears what the dead-man did: the worker has to look again.
+// fenced is called after the dead-man has fenced a dataset. It restarts the dataset's worker, whose
+// cached state is now stale.
 func (l *hostLease) fenced(target lease.Target, err error) {
 	l.count("deadman", err)
 	l.cfg.Logger.Warn("dead-man acted at the end of a lease", "dataset", target.Dataset, "err", err)
 	l.workers.recheck(target.Dataset)
 }
 
-// count counts an action that ended a right to write, or should have.
+// count records a fencing action and its outcome in the metrics.
 func (l *hostLease) count(action string, err error) {
 	l.actions.WithLabelValues(action, result(err)).Inc()
 }
 
-// follow asks for the right to write the shares that this host is to own, and for no other.
+// follow requests the rights to write that the assignments need, and drops all others.
 func (l *hostLease) follow(assignments []*tarnv1.Assignment) { l.Want(l.wanted(assignments)) }
 
 // wanted returns the rights to write that assignments need.
@@ -139,10 +140,10 @@ func (l *hostLease) wanted(assignments []*tarnv1.Assignment) []lease.Share {
 	return shares
 }
 
-// harmless lets the dead-man forget a replica that cannot be written here any more.
-func (l *hostLease) harmless(as *tarnv1.Assignment) { l.Settled(l.target(as)) }
+// markSettled lets the dead-man forget a replica that can no longer be written on this host.
+func (l *hostLease) markSettled(as *tarnv1.Assignment) { l.Settled(l.target(as)) }
 
-// target is what has to be fenced when the right to write as ends, as a dead-man knows it.
+// target returns the dataset that the dead-man must fence when the assignment's right to write ends.
 func (l *hostLease) target(as *tarnv1.Assignment) lease.Target {
 	t := lease.Target{Engine: l.cfg.Storage, Dataset: l.cfg.dataset(as)}
 	if pool, _ := l.cfg.pool(as.GetPool()); l.cfg.Storage == StorageDir {
@@ -151,9 +152,9 @@ func (l *hostLease) target(as *tarnv1.Assignment) lease.Target {
 	return t
 }
 
-// mayServe tells the embedded NFS server whether a request may be answered now. It is
-// asked at the clock's word before and after each one, so that an agent that was
-// stopped serves nothing when it goes on; with other servers the dead-man sees to it.
+// mayServe reports whether the embedded NFS server may answer a request now. The server calls it
+// before and after each request, and it reads the clock, so that a suspended agent serves nothing when
+// it resumes after its lease. With other servers the dead-man ensures this.
 func (l *hostLease) mayServe(mountpoint string, readOnly bool) bool {
 	as := l.workers.mountedAt(mountpoint)
 	switch as.GetRole() {
@@ -165,7 +166,7 @@ func (l *hostLease) mayServe(mountpoint string, readOnly bool) bool {
 	return false
 }
 
-// class is what is to end a lease here.
+// class returns the configured fence class, or none if there is no dead-man.
 func (l *hostLease) class() tarnv1.FenceClass {
 	if l.deadman == nil {
 		return tarnv1.FenceClass_FENCE_CLASS_NONE
@@ -175,9 +176,9 @@ func (l *hostLease) class() tarnv1.FenceClass {
 	}[l.cfg.Fence.Class], tarnv1.FenceClass_FENCE_CLASS_NONE)
 }
 
-// enforcedBy is what ends it now, and why that is less than configured: nothing while no
-// helper is up, so that the silence of the host proves nothing; the helper alone while
-// what is behind it does not work.
+// enforcedBy returns the fence class that is effective now and, if it is weaker than configured, the
+// reason. The class is none while the dead-man is down, and fence class helper while the watchdog or
+// packet filter does not work.
 func (l *hostLease) enforcedBy() (tarnv1.FenceClass, string) {
 	class := l.class()
 	switch {
@@ -187,16 +188,17 @@ func (l *hostLease) enforcedBy() (tarnv1.FenceClass, string) {
 		return tarnv1.FenceClass_FENCE_CLASS_NONE, "the dead-man's helper process is not up"
 	case l.deadman.Trouble() != "":
 		return min(class, tarnv1.FenceClass_FENCE_CLASS_HELPER), l.deadman.Trouble()
-	case class == tarnv1.FenceClass_FENCE_CLASS_WATCHDOG && late(l.cfg.Fence.WatchdogTimeout, l.Grace()) != "":
-		return tarnv1.FenceClass_FENCE_CLASS_HELPER, late(l.cfg.Fence.WatchdogTimeout, l.Grace())
+	case class == tarnv1.FenceClass_FENCE_CLASS_WATCHDOG && lateWatchdogReason(l.cfg.Fence.WatchdogTimeout, l.Grace()) != "":
+		return tarnv1.FenceClass_FENCE_CLASS_HELPER, lateWatchdogReason(l.cfg.Fence.WatchdogTimeout, l.Grace())
 	}
 	return class, ""
 }
 
-// late says why a watchdog may bite when the control plane has stopped waiting. When its
-// helper dies, the kernel closes the device, which feeds it once more: the reset can come one
-// timeout after the lease's end. A grace of 0 is not known.
-func late(timeout, grace time.Duration) string {
+// lateWatchdogReason returns a message if the watchdog could reset the host only after the control
+// plane has stopped waiting, and "" otherwise. When the dead-man dies, the kernel closes the device,
+// which feeds it once more, so the reset can come one timeout after the lease's end. A grace of 0
+// means unknown.
+func lateWatchdogReason(timeout, grace time.Duration) string {
 	if grace == 0 || timeout <= grace {
 		return ""
 	}

@@ -12,31 +12,30 @@ import (
 	"tarn/agent/lease"
 )
 
-// Loops whose beats prove that the agent lives.
+// Names of the loops that the liveness check monitors.
 const (
 	loopWatch    = lease.BeatWatch
 	loopRenewals = lease.BeatRenewals
 	loopFollow   = "assignments"
 	loopReports  = "reports"
-	loopStreams  = "streams" // open, or not yet
+	loopStreams  = "streams" // beats once, when the listener is open
 )
 
-// roundSlack is what a busy machine may add to a round.
+// roundSlack is added to the time limit of each iteration, to allow for a busy machine.
 const roundSlack = 30 * time.Second
 
-// liveness tells when each of the agent's loops last went round. What a loop waits for
-// without a bound, which no restart would help (a pool that hangs), is no part of a round.
-// Safe for concurrent use.
+// liveness records when each of the agent's loops began its current iteration. Unbounded waits that a
+// restart would not cure, such as for a hung pool, do not count (see rest). Safe for concurrent use.
 type liveness struct {
-	// limits are how long a round may take when everything that it asks is as slow as it
-	// may be; 0: for ever.
+	// limits holds the longest time that an iteration of each loop may take, assuming that all its
+	// calls time out. 0 means no limit.
 	limits map[string]time.Duration
 	now    func() time.Time
 
 	mu      sync.Mutex
-	began   map[string]time.Time // of the rounds under way
+	began   map[string]time.Time // start of each loop's current iteration
 	entered map[string]bool
-	alone   string // the only loop there is; empty: all are
+	alone   string // the only loop that is expected to run; empty means all
 }
 
 func newLiveness(cfg Config) *liveness {
@@ -52,14 +51,14 @@ func newLiveness(cfg Config) *liveness {
 	}
 }
 
-// beat notes that a round of a loop begins.
+// beat records that an iteration of a loop begins.
 func (p *liveness) beat(loop string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.began[loop], p.entered[loop] = p.now(), true
 }
 
-// expectOnly says that only this loop goes on.
+// expectOnly declares that all loops but this one have stopped on purpose.
 func (p *liveness) expectOnly(loop string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -67,7 +66,7 @@ func (p *liveness) expectOnly(loop string) {
 	clear(p.began)
 }
 
-// rest notes that a loop waits for what has no bound, until its next beat.
+// rest suspends a loop's time limit until its next beat.
 func (p *liveness) rest(loop string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -76,8 +75,8 @@ func (p *liveness) rest(loop string) {
 
 var errNotAlive = errors.New("no sign of life")
 
-// check names the loops that take too long, or that have not begun. Reports begin when
-// the control plane knows this host, which may be late.
+// check returns an error that names the loops that are overdue or have not started. The report loop
+// need not have started, because it waits for the host's registration.
 func (p *liveness) check() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -96,7 +95,7 @@ func (p *liveness) check() error {
 	return errors.Join(errs...)
 }
 
-// Alive returns nil if the loops that keep the lease, follow the assignments and report
-// go round, and streams are served; it needs no control plane for that. It does not block.
-// An error says which loop does not, and before Run has begun that none does.
+// Alive returns nil if the lease, assignment and report loops make progress and the stream listener is
+// open. It does not block, and does not depend on the control plane being reachable. The error names
+// the stalled loops; before Run it names all of them.
 func (a *Agent) Alive(context.Context) error { return a.liveness.check() }

@@ -17,12 +17,12 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// nfsServer knows whether the server answers that clients of this host's shares ask. It is
-// asked as they do, over the network: the process of one that hangs is there all the same.
+// nfsServer monitors whether the host's NFS server responds. It probes over the network like a client,
+// because a hung server's process still exists.
 type nfsServer struct {
-	ask     func(context.Context) error // why it does not answer; nil: there is none
+	ask     func(context.Context) error // probes the server; nil if no server is configured
 	workers *workers
-	news    signal // for the next report
+	news    signal // triggers a report
 	log     *slog.Logger
 	clients connections
 
@@ -31,21 +31,22 @@ type nfsServer struct {
 	since time.Time
 }
 
-// serverEvery is how often the server is asked, serverTries how often it has to fail in a row.
+// serverEvery is the interval between probes. The server counts as down after serverTries consecutive
+// failures.
 const (
 	serverEvery = 5 * time.Second
 	serverTries = 2
 )
 
-// nfsPort is where clients look for a server whose address the agent does not choose.
+// nfsPort is the standard NFS port, which is probed unless export.listen is set.
 const nfsPort = "2049"
 
 func newNFSServer(cfg Config, workers *workers, news signal) *nfsServer {
-	return &nfsServer{ask: asking(cfg), workers: workers, news: news, log: cfg.Logger}
+	return &nfsServer{ask: newNFSProbe(cfg), workers: workers, news: news, log: cfg.Logger}
 }
 
-// asking is how the server that cfg names is asked; nil where there is none.
-func asking(cfg Config) func(context.Context) error {
+// newNFSProbe returns a function that probes the NFS server of cfg, or nil if none is configured.
+func newNFSProbe(cfg Config) func(context.Context) error {
 	e, version := cfg.Export, uint32(4)
 	if e.Server == exportNone {
 		return nil
@@ -55,17 +56,17 @@ func asking(cfg Config) func(context.Context) error {
 	}
 	return func(ctx context.Context) error {
 		err := export.Ask(ctx, cmp.Or(e.Listen, net.JoinHostPort("127.0.0.1", nfsPort)), version)
-		if err != nil && e.Listen == "" { // it may serve the address alone that clients are told
+		if err != nil && e.Listen == "" { // it may listen only on the address that clients are given
 			err = export.Ask(ctx, net.JoinHostPort(cfg.ExportHost, nfsPort), version)
 		}
 		if e.Server == exportGanesha && e.Listen == "" && errors.Is(err, syscall.ECONNREFUSED) {
-			return nil // somebody else's may listen at another port, which nobody tells the agent
+			return nil // an externally managed Ganesha may use another port, unknown to the agent
 		}
 		return err
 	}
 }
 
-// run asks until ctx ends.
+// run probes the server until ctx ends, but only while it has exports.
 func (s *nfsServer) run(ctx context.Context) error {
 	if s.ask == nil {
 		return nil
@@ -110,8 +111,8 @@ func (s *nfsServer) note(err error) {
 	s.news.send()
 }
 
-// trouble is why clients are not served; nil while they are.
-func (s *nfsServer) trouble() error {
+// failure returns an error, with its remedy, while the server is down, and nil otherwise.
+func (s *nfsServer) failure() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.err == nil {
@@ -120,14 +121,15 @@ func (s *nfsServer) trouble() error {
 	return fmt.Errorf("clients are not served: %w; an NFS server that the agent runs is started again by it, another one you have to (systemctl restart nfs-server, or nfs-ganesha)", s.err)
 }
 
-// report is what the worker of a replica says of it now, with the server's trouble.
+// report returns the worker's current report for a replica, passed through addFailure.
 func (s *nfsServer) report(replicaID string) *tarnv1.ReplicaReport {
-	return s.tell(s.workers.report(replicaID))
+	return s.addFailure(s.workers.report(replicaID))
 }
 
-// tell puts the server's trouble into what is said of an active replica: nobody can write it.
-func (s *nfsServer) tell(r *tarnv1.ReplicaReport) *tarnv1.ReplicaReport {
-	err := s.trouble()
+// addFailure marks the report of an active replica as not writable, with an export error, while the
+// NFS server that exports it is down. It changes r in place and returns it.
+func (s *nfsServer) addFailure(r *tarnv1.ReplicaReport) *tarnv1.ReplicaReport {
+	err := s.failure()
 	if err == nil || r.GetObservedRole() != tarnv1.Role_ROLE_ACTIVE || !s.workers.exportedByHost(r) {
 		return r
 	}

@@ -20,7 +20,7 @@ func TestHungNFSServerIsNoticed(t *testing.T) {
 	h.assign(active(share, replica, 1))
 	h.start()
 	p.await(t, replica, "writable", writable)
-	if err := asking(h.cfg)(t.Context()); err != nil {
+	if err := newNFSProbe(h.cfg)(t.Context()); err != nil {
 		t.Fatalf("a server that is there: %v", err)
 	}
 
@@ -33,7 +33,7 @@ func TestHungNFSServerIsNoticed(t *testing.T) {
 	defer cancel()
 	cfg := h.cfg
 	cfg.Export.Listen = hung.Addr().String()
-	deaf := asking(cfg)(short)
+	deaf := newNFSProbe(cfg)(short)
 	if deaf == nil {
 		t.Fatal("a server that does not answer is taken for one that does")
 	}
@@ -63,7 +63,7 @@ func TestShareNetworksDoNotNeedTheHostsServer(t *testing.T) {
 	s := &nfsServer{workers: w, err: context.DeadlineExceeded}
 	for id, want := range map[string]bool{"tenant": true, "other": false} {
 		r := &tarnv1.ReplicaReport{ReplicaId: id, ObservedRole: tarnv1.Role_ROLE_ACTIVE, Writable: true, Exports: []*tarnv1.ReportedExport{{}}}
-		if s.tell(r).GetWritable() != want {
+		if s.addFailure(r).GetWritable() != want {
 			t.Errorf("writable is not %v: %v", want, r)
 		}
 	}

@@ -12,16 +12,17 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// revokedFile below the data directory has the revoked identities that this host has heard of.
+// revokedFile, in the data directory, lists the revoked identities that this host knows of.
 const revokedFile = "revoked_identities"
 
-// peers are the daemons that this host talks to, but for those with a revoked identity.
+// peers holds the host's TLS identity and its connections to other daemons, and refuses daemons whose
+// identity is revoked.
 type peers struct {
 	*identity.Revocations
-	material *identity.Material // this host's own
+	material *identity.Material // this host's certificate and key
 	control  *controlLink
-	callers  *identity.Admission // of the port for other agents
-	client   *stream.Client      // to agents that data are pulled from
+	callers  *identity.Admission // limits incoming connections from other agents
+	client   *stream.Client      // pulls streams from other agents
 	log      *slog.Logger
 }
 
@@ -29,14 +30,14 @@ func newPeers(cfg Config, material *identity.Material, revoked *identity.Revocat
 	p = &peers{Revocations: revoked, material: material, control: control, callers: identity.NewAdmission(identity.Limits{}), log: cfg.Logger}
 	p.callers.Refuse = revoked.Check
 	p.client, err = stream.NewClient(stream.ClientConfig{
-		TLS: dialer(material), Refuse: revoked.Check, StallTimeout: cfg.Stream.StallTimeout, PlainNetworks: cfg.Stream.networks(), MaxRate: int64(cfg.Stream.RateLimit),
+		TLS: peerTLSConfig(material), Refuse: revoked.Check, StallTimeout: cfg.Stream.StallTimeout, PlainNetworks: cfg.Stream.networks(), MaxRate: int64(cfg.Stream.RateLimit),
 	})
 	return p, err
 }
 
-// revoke takes the control plane's list of revoked identities; nil is no news. Whoever is
-// new on it is cut off at once, as who pulls from here, as who is pulled from, and as a
-// control-plane node that is called.
+// revoke applies the control plane's list of revoked identities; nil means unchanged. It immediately
+// closes all connections with newly revoked identities: agents that pull from this host, agents that
+// this host pulls from, and control-plane nodes.
 func (p *peers) revoke(said *tarnv1.Revocations) {
 	if said == nil {
 		return
@@ -52,7 +53,7 @@ func (p *peers) revoke(said *tarnv1.Revocations) {
 	}
 }
 
-// hostID is that of an agent that may call.
+// hostID returns the host id of the calling agent, or an error if its identity is invalid or revoked.
 func (p *peers) hostID(r *http.Request) (string, error) {
 	id, err := peerID(r)
 	if err != nil {
@@ -61,12 +62,12 @@ func (p *peers) hostID(r *http.Request) (string, error) {
 	return id, p.Check(id)
 }
 
-// controlTLS is for calls to control-plane nodes.
+// controlTLS returns the TLS configuration for calls to control-plane nodes.
 func (p *peers) controlTLS() *tls.Config {
 	return unlessRevoked(p.material.ClientConfig(identity.RoleControl), p.Revocations)
 }
 
-// unlessRevoked refuses servers whose identity was revoked, after all other checks.
+// unlessRevoked extends conf to reject servers with a revoked identity, after all other checks.
 func unlessRevoked(conf *tls.Config, revoked *identity.Revocations) *tls.Config {
 	verify := conf.VerifyConnection
 	conf.VerifyConnection = func(state tls.ConnectionState) error {
@@ -82,8 +83,8 @@ func unlessRevoked(conf *tls.Config, revoked *identity.Revocations) *tls.Config 
 	return conf
 }
 
-// newRenewer keeps this host's certificate valid, by asking the control plane; nil if that is
-// within this process.
+// newRenewer returns a renewer that keeps the host's certificate valid through the control plane. It
+// returns nil if cfg.ControlPlane is set, as the control plane is then in this process.
 func newRenewer(cfg Config, peers *peers) (*identity.Renewer, error) {
 	if cfg.ControlPlane != nil {
 		return nil, nil

@@ -139,7 +139,7 @@ func TestRevokedServersAreNotCalled(t *testing.T) {
 		server := roleMaterial(t, ca, role)
 		conf := a.controlTLS()
 		if role == identity.RoleAgent {
-			conf = unlessRevoked(dialer(a.material)(server.Identity().ID), a.Revocations)
+			conf = unlessRevoked(peerTLSConfig(a.material)(server.Identity().ID), a.Revocations)
 		}
 		call := func() error { return handshake(t, server, conf) }
 		if err := call(); err != nil {

@@ -17,7 +17,7 @@ import (
 	"tarn/zfs"
 )
 
-// hostPools looks after the host's pools and what is on them.
+// hostPools groups the background tasks that work on whole pools rather than on single replicas.
 type hostPools struct {
 	*pools.Watch
 	damages    *pools.Damages
@@ -25,11 +25,11 @@ type hostPools struct {
 	purges     *pools.Purges
 	sharing    *sharing
 	cadences   map[string]*cadence.Cadence // by pool
-	rooms      map[string]*pools.Room      // likewise
+	rooms      map[string]*pools.Room      // by pool
 	properties []*pools.Properties
-	board      *stream.Board // has the newest snapshots
+	board      *stream.Board // announces the newest snapshots to receivers
 	workers    *workers
-	// news has a report sent, and again the host registered anew.
+	// news triggers a report, and again triggers a new registration.
 	news, again signal
 }
 
@@ -43,7 +43,7 @@ func newHostPools(cfg Config, storage *hostStorage, exports Exporter, workers *w
 		p.watchReplicas(storage, pool.Name, roots[pool.Name], cfg.Logger)
 		var err error
 		p.cadences[pool.Name], err = cadence.New(cadence.Config{
-			Engine: storage, Root: roots[pool.Name], Board: p.board, Logger: cfg.Logger, Sync: storage.syncing(pool.Name),
+			Engine: storage, Root: roots[pool.Name], Board: p.board, Logger: cfg.Logger, Sync: storage.syncFunc(pool.Name),
 			CheapCalls: cfg.Storage == StorageDir,
 		})
 		if err != nil {
@@ -65,13 +65,13 @@ func newHostPools(cfg Config, storage *hostStorage, exports Exporter, workers *w
 	return p, nil
 }
 
-// watchReplicas prepares the looks at one pool's free space and at its replicas' properties.
+// watchReplicas sets up the monitoring of one pool's free space and of its replicas' properties.
 func (p *hostPools) watchReplicas(storage *hostStorage, pool, root string, log *slog.Logger) {
 	p.properties = append(p.properties, &pools.Properties{Storage: storage, Root: root, Log: log, Workers: func() []*replicate.Worker {
 		all, _ := p.workers.on(pool)
 		return all
 	}})
-	p.rooms[pool] = &pools.Room{Storage: storage, Root: root, Freeing: storage.freeing(pool), Log: log, Replicas: func() (list []pools.Shedder, serving bool) {
+	p.rooms[pool] = &pools.Room{Storage: storage, Root: root, Freeing: storage.freeingFunc(pool), Log: log, Replicas: func() (list []pools.Shedder, serving bool) {
 		all, serving := p.workers.on(pool)
 		for _, w := range all {
 			list = append(list, w)
@@ -80,7 +80,7 @@ func (p *hostPools) watchReplicas(storage *hostStorage, pool, root string, log *
 	}}
 }
 
-// Run looks after the pools until ctx ends.
+// Run runs all background tasks of the pools until ctx ends.
 func (p *hostPools) Run(ctx context.Context) error {
 	parts := []func(context.Context) error{p.Watch.Run, p.damages.Run, p.orphans.Run, p.purges.Run, p.sharing.run}
 	for pool, cadence := range p.cadences {
@@ -92,7 +92,8 @@ func (p *hostPools) Run(ctx context.Context) error {
 	return runAll(ctx, parts...)
 }
 
-// changed lets everybody look anew at pools that came back, or are gone.
+// changed is called when pools became usable or were lost. It restarts their workers, and triggers an
+// orphan sweep, a report and a new registration.
 func (p *hostPools) changed(usable, lost []string) {
 	for _, pool := range append(usable, lost...) {
 		p.workers.recheck(pool)
@@ -102,7 +103,8 @@ func (p *hostPools) changed(usable, lost []string) {
 	p.again.send()
 }
 
-// listed are the versions of a replica that takes snapshots here.
+// listed returns the cached snapshots and bookmarks of a replica that takes snapshots on this host, or
+// nil.
 func (p *hostPools) listed(replicaID string) []zfs.Version {
 	for _, c := range p.cadences {
 		if versions := c.Listed(replicaID); versions != nil {
@@ -119,8 +121,8 @@ type preparer struct {
 	orphans *pools.Orphans
 }
 
-// prepare makes the dataset above a pool's replicas, and takes out of reach what
-// an earlier life left writable: there is no lease for it yet.
+// prepare creates the pool's base dataset. It also unexports and unmounts the replicas that a previous
+// agent process left writable, unless their right to write was resumed.
 func (p *preparer) prepare(ctx context.Context, pool string) error {
 	if _, err := p.storage.Capabilities(ctx); err != nil {
 		return fmt.Errorf("ask storage for its capabilities: %w", err)
@@ -128,22 +130,22 @@ func (p *preparer) prepare(ctx context.Context, pool string) error {
 	root := p.cfg.root(pool)
 	err := p.storage.Create(ctx, root, p.properties(pool), true)
 	if errors.Is(err, zfs.ErrExists) {
-		err = p.complete(ctx, root, p.properties(pool))
+		err = p.setMissingProperties(ctx, root, p.properties(pool))
 	}
 	if err != nil {
 		return fmt.Errorf("prepare %s: %w", root, err)
 	}
 	if err := p.orphans.Quiesce(ctx, pool); err != nil {
-		// A client holds on to it. Workers and the dead-man go on trying.
+		// A client still has files open. The workers and the dead-man keep retrying.
 		p.cfg.Logger.Error("what an earlier run left writable could not be unmounted yet", "pool", pool, "err", err)
 	}
 	return nil
 }
 
-// complete gives the dataset above all replicas the properties that it lacks. Setting
-// one mounts what is below anew, which fails while clients have it open: so those that
-// are as they should be are left alone.
-func (p *preparer) complete(ctx context.Context, root string, want map[string]string) error {
+// setMissingProperties sets those properties of want that root does not already have locally. It skips
+// the others because setting a property remounts the child datasets, which fails while clients have
+// them open.
+func (p *preparer) setMissingProperties(ctx context.Context, root string, want map[string]string) error {
 	have, err := p.storage.Get(ctx, root, slices.Sorted(maps.Keys(want))...)
 	if err != nil {
 		return err
@@ -157,11 +159,10 @@ func (p *preparer) complete(ctx context.Context, root string, want map[string]st
 	return p.storage.Set(ctx, root, want)
 }
 
-// properties are those of the dataset above all replicas of a pool. It is never
-// mounted itself; what is below it and was never told otherwise is read-only, and no
-// sharing of the storage's own makes it reachable: a stream that was cut, or a host
-// that boots, exposes nothing. Files that a stream brings give nobody rights on the host:
-// clients decide by their own mounts what set-user-id bits and devices mean to them.
+// properties returns the properties of a pool's base dataset, which is never mounted itself. Its
+// children inherit readonly=on and sharenfs=off, so an interrupted stream or a booting host exposes
+// nothing. They also inherit setuid=off and devices=off, so received files grant no privileges on the
+// host; on clients, their own mount options decide that.
 func (p *preparer) properties(pool string) map[string]string {
 	props := map[string]string{zfs.PropCanMount: "off"}
 	if p.cfg.Storage == StorageDir {

@@ -12,8 +12,9 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// ControlPlane is what the agent calls. tarnv1connect.AgentServiceClient
-// satisfies it; retries and finding the leader are its own affair.
+// ControlPlane is the part of the control plane's API that the agent calls.
+// tarnv1connect.AgentServiceClient satisfies it. The implementation handles retries and finds the
+// leader.
 type ControlPlane interface {
 	Register(ctx context.Context, req *tarnv1.RegisterRequest) (*tarnv1.RegisterResponse, error)
 	Assignments(ctx context.Context, req *tarnv1.AssignmentsRequest) (*tarnv1.AssignmentsResponse, error)
@@ -21,8 +22,8 @@ type ControlPlane interface {
 	RenewLease(ctx context.Context, req *tarnv1.RenewLeaseRequest) (*tarnv1.RenewLeaseResponse, error)
 }
 
-// Storage is the engine of one host: what replication, streams and registration
-// ask of it. Closed when Run has ended.
+// Storage is the host's storage engine, with the methods that replication, streams and registration
+// need. Run closes it when it ends.
 type Storage interface {
 	replicate.Engine
 	cadence.Engine

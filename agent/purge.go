@@ -20,8 +20,8 @@ type purger struct {
 	workers *workers
 }
 
-// purge destroys the copy of an order, on whichever pool it is. An order names the
-// pool: without that one nobody can say that the copy is gone.
+// purge destroys the divergent copy that an order names. It fails if the order's pool is not
+// configured here, because the copy may still exist on that pool.
 func (p *purger) purge(ctx context.Context, o *tarnv1.PurgeOrder) error {
 	pool, _, _ := strings.Cut(o.GetDataset(), "/")
 	if _, here := p.cfg.pool(pool); !here {
@@ -30,16 +30,16 @@ func (p *purger) purge(ctx context.Context, o *tarnv1.PurgeOrder) error {
 	if err := replicate.NewCopies(p.storage, p.cfg.root(pool)).Purge(ctx, o); err != nil {
 		return err
 	}
-	p.unlist(ctx, o)
+	p.awaitUnlisted(ctx, o)
 	return nil
 }
 
-// unlistFor is how long a purge waits until nobody on this host tells of the copy any more.
+// unlistFor limits how long a purge waits for the copy to disappear from the worker's report.
 const unlistFor = 5 * time.Second
 
-// unlist lets what tells of copies look again, so that the news that one is gone does
-// not come before a report that still has it.
-func (p *purger) unlist(ctx context.Context, o *tarnv1.PurgeOrder) {
+// awaitUnlisted refreshes the orphan list and the worker's report, and waits until the copy is gone
+// from them. Otherwise a report could still list the copy after its purge was confirmed.
+func (p *purger) awaitUnlisted(ctx context.Context, o *tarnv1.PurgeOrder) {
 	if err := p.orphans.Sweep(ctx); err != nil && ctx.Err() == nil {
 		p.cfg.Logger.Warn("datasets could not be looked through", "err", err)
 	}

@@ -21,7 +21,7 @@ import (
 
 const gib = float64(1 << 30)
 
-// registration tells the control plane what this host is and has.
+// registration registers the host, its pools and its capabilities with the control plane.
 type registration struct {
 	cfg     Config
 	control *controlLink
@@ -31,13 +31,13 @@ type registration struct {
 	peers   *peers
 	ring    *ringPart
 	held    *heldSettings
-	able    *prometheus.GaugeVec // what the storage can do
-	exports map[string]string    // what its exports could do before it registered
+	able    *prometheus.GaugeVec // metric of the storage's capabilities
+	exports map[string]string    // capabilities of the NFS server at startup
 	server  Exporter
-	network map[string]string // what it has registered of its interfaces
+	network map[string]string // network capabilities last registered
 }
 
-// describe is what the control plane is told about this host.
+// describe returns the host record to register.
 func (r *registration) describe(ctx context.Context) *tarnv1.Host {
 	status := r.pools.Status()
 	host := &tarnv1.Host{
@@ -56,8 +56,8 @@ func (r *registration) describe(ctx context.Context) *tarnv1.Host {
 	return host
 }
 
-// describePool joins what is configured with what is there. A pool that the
-// storage does not know is shown as what it is: unavailable.
+// describePool combines a pool's configuration with its observed status. A pool without a status is
+// described as unavailable.
 func describePool(p PoolConfig, status zfs.PoolStatus) *tarnv1.Pool {
 	pool := &tarnv1.Pool{
 		Name: p.Name, AvailabilityZone: p.AvailabilityZone, ReplicationDomain: p.ReplicationDomain,
@@ -77,8 +77,8 @@ func describePool(p PoolConfig, status zfs.PoolStatus) *tarnv1.Pool {
 	return pool
 }
 
-// features are what the host can do, as share types can ask for it. A storage that does not answer can do nothing:
-// the host registers all the same, and again when it does.
+// features returns the host's capabilities, which share types can require. If the storage does not
+// respond, it returns a minimal set: the host registers anyway, and again once the storage works.
 func (s *hostStorage) features(ctx context.Context, cfg Config) map[string]string {
 	able, err := s.Capabilities(ctx)
 	if err != nil {
@@ -98,21 +98,21 @@ func (s *hostStorage) features(ctx context.Context, cfg Config) map[string]strin
 	return all
 }
 
-// revertFeature tells that this agent can take a share back to a snapshot.
+// revertFeature is the capability to revert a share to a snapshot.
 const revertFeature = "revert_to_snapshot_support"
 
-// standingFeature tells that this agent knows standing rights. The leader takes a host without it
-// for one that has none.
+// standingFeature is the capability to hold standing rights. The leader assumes that a host without it
+// holds none.
 const standingFeature = "standing_rights"
 
-// encryptionFeature is what types with tarn:encryption=on ask of a host.
+// encryptionFeature is the capability that share types with tarn:encryption=on require.
 const encryptionFeature = "tarn:encryption"
 
 const (
-	// serverFeature says whether the kernel's server was started since the host was.
+	// serverFeature says whether the kernel's NFS server has been started since boot.
 	serverFeature = "nfs_server"
-	// openFilesFeature says whether files that clients have open go on when a share moves here or
-	// away: file handles of other servers than the kernel's are those of one host.
+	// openFilesFeature says whether clients' open files survive when a share moves to or from this
+	// host. Only the kernel's server has file handles that are valid on other hosts.
 	openFilesFeature = "nfs_open_files_move"
 )
 
@@ -127,7 +127,8 @@ func exportFeatures(server string) map[string]string {
 	return map[string]string{openFilesFeature: "false"}
 }
 
-// networkFeatures stay as they were while the helper does not answer.
+// networkFeatures returns the capabilities for service addresses and share servers. While the helper
+// does not respond, it returns the last known ones.
 func (r *registration) networkFeatures(ctx context.Context) map[string]string {
 	if len(r.cfg.Interfaces) == 0 {
 		return endpoint.Lacking(endpoint.NoInterface)
@@ -141,7 +142,7 @@ func (r *registration) networkFeatures(ctx context.Context) map[string]string {
 	return r.network
 }
 
-// capabilityHash changes when any of the capabilities does.
+// capabilityHash returns a hash over all capabilities, so that gossip can signal a change.
 func capabilityHash(features map[string]string) uint64 {
 	hash := fnv.New64a()
 	for _, key := range slices.Sorted(maps.Keys(features)) {
@@ -151,8 +152,8 @@ func capabilityHash(features map[string]string) uint64 {
 	return hash.Sum64()
 }
 
-// Run registers anew whenever a pool has come back, or the storage with it, or an NFS
-// server: what the host has and can do may be different.
+// Run registers the host again whenever its pools, storage, NFS server or interfaces may have changed,
+// until ctx ends.
 func (r *registration) Run(ctx context.Context) error {
 	known := r.exports
 	ticker := time.NewTicker(serverEvery)
@@ -175,11 +176,11 @@ func (r *registration) Run(ctx context.Context) error {
 	}
 }
 
-// register announces the host until the control plane has taken note. It calls attempt before
-// each try.
+// register sends the registration, and retries with backoff until it is accepted or ctx ends. It calls
+// attempt before each try.
 func (r *registration) register(ctx context.Context, attempt func()) error {
 	select {
-	case <-r.held.again: // this is it
+	case <-r.held.again: // this registration serves a pending trigger, too
 	default:
 	}
 	host := r.describe(ctx)
@@ -191,14 +192,14 @@ func (r *registration) register(ctx context.Context, attempt func()) error {
 	for failures := 0; ; failures++ {
 		attempt()
 		resp, err := call(ctx, r.control, "Register", callTimeout, r.control.Register, &tarnv1.RegisterRequest{Host: host})
-		if r.control.registered.Load() == 0 { // later the answers to renewals count
-			r.lease.heed(ctx, err)
+		if r.control.registered.Load() == 0 { // once registered, lease renewals detect a rejection
+			r.lease.endStandingIfRejected(ctx, err)
 		}
 		if err == nil {
 			r.control.registered.Store(resp.GetHost().GetRevision())
 			r.peers.revoke(resp.GetRevocations())
 			r.held.registered(resp.GetHost())
-			r.ring.spread(host.GetCapabilities())
+			r.ring.announce(host.GetCapabilities())
 			r.cfg.Logger.Info("registered", "host", r.control.host, "session", r.control.session, "cluster", resp.GetClusterId())
 			return nil
 		}

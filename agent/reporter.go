@@ -10,11 +10,11 @@ import (
 	"tarn/zfs"
 )
 
-// coalesce is how long changes are gathered into one report.
+// coalesce is how long changes are collected into one report.
 const coalesce = 100 * time.Millisecond
 
-// reporter tells the leader what is on this host: changes soon, everything every interval. It
-// passes on what the answers say.
+// reporter sends the host's state to the leader: changes promptly, and a full report every interval.
+// It passes the contents of the responses on to the other components.
 type reporter struct {
 	cfg       Config
 	control   *controlLink
@@ -28,15 +28,15 @@ type reporter struct {
 	clients   *connections
 }
 
-// Run reports, and answers the leader's questions, until ctx ends.
+// Run sends reports and answers the leader's inquiries until ctx ends.
 func (r *reporter) Run(ctx context.Context) error { return runAll(ctx, r.send, r.inquiries.run) }
 
-// send reports until ctx ends.
+// send is the report loop. It runs until ctx ends.
 func (r *reporter) send(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	full := true
-	var next time.Time // of the full report
+	var next time.Time // when the next full report is due
 	for failing := false; ; {
 		r.live.beat(loopReports)
 		select {
@@ -49,7 +49,7 @@ func (r *reporter) send(ctx context.Context) error {
 		case <-timer.C:
 		}
 		full = full || !time.Now().Before(next)
-		want, err := r.once(ctx, full)
+		want, err := r.sendOnce(ctx, full)
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -67,21 +67,21 @@ func (r *reporter) send(ctx context.Context) error {
 		case want:
 			next = time.Time{}
 		}
-		// One that was to be full and could not yet be is tried again with the next change, for a
-		// leader that has none of this session.
+		// If the leader still wants a full report, for example because this one was incomplete, try
+		// again with the next change.
 		failing, full = false, want
 		timer.Reset(time.Until(next))
 	}
 }
 
-// once sends one report; what it could not send stays changed. It tells if the leader
-// wants a full one.
-func (r *reporter) once(ctx context.Context, full bool) (want bool, err error) {
+// sendOnce sends one report, and returns whether the leader wants a full report next. After a failure,
+// the report's contents are queued again.
+func (r *reporter) sendOnce(ctx context.Context, full bool) (want bool, err error) {
 	req := r.reports.compose(full)
 	req.HostId, req.SessionId = r.control.host, r.control.session
 	req.FenceClass, req.FenceTrouble = r.lease.enforcedBy()
 	req.SentAt, req.CertificateEndsAt = timestamppb.Now(), timestamppb.New(r.peers.material.NotAfter())
-	r.lease.saved.tellEnded(req.GetReplicas())
+	r.lease.saved.markEnded(req.GetReplicas())
 	if full {
 		req.Pools = poolReports(r.pools.Status())
 		req.Connections = r.clients.report(r.lease.workers.assignments())

@@ -15,18 +15,19 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// reports has what the workers said last of their replicas. Safe for concurrent use.
+// reports stores the latest report of each replica, and tracks which ones are unsent. Safe for
+// concurrent use.
 type reports struct {
-	// workers say what is so at this moment, nil for nothing: lag and progress move without any
-	// change being published.
+	// workers returns a replica's current report, or nil. Full reports need it because lag and
+	// progress change without being published.
 	workers interface {
 		report(replicaID string) *tarnv1.ReplicaReport
 	}
 	news signal // there is something to send
 
 	mu       sync.Mutex
-	revision uint64          // of the assignments; 0: none have been received
-	expected map[string]bool // replicas that have to report before a report is full
+	revision uint64          // revision of the assignments; 0 if none have been received
+	expected map[string]bool // replicas that must have reported before a report counts as full
 	latest   map[string]*tarnv1.ReplicaReport
 	changed  map[string]bool
 	history  map[string]*history
@@ -40,47 +41,48 @@ func newReports(nfs *nfsServer, news signal) *reports {
 	}
 }
 
-// publish takes a worker's newest report, which must not be changed afterwards.
+// publish stores a worker's newest report and wakes the reporter. The caller must not modify the
+// report afterwards.
 func (r *reports) publish(report *tarnv1.ReplicaReport) {
 	r.mu.Lock()
 	id := report.GetReplicaId()
 	r.latest[id] = report
 	r.changed[id] = true
-	r.past(id).note(report, time.Now())
+	r.historyOf(id).note(report, time.Now())
 	r.mu.Unlock()
 	r.news.send()
 }
 
-// step notes the end of a replication step.
+// step records the result of a finished replication step.
 func (r *reports) step(replicaID, result string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.past(replicaID).step(result, time.Now())
+	r.historyOf(replicaID).step(result, time.Now())
 }
 
-// holds notes what retention counted.
+// holds records the number of holds, by kind, that retention has counted.
 func (r *reports) holds(replicaID string, byKind map[string]int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.past(replicaID).holds = byKind
+	r.historyOf(replicaID).holds = byKind
 }
 
-// retained notes what retention left.
+// retained records which snapshots remained after a retention run.
 func (r *reports) retained(replicaID string, left retention.Retained) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.past(replicaID).retained = left
+	r.historyOf(replicaID).retained = left
 }
 
-// past is a replica's history. The caller has the lock.
-func (r *reports) past(id string) *history {
+// historyOf returns a replica's history, creating it if needed. The caller holds r.mu.
+func (r *reports) historyOf(id string) *history {
 	if r.history[id] == nil {
 		r.history[id] = &history{}
 	}
 	return r.history[id]
 }
 
-// expect says which replicas a full report has to cover.
+// expect updates the set of replicas that a full report must cover.
 func (r *reports) expect(change assigned.Change) {
 	r.mu.Lock()
 	r.revision = change.Revision
@@ -97,7 +99,7 @@ func (r *reports) expect(change assigned.Change) {
 	r.news.send()
 }
 
-// forget drops a replica that left this host.
+// forget drops the data of a replica that left this host, unless it has been assigned again.
 func (r *reports) forget(replicaID string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -108,8 +110,9 @@ func (r *reports) forget(replicaID string) {
 	}
 }
 
-// compose lists the changed replicas, or all. It calls itself full only when
-// every assigned replica has been looked at: what is missing is not there.
+// compose builds a report of the changed replicas, or of all replicas if full is set. It marks the
+// report as full only when every assigned replica has reported, because the leader concludes that a
+// replica missing from a full report does not exist.
 func (r *reports) compose(full bool) *tarnv1.ReportRequest {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -144,14 +147,14 @@ func (r *reports) giveBack(req *tarnv1.ReportRequest) {
 	}
 }
 
-// history is what a replica's reports tell over time.
+// history holds the values for metrics that are derived from a replica's successive reports.
 type history struct {
 	head                  uint64
 	verified              time.Time
 	done                  int64
 	progressed, succeeded time.Time
 	attempted             time.Time
-	failures              int            // steps since the last that succeeded
+	failures              int            // failed steps since the last success
 	holds                 map[string]int // by kind, as retention last counted them
 	retained              retention.Retained
 }
@@ -165,7 +168,8 @@ func (h *history) step(result string, now time.Time) {
 	}
 }
 
-// note compares a report with the one before: moved bytes are progress.
+// note compares a report with the previous one, and updates the times of the last attempt, the last
+// progress and the last new snapshot.
 func (h *history) note(r *tarnv1.ReplicaReport, now time.Time) {
 	if t := r.GetTransfer(); t != nil {
 		if h.attempted.IsZero() || t.GetDoneBytes() < h.done || h.done == 0 {
@@ -236,12 +240,12 @@ func sample(r *tarnv1.ReplicaReport, h *history) metrics.LocalReplica {
 	return s
 }
 
-// label is an enum's value as metrics have it.
+// label converts an enum value to a metric label: in lower case and without prefix.
 func label(value fmt.Stringer, prefix string) string {
 	return strings.ToLower(strings.TrimPrefix(value.String(), prefix))
 }
 
-// unix is seconds, NaN for never.
+// unix returns t in seconds since the Unix epoch, or NaN for the zero time.
 func unix(t time.Time) float64 {
 	if t.IsZero() {
 		return math.NaN()

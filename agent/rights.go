@@ -18,31 +18,32 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// rightsDir below the data directory has a file for each replica that the next agent may go on
-// serving. The files are not synced: they count on the same boot only.
+// rightsDir, in the data directory, holds one file for each replica that the next agent process may
+// continue to serve. The files are not synced, because they are valid only until a reboot.
 const rightsDir = "rights"
 
-// savedRight is the content of such a file.
+// savedRight is the content of a file in rightsDir.
 type savedRight struct {
 	Machine    string
 	Right      lease.Right
 	Assignment []byte
 }
 
-// savedRights leaves rights to write to the next agent: standing ones always, leases at a restart.
+// savedRights saves rights to write for the next agent process: standing rights always, and leases
+// only at a planned restart.
 type savedRights struct {
 	dir, machine string
 	keeper       *lease.Keeper
 	workers      *workers
-	changed      signal // rights or assignments may have
+	changed      signal // rights or assignments may have changed
 	log          *slog.Logger
 
 	mu    sync.Mutex
-	files map[string]*tarnv1.Assignment // by replica; nil: its content is outdated
+	files map[string]*tarnv1.Assignment // saved files by replica; a nil value marks an outdated file
 }
 
-// load gives the keeper what the agent before has left, and returns the assignments of that.
-// deadman may be nil.
+// load restores the rights that the previous agent process saved into the keeper, and returns their
+// assignments. deadman may be nil.
 func (s *savedRights) load(deadman *lease.Deadman) (resumed []*tarnv1.Assignment, err error) {
 	entries, err := os.ReadDir(s.dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -51,7 +52,7 @@ func (s *savedRights) load(deadman *lease.Deadman) (resumed []*tarnv1.Assignment
 	for _, e := range entries {
 		right, as, ok := s.read(e.Name())
 		if s.files[e.Name()] = as; !ok || !right.Standing {
-			ok = s.remove(e.Name()) == nil && ok // a lease is handed over once
+			ok = s.remove(e.Name()) == nil && ok // a lease may be resumed only once
 		}
 		if !ok {
 			continue
@@ -65,7 +66,8 @@ func (s *savedRights) load(deadman *lease.Deadman) (resumed []*tarnv1.Assignment
 	return resumed, nil
 }
 
-// read returns false for a file that is damaged, of another boot, or of a lease that has ended.
+// read parses a replica's file. It returns false if the file is damaged, is from another boot, or
+// holds an expired lease.
 func (s *savedRights) read(id string) (lease.Right, *tarnv1.Assignment, bool) {
 	saved, as := savedRight{}, &tarnv1.Assignment{}
 	text, err := os.ReadFile(filepath.Join(s.dir, id))
@@ -74,7 +76,8 @@ func (s *savedRights) read(id string) (lease.Right, *tarnv1.Assignment, bool) {
 	return saved.Right, as, whole && lasts && s.machine != "" && saved.Machine == s.machine && as.GetReplicaId() == id
 }
 
-// run keeps the files of standing rights up to date until ctx ends. No renewal waits for it.
+// run keeps the files of standing rights up to date until ctx ends. It runs separately so that lease
+// renewals never wait for the disk.
 func (s *savedRights) run(ctx context.Context) error {
 	for failing := false; ; {
 		select {
@@ -91,7 +94,8 @@ func (s *savedRights) run(ctx context.Context) error {
 	}
 }
 
-// save makes the files equal to the standing rights, and to the leases if they are asked for.
+// save writes and removes files to match the current standing rights, and also the current leases if
+// leases is set. It returns the first error.
 func (s *savedRights) save(leases bool) (first error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -108,7 +112,8 @@ func (s *savedRights) save(leases bool) (first error) {
 	return first
 }
 
-// write replaces a file. After a failure it is gone: its access rules may be outdated.
+// write atomically replaces a replica's file. If writing fails, it removes the old file, whose access
+// rules may be outdated.
 func (s *savedRights) write(right lease.Right, as *tarnv1.Assignment) error {
 	wire, err := proto.Marshal(as)
 	if err != nil {
@@ -138,9 +143,10 @@ func (s *savedRights) remove(id string) error {
 	return nil
 }
 
-// tellEnded says in reports which standing rights neither this agent nor the next one has any
-// more. It does not wait for a disk: a later report says it then.
-func (s *savedRights) tellEnded(reports []*tarnv1.ReplicaReport) {
+// markEnded sets EndedStanding in the reports of replicas whose standing right has ended and is no
+// longer saved on disk. If a save is in progress it does nothing, and a later report carries the
+// information.
+func (s *savedRights) markEnded(reports []*tarnv1.ReplicaReport) {
 	if !s.mu.TryLock() {
 		return
 	}

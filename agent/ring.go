@@ -19,25 +19,25 @@ import (
 // ringStart is how long a registration waits for the ring's address.
 const ringStart = 2 * time.Second
 
-// ringPart is this host's part in the gossip ring: its keys, and who else may be in it,
-// both as the control plane says over mTLS.
+// ringPart is this host's membership in the gossip ring. The ring's keys and the list of allowed
+// members come from the control plane, over mutual TLS.
 type ringPart struct {
 	file *gossip.KeyFile
 	ring *gossip.Ring
-	// revoked says why an identity has no place in the ring, nil for any other.
+	// revoked returns an error if the identity is revoked.
 	revoked func(id string) error
-	// roster is what the control plane said last; nil: nothing yet, and then the key is all
-	// that a member can show.
+	// roster is the control plane's latest list of members. While it is nil, any member with a valid
+	// key is accepted.
 	roster atomic.Pointer[registered]
 
-	meta    gossip.Meta // what others see of this host, as it began
+	meta    gossip.Meta // this host's metadata at startup
 	control *controlLink
 	members *prometheus.GaugeVec // by state
-	news    signal               // for the next report
+	news    signal               // triggers a report
 	log     *slog.Logger
 }
 
-// registered are the cluster's members by id.
+// registered holds the cluster's members by id.
 type registered struct {
 	members map[string]gossip.Registered
 	digest  []byte
@@ -55,7 +55,8 @@ func newRegistered(said *tarnv1.GossipRoster) *registered {
 	return out
 }
 
-// accept is gossip.Config.Accept.
+// accept implements gossip.Config.Accept. It rejects members that are revoked or do not match the
+// roster.
 func (p *ringPart) accept(m gossip.Member) error {
 	if err := p.revoked(m.Name); err != nil {
 		return fmt.Errorf("%w: %w", gossip.ErrStranger, err)
@@ -71,8 +72,8 @@ func (p *ringPart) accept(m gossip.Member) error {
 	return r.Confirm(m)
 }
 
-// peers are the addresses that the ring should know: those of the configuration, and
-// everybody's by the control plane.
+// peers returns the addresses to join: the configured ones, and those of the roster's reachable
+// members.
 func (p *ringPart) peers(configured []string) []string {
 	known := p.roster.Load()
 	if known == nil {
@@ -87,7 +88,7 @@ func (p *ringPart) peers(configured []string) []string {
 	return out
 }
 
-// state is what is reported; nil if p is: a host without a ring.
+// state returns the gossip state for a report. It is empty if p is nil, as on a host without gossip.
 func (p *ringPart) state() *tarnv1.GossipState {
 	if p == nil {
 		return &tarnv1.GossipState{}
@@ -99,8 +100,9 @@ func (p *ringPart) state() *tarnv1.GossipState {
 	return out
 }
 
-// obey takes what the control plane says is missing here.
-func (p *ringPart) obey(orders *tarnv1.GossipOrders) (changed bool, err error) {
+// applyOrders installs the roster and the keyring in orders, if present. changed reports whether the
+// keys may have changed.
+func (p *ringPart) applyOrders(orders *tarnv1.GossipOrders) (changed bool, err error) {
 	if p == nil || orders == nil {
 		return false, nil
 	}
@@ -119,7 +121,7 @@ func (p *ringPart) obey(orders *tarnv1.GossipOrders) (changed bool, err error) {
 	return taken || err != nil, err
 }
 
-// address is where this host is in the ring, which it waits a moment for.
+// address returns this host's gossip address. It waits up to ringStart for the ring to start.
 func (p *ringPart) address(ctx context.Context) string {
 	if p == nil {
 		return ""
@@ -134,7 +136,7 @@ func (p *ringPart) address(ctx context.Context) string {
 	return p.ring.Addr()
 }
 
-// newRing prepares the host's part in the ring that cfg names; nil: in none.
+// newRing prepares the host's gossip membership. It returns nil if gossip is not configured.
 func newRing(cfg Config, peers *peers, storage *hostStorage, registry *prometheus.Registry, counters *metrics.Agent, news signal) (*ringPart, error) {
 	if cfg.Gossip.Bind == "" {
 		return nil, nil
@@ -171,12 +173,12 @@ func newRing(cfg Config, peers *peers, storage *hostStorage, registry *prometheu
 	return p, nil
 }
 
-// spread tells the ring what the host can do now.
-func (p *ringPart) spread(features map[string]string) {
+// announce updates the capability hash in this host's gossip metadata after a registration.
+func (p *ringPart) announce(features map[string]string) {
 	if p == nil {
 		return
 	}
-	p.ring.Again() // others let this host in now
+	p.ring.Again() // other members accept this host now that it is registered
 	meta := p.meta
 	meta.Capabilities = capabilityHash(features)
 	if err := p.ring.SetMeta(meta); err != nil {
@@ -184,7 +186,8 @@ func (p *ringPart) spread(features map[string]string) {
 	}
 }
 
-// notify hears that members came, went or changed.
+// notify is called when members join, leave or change. It updates the client's list of control-plane
+// nodes, and the metrics.
 func (p *ringPart) notify([]gossip.Event) {
 	p.control.client.Learn(p.ring.ControlNodes())
 	seen := p.ring.Stats()
@@ -195,13 +198,13 @@ func (p *ringPart) notify([]gossip.Event) {
 	}
 }
 
-// follow does what a report's answer says of the ring.
+// follow applies the gossip orders from the response to a report.
 func (p *ringPart) follow(orders *tarnv1.GossipOrders) {
-	changed, err := p.obey(orders)
+	changed, err := p.applyOrders(orders)
 	if err != nil {
 		p.log.Error("newer keys of the gossip ring could not be taken", "err", err)
 	}
 	if changed {
-		p.news.send() // the rotation waits for this host's word
+		p.news.send() // the key rotation waits for this host's confirmation
 	}
 }

@@ -58,7 +58,7 @@ func TestRingFollowsTheControlPlane(t *testing.T) {
 	if orders.Keyring == nil || begun.Has(part.state()) {
 		t.Fatal("the keys are not offered")
 	}
-	if changed, err := part.obey(orders); err != nil || !changed {
+	if changed, err := part.applyOrders(orders); err != nil || !changed {
 		t.Fatalf("obeyed: %v, %v", changed, err)
 	}
 	again := newPart(t, path)
@@ -99,15 +99,15 @@ func TestRingTellsWhyItHasOldKeys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	changed, err := part.obey(&tarnv1.GossipOrders{Keyring: begun.Message()})
+	changed, err := part.applyOrders(&tarnv1.GossipOrders{Keyring: begun.Message()})
 	if err == nil || !changed || part.state().GetError() == "" || begun.Has(part.state()) {
 		t.Errorf("%v, %v, says %v", changed, err, part.state())
 	}
-	if _, err := part.obey(&tarnv1.GossipOrders{Keyring: &tarnv1.GossipKeyring{Number: 5}}); !errors.Is(err, gossip.ErrKeyring) {
+	if _, err := part.applyOrders(&tarnv1.GossipOrders{Keyring: &tarnv1.GossipKeyring{Number: 5}}); !errors.Is(err, gossip.ErrKeyring) {
 		t.Errorf("no keys: %v", err)
 	}
 	var none *ringPart
-	if changed, err := none.obey(&tarnv1.GossipOrders{Keyring: begun.Message()}); changed || err != nil || none.state().GetRunning() {
+	if changed, err := none.applyOrders(&tarnv1.GossipOrders{Keyring: begun.Message()}); changed || err != nil || none.state().GetRunning() {
 		t.Errorf("a host without a ring: %v, %v", changed, err)
 	}
 }

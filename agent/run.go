@@ -13,23 +13,24 @@ import (
 	"tarn/metrics"
 )
 
-// retireTimeout bounds the unmounting at the end; the dead-man does what is left.
+// retireTimeout limits the unmounting at shutdown. The dead-man fences any dataset that remains.
 const retireTimeout = 10 * time.Second
 
-// ErrStillMounted says that an agent has ended without unmounting all its active replicas.
+// ErrStillMounted means that the agent has stopped without unmounting all its active replicas.
 var ErrStillMounted = errors.New("unmount before the end")
 
-// ErrRestart, as the cause of the end of Run's context, says that another agent follows at once.
-// Shares then stay served, until their leases end.
+// ErrRestart, as the cancellation cause of Run's context, means that a new agent process starts
+// immediately. Shares then stay served until their leases end.
 var ErrRestart = errors.New("the agent is started again")
 
-// Run takes part in the cluster until ctx ends. Then the workers stop, what this
-// host serves for writing is unmounted, and the storage is closed; demotion is
-// not for an agent to decide. It returns nil after a clean end. When another life of the
-// host goes on, work ends at once, and the agent stays to say so until ctx ends.
+// Run runs the agent until ctx ends. It then stops the workers, unmounts the writable replicas without
+// demoting them (only the control plane decides that), and closes the storage. It returns nil after a
+// clean shutdown. If a clone supersedes this machine, Run stops all work at once and only reports that
+// state until ctx ends.
 func (a *Agent) Run(ctx context.Context) error {
 	defer a.control.client.Close()
-	// What must outlive the work: streams to others, metrics, the dead-man.
+	// lasting is the context of the services that must outlive the workers: streams to other hosts,
+	// metrics and the dead-man.
 	lasting, stopLasting := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopLasting()
 	ctx, stop := context.WithCancel(ctx)
@@ -44,21 +45,22 @@ func (a *Agent) Run(ctx context.Context) error {
 	return errors.Join(err, a.storage.Close())
 }
 
-// live works and serves other hosts, until ctx ends or another life of this host goes on.
+// live runs the workers and serves other hosts until ctx ends. If a clone supersedes this machine, it
+// stops both and continues with runSuperseded.
 func (a *Agent) live(ctx, lasting context.Context, services *errgroup.Group) error {
 	working, stop := a.clones.untilSuperseded(ctx)
 	defer stop()
 	if a.clones.superseded() {
-		if err := ended(ctx, a.begin(ctx)); err != nil {
+		if err := ignoreCanceled(ctx, a.begin(ctx)); err != nil {
 			a.cfg.Logger.Error("what an earlier run served could not be taken over", "err", err)
 		}
 		a.guard(lasting, services)
-		return a.stayAside(ctx)
+		return a.runSuperseded(ctx)
 	}
 	serving, hide := context.WithCancel(lasting)
 	context.AfterFunc(lasting, hide)
 	a.serveOthers(serving, services)
-	err := ended(working, a.begin(working))
+	err := ignoreCanceled(working, a.begin(working))
 	if err == nil {
 		a.guard(lasting, services)
 		err = a.work(working)
@@ -67,10 +69,11 @@ func (a *Agent) live(ctx, lasting context.Context, services *errgroup.Group) err
 		return err
 	}
 	hide()
-	return a.stayAside(ctx)
+	return a.runSuperseded(ctx)
 }
 
-// services run from before the first worker until after the last.
+// services starts the admin server, the exporter and the certificate renewal. They run from before the
+// first worker starts until after the last has stopped.
 func (a *Agent) services(ctx context.Context, group *errgroup.Group) {
 	admin := metrics.Admin{
 		Addr: a.cfg.Admin.Listen, Listener: a.cfg.AdminSocket, Gatherer: a.registry, Ready: a.Ready, Pprof: a.cfg.Admin.Pprof,
@@ -83,23 +86,25 @@ func (a *Agent) services(ctx context.Context, group *errgroup.Group) {
 	}
 }
 
-// guard runs the dead-man. It begins when nothing is writable without a right: its first helper
-// says that there is nothing else to guard, and what backed an earlier one, which may be dead, lets go.
+// guard starts the dead-man. Call it only when nothing is writable without a right: the first dead-man
+// process declares that there is nothing else to guard, which releases the watchdog or packet filter
+// of an earlier, possibly crashed, dead-man.
 func (a *Agent) guard(ctx context.Context, group *errgroup.Group) {
 	if a.lease.deadman != nil {
 		group.Go(func() error { return a.lease.deadman.Run(ctx) })
 	}
 }
 
-// serveOthers is what other hosts see of this one; it runs as long.
+// serveOthers starts the stream server and gossip. Like the other services, they outlive the workers.
 func (a *Agent) serveOthers(ctx context.Context, group *errgroup.Group) {
 	group.Go(func() error { return a.streams.Run(ctx) })
 	if a.ring != nil {
-		group.Go(func() error { return ended(ctx, a.ring.ring.Run(ctx)) })
+		group.Go(func() error { return ignoreCanceled(ctx, a.ring.ring.Run(ctx)) })
 	}
 }
 
-// begin makes sure that nothing is writable without a right.
+// begin records the NFS server for the dead-man and prepares the pools, so that nothing is writable
+// without a right.
 func (a *Agent) begin(ctx context.Context) error {
 	if here, ok := a.exports.(export.Recorder); ok {
 		if err := export.Succeed(ctx, a.cfg.DataDir, here); err != nil {
@@ -110,7 +115,7 @@ func (a *Agent) begin(ctx context.Context) error {
 	return nil
 }
 
-// work is the agent's life: it follows the control plane.
+// work registers the host, and then runs the workers and the agent's main loops until ctx ends.
 func (a *Agent) work(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	a.workers.begin(ctx)
@@ -119,18 +124,19 @@ func (a *Agent) work(ctx context.Context) error {
 	})
 	group.Go(func() error {
 		if err := a.follower.begin(ctx, a.cfg.Lease.Renew); err != nil {
-			return ended(ctx, err)
+			return ignoreCanceled(ctx, err)
 		}
 		return runAll(ctx, a.follower.host.Run, a.reporter.Run, a.follower.Run)
 	})
 	err := group.Wait()
-	// Only now, when nobody starts workers any more, can their end be awaited.
+	// Wait for the workers only now, when the follower can no longer start new ones.
 	a.workers.wait()
 	return err
 }
 
-// end leaves the shares to the next agent, or takes them out of reach. Without a dead-man nothing
-// would end their leases if that agent did not come.
+// end saves the rights to write for the next agent process at a restart, and otherwise unexports and
+// unmounts the writable replicas. It always does the latter without a dead-man, since nothing would
+// enforce the leases if the next agent failed to start.
 func (a *Agent) end(restart bool) error {
 	a.lease.Release()
 	restart = restart && a.lease.deadman != nil && !a.clones.superseded()
@@ -141,8 +147,8 @@ func (a *Agent) end(restart bool) error {
 	return errors.Join(err, a.retire())
 }
 
-// retire ends what clients can write. The dead-man keeps what could not be
-// unmounted, until its deadline.
+// retire unexports and unmounts all writable replicas. If that fails, the dead-man stays armed and
+// fences them at their deadlines.
 func (a *Agent) retire() error {
 	ctx, cancel := context.WithTimeout(context.Background(), retireTimeout)
 	defer cancel()
@@ -152,7 +158,7 @@ func (a *Agent) retire() error {
 		return fmt.Errorf("%w: %w", ErrStillMounted, err)
 	}
 	for _, as := range a.workers.assignments() {
-		a.lease.harmless(as)
+		a.lease.markSettled(as)
 	}
 	return nil
 }

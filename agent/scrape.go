@@ -9,7 +9,7 @@ import (
 	"tarn/metrics"
 )
 
-// local is the agent's part of a scrape.
+// local collects the agent's metric values for one Prometheus scrape.
 func (a *Agent) local() metrics.Local {
 	l := metrics.Local{
 		Replicas: a.reporter.reports.samples(), Pools: a.pools.samples(a.cfg), LeaseRemaining: math.NaN(), ControlContact: math.NaN(),

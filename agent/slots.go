@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// slots limits how many replicas of a host do one kind of work at once.
+// slots is a semaphore that limits how many replicas of a host do one kind of work at once.
 type slots chan struct{}
 
 const (
-	// Hundreds of new endpoints would keep the others from being renewed.
+	// Creating hundreds of endpoints at once would delay the renewal of the existing ones.
 	endpointsAtOnce = 8
 	// Hundreds of deletions would keep the storage from serving the other shares.
 	deletionsAtOnce = 3
-	// slotTime keeps a file system that hangs from holding up the others.
+	// slotTime is how long a slot is held at most, so that a hung file system does not block others.
 	slotTime = 5 * time.Second
 )
 

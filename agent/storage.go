@@ -14,10 +14,10 @@ import (
 	"tarn/zfs/dirzfs"
 )
 
-// hostStorage is the host's engine. It remembers what the engine can do.
+// hostStorage wraps the storage engine and caches its capabilities.
 type hostStorage struct {
 	Storage
-	able atomic.Pointer[zfs.Capabilities] // as last told; nil: not known yet
+	able atomic.Pointer[zfs.Capabilities] // last known capabilities; nil before the first success
 }
 
 // Capabilities implements pools.Inventory.
@@ -29,7 +29,8 @@ func (s *hostStorage) Capabilities(ctx context.Context) (zfs.Capabilities, error
 	return able, err
 }
 
-// streamFlags are those of streams that the storage sends and takes, as far as that is known.
+// streamFlags returns the stream features that the storage can send and receive, or none while its
+// capabilities are unknown.
 func (s *hostStorage) streamFlags() zfs.StreamFlags {
 	if able := s.able.Load(); able != nil {
 		return able.StreamFlags()
@@ -37,8 +38,9 @@ func (s *hostStorage) streamFlags() zfs.StreamFlags {
 	return zfs.StreamFlags{}
 }
 
-// syncing is how a pool's listings are made exact; nil where they always are.
-func (s *hostStorage) syncing(pool string) func(context.Context) error {
+// syncFunc returns a function that syncs a pool, so that its listings are exact. It returns nil for
+// engines whose listings are always exact.
+func (s *hostStorage) syncFunc(pool string) func(context.Context) error {
 	host, ok := s.Storage.(*zfs.Host)
 	if !ok {
 		return nil
@@ -46,8 +48,9 @@ func (s *hostStorage) syncing(pool string) func(context.Context) error {
 	return func(ctx context.Context) error { return host.Sync(ctx, pool) }
 }
 
-// freeing is how a pool tells the space that it is about to free; nil where that is free at once.
-func (s *hostStorage) freeing(pool string) func(context.Context) (int64, error) {
+// freeingFunc returns a function that reads how many bytes a pool has yet to free. It returns nil for
+// engines that free space immediately.
+func (s *hostStorage) freeingFunc(pool string) func(context.Context) (int64, error) {
 	host, ok := s.Storage.(*zfs.Host)
 	if !ok {
 		return nil
@@ -71,7 +74,7 @@ func openStorage(cfg Config, counters *metrics.Agent) (*hostStorage, error) {
 	return &hostStorage{Storage: engine}, nil
 }
 
-// result is the label of an outcome.
+// result returns the metric label for an outcome: "ok" or "failed".
 func result(err error) string {
 	if err != nil {
 		return "failed"
@@ -79,7 +82,8 @@ func result(err error) string {
 	return "ok"
 }
 
-// openZFS only prepares: that ZFS does not run, or lacks a pool, is no reason not to start.
+// openZFS creates the ZFS engine without accessing ZFS, so that the agent can start even if ZFS or a
+// pool is unavailable.
 func openZFS(cfg Config, meter zfs.Meter) (Storage, error) {
 	var pools []string
 	for _, p := range cfg.Pools {

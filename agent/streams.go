@@ -12,12 +12,13 @@ import (
 	"tarn/metrics"
 )
 
-// streams serves to other agents what they pull from this host, and hears from them what is new.
+// streams serves replication streams to other agents, and runs the feed through which they announce
+// new snapshots.
 type streams struct {
 	cfg    Config
 	peers  *peers
 	server *stream.Server
-	door   *stream.Door // nil: streams leave inside TLS only
+	door   *stream.Door // listener for streams without TLS; nil if not configured
 	feed   *stream.Feed
 	live   *liveness
 }
@@ -47,7 +48,7 @@ func newStreams(cfg Config, peers *peers, storage *hostStorage, pools *hostPools
 	return s, err
 }
 
-// Run answers other agents until ctx ends.
+// Run serves other agents until ctx ends.
 func (s *streams) Run(ctx context.Context) error {
 	if s.door == nil {
 		return s.serve(ctx)
@@ -55,8 +56,8 @@ func (s *streams) Run(ctx context.Context) error {
 	return runAll(ctx, s.serve, s.door.Run)
 }
 
-// serve answers on the TLS port until ctx ends. Streams under way
-// are cut then: receivers resume.
+// serve runs the HTTPS server for streams until ctx ends. Streams in progress are then aborted, and
+// their receivers resume later.
 func (s *streams) serve(ctx context.Context) error {
 	listener := s.cfg.Socket
 	if listener == nil {
@@ -69,7 +70,7 @@ func (s *streams) serve(ctx context.Context) error {
 		Handler:           untilExpiry(s.server),
 		TLSConfig:         s.peers.callers.Config(s.peers.material.ServerConfig("http/1.1")),
 		ReadHeaderTimeout: 10 * time.Second,
-		IdleTimeout:       11 * time.Minute, // longer than receivers keep them
+		IdleTimeout:       11 * time.Minute, // longer than receivers keep idle connections
 		MaxHeaderBytes:    64 << 10,
 		ErrorLog:          slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelDebug),
 		BaseContext:       func(net.Listener) context.Context { return ctx },

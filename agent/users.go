@@ -13,15 +13,15 @@ import (
 	"tarn/zfs"
 )
 
-// users finds who keeps shares from being unmounted.
+// users finds the processes and NFS clients that prevent a share from being unmounted.
 type users struct {
 	cfg       Config
 	processes *zfs.Users
 }
 
-// of names who keeps a share from being unmounted after it has been taken away from
-// clients. Servers that close what they have open then are not among them, nor their clients
-// before it is withdrawn.
+// of lists the processes and NFS clients that would keep a share busy even after it is unexported. It
+// omits servers that close their files on unexport. If the agent itself exports through the kernel's
+// server, it lists that server's clients only once the export is withdrawn.
 func (u users) of(ctx context.Context, mountpoint string, withdrawn bool) ([]string, error) {
 	list, err := u.local(ctx, mountpoint)
 	if u.cfg.Export.Server == exportKernel && !withdrawn {
@@ -31,7 +31,7 @@ func (u users) of(ctx context.Context, mountpoint string, withdrawn bool) ([]str
 	return append(list, clients...), errors.Join(err, unread)
 }
 
-// local names the processes that have files open, beside this one and NFS-Ganesha.
+// local lists the processes with open files on the mountpoint, except this process and NFS-Ganesha.
 func (u users) local(ctx context.Context, mountpoint string) ([]string, error) {
 	list, err := u.openOn(ctx, mountpoint)
 	self := fmt.Sprintf("pid %d ", os.Getpid())
@@ -40,7 +40,8 @@ func (u users) local(ctx context.Context, mountpoint string) ([]string, error) {
 	}), err
 }
 
-// kernelClients are those of the kernel's NFS server, which others may export with, too.
+// kernelClients lists the clients of the kernel's NFS server that use the mountpoint. Programs other
+// than tarn may export through that server, too.
 func (u users) kernelClients(ctx context.Context, mountpoint string) ([]string, error) {
 	if u.cfg.Helper.Socket == "" {
 		return export.KernelClients(export.KernelConfig{}, mountpoint)

@@ -20,29 +20,29 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// factory makes the workers, and hears what becomes of them.
+// factory creates workers, and is notified of their failures and their end.
 type factory interface {
 	// make builds the worker of an assignment; it starts nothing.
 	make(*tarnv1.Assignment) (*replicate.Worker, error)
-	refused(*tarnv1.Assignment, error) // no worker can be made
-	failed()                           // one stopped by itself
-	left(*tarnv1.Assignment)           // it is over, and its worker has ended
+	refused(*tarnv1.Assignment, error) // make has failed
+	failed()                           // a worker has stopped unexpectedly
+	left(*tarnv1.Assignment)           // the assignment was removed, and its worker has stopped
 }
 
-// workers keeps one replicate.Worker running per assigned replica. Safe for
-// concurrent use; apply is for one caller.
+// workers keeps one replicate.Worker running per assigned replica. Safe for concurrent use, except
+// that only one goroutine may call apply.
 type workers struct {
 	factory factory // set before begin
 	cfg     Config
-	changed signal // what is assigned here or at work
+	changed signal // the assignments or the running workers have changed
 	log     *slog.Logger
 
-	revision atomic.Uint64 // of the assignments that are acted on; 0: none yet
+	revision atomic.Uint64 // revision of the applied assignments; 0 before the first
 
 	mu      sync.Mutex
-	base    context.Context    // of begin
+	base    context.Context    // parent context of all workers, set by begin
 	units   map[string]*unit   // by replica
-	leaving map[string][]*unit // by replica: no longer assigned, and at work still
+	leaving map[string][]*unit // by replica: no longer assigned, but still stopping
 	group   sync.WaitGroup
 }
 
@@ -52,32 +52,32 @@ func newWorkers(cfg Config) *workers {
 	}
 }
 
-// unit is one replica's supervised life.
+// unit supervises one replica: it holds the assignment and the current worker, which may be restarted.
 type unit struct {
 	mu         sync.Mutex
 	assignment *tarnv1.Assignment
-	worker     *replicate.Worker // nil between two lives
+	worker     *replicate.Worker // nil between restarts
 	restart    context.CancelFunc
 
 	stop context.CancelFunc
 	done chan struct{}
 }
 
-// begin lets apply start workers that live until ctx ends.
+// begin sets the context of all workers. It must be called before apply.
 func (w *workers) begin(ctx context.Context) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.base = ctx
 }
 
-// wait returns when all workers have ended, which they do with the context of
-// begin. Nobody may call apply any more.
+// wait blocks until all workers have stopped, which they do when the context given to begin ends.
+// apply must not be called during or after wait.
 func (w *workers) wait() {
 	w.group.Wait()
 }
 
-// apply starts, informs and stops workers so that exactly the assigned ones run. It
-// waits for none: one that leaves may take minutes to stop. It must get every change, in their order.
+// apply starts, updates and stops workers so that exactly the assigned ones run. It does not wait for
+// them, since a worker may take minutes to stop. It must receive every change, in order.
 func (w *workers) apply(change assigned.Change) {
 	if change.Whole {
 		change.Before = w.assignments()
@@ -90,7 +90,8 @@ func (w *workers) apply(change assigned.Change) {
 	}
 	for _, a := range change.Before {
 		id, u := a.GetReplicaId(), w.units[a.GetReplicaId()]
-		// A replica that moved to another pool of this host is another dataset.
+		// A replica that moved to another pool of this host has another dataset, and needs a new
+		// worker.
 		if pool, wanted := pools[id]; u != nil && (!wanted || pool != a.GetPool()) {
 			w.leaving[id] = append(w.leaving[id], u)
 			delete(w.units, id)
@@ -108,8 +109,8 @@ func (w *workers) apply(change assigned.Change) {
 	w.changed.send()
 }
 
-// launch starts the life of one replica, which begins when its earlier ones on this
-// host have ended. The caller has the lock.
+// launch starts a unit for a replica. Its worker starts only after all earlier units of the same
+// replica have stopped. The caller holds w.mu.
 func (w *workers) launch(a *tarnv1.Assignment) *unit {
 	ctx, stop := context.WithCancel(w.base)
 	u := &unit{assignment: a, stop: stop, done: make(chan struct{}), restart: func() {}}
@@ -126,7 +127,8 @@ func (w *workers) launch(a *tarnv1.Assignment) *unit {
 	return u
 }
 
-// leave tells of the end of a worker that is no longer assigned.
+// leave is called when a unit has stopped. If the unit is no longer assigned, it forgets the unit and
+// notifies the factory.
 func (w *workers) leave(u *unit) {
 	a := u.current()
 	w.mu.Lock()
@@ -142,16 +144,15 @@ func (w *workers) leave(u *unit) {
 	}
 }
 
-// isLeaving reports that a worker which is no longer assigned is still at work on a
-// replica in pool.
+// isLeaving reports whether an unassigned worker is still running for the replica in pool.
 func (w *workers) isLeaving(replicaID, pool string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.ContainsFunc(w.leaving[replicaID], func(u *unit) bool { return u.current().GetPool() == pool })
 }
 
-// live runs one worker after another until ctx ends. A worker ends early when it
-// fails or is asked to look at everything anew; a panic ends the agent.
+// live runs the unit's worker until ctx ends. It replaces the worker when that fails (with backoff) or
+// when recheck asks for it. A panic is not recovered, and ends the agent.
 func (w *workers) live(ctx context.Context, u *unit) {
 	for failures := 0; ctx.Err() == nil; {
 		worker, err := w.factory.make(u.current())
@@ -186,7 +187,7 @@ func (u *unit) assign(a *tarnv1.Assignment) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	same := u.assignment == a || proto.Equal(u.assignment, a)
-	u.assignment = a // also an equal one: the next sets have this pointer, and need no comparison
+	u.assignment = a // even if equal: later changes reuse this pointer, which saves the deep comparison
 	if !same && u.worker != nil {
 		u.worker.Assign(u.assignment)
 	}
@@ -211,8 +212,8 @@ func (u *unit) leave() {
 	u.worker, u.restart = nil, func() {}
 }
 
-// recheck lets the workers of a dataset and of those below it start anew, with nothing
-// remembered: somebody else changed them.
+// recheck restarts the workers of the named dataset and of its descendants, which discards their
+// cached state. Call it after the datasets were changed from outside the workers.
 func (w *workers) recheck(name string) {
 	for _, u := range w.all() {
 		u.mu.Lock()
@@ -243,10 +244,10 @@ func (w *workers) on(pool string) (list []*replicate.Worker, serving bool) {
 	return list, serving
 }
 
-// errNotHere is told to a peer that asks for a replica that this host lacks.
+// errNotHere is returned to a peer that asks for a replica that this host does not have.
 var errNotHere = errors.New("replica is not on this host")
 
-// authorize says what another host may pull.
+// authorize returns the grant under which another host may pull a replica, or an error if it may not.
 func (w *workers) authorize(peerHostID, shareID, replicaID string) (stream.Grant, error) {
 	if as, worker := w.find(replicaID); worker != nil && as.GetShareId() == shareID {
 		return worker.Grant(peerHostID)
@@ -254,8 +255,8 @@ func (w *workers) authorize(peerHostID, shareID, replicaID string) (stream.Grant
 	return stream.Grant{}, fmt.Errorf("share %s, replica %s: %w", shareID, replicaID, errNotHere)
 }
 
-// report is what the worker of a replica says of it now; nil if none runs, or none
-// has looked yet.
+// report returns the current report of a replica's worker. It returns nil if no worker runs, or if the
+// worker has not inspected the replica yet.
 func (w *workers) report(replicaID string) *tarnv1.ReplicaReport {
 	worker := w.worker(replicaID)
 	if worker == nil {
@@ -264,13 +265,13 @@ func (w *workers) report(replicaID string) *tarnv1.ReplicaReport {
 	return worker.Report()
 }
 
-// worker of a replica; nil if none runs.
+// worker returns the running worker of a replica, or nil.
 func (w *workers) worker(replicaID string) *replicate.Worker {
 	_, worker := w.find(replicaID)
 	return worker
 }
 
-// assignment of one replica; nil if no worker follows it.
+// assignment returns the assignment of a replica, or nil if it is not assigned here.
 func (w *workers) assignment(replicaID string) *tarnv1.Assignment {
 	as, _ := w.find(replicaID)
 	return as
@@ -288,7 +289,7 @@ func (w *workers) find(replicaID string) (*tarnv1.Assignment, *replicate.Worker)
 	return u.assignment, u.worker
 }
 
-// assignments are those that workers follow.
+// assignments returns the current assignments of all replicas.
 func (w *workers) assignments() []*tarnv1.Assignment {
 	var all []*tarnv1.Assignment
 	for _, u := range w.all() {
@@ -297,8 +298,8 @@ func (w *workers) assignments() []*tarnv1.Assignment {
 	return all
 }
 
-// mountedAt finds the replica of a mountpoint, whose last part is its id unless an
-// administrator mounted it elsewhere; nil if there is none.
+// mountedAt returns the assignment of the replica at a mountpoint, or nil. The last path element is
+// usually the replica's id; otherwise it searches the workers' reports.
 func (w *workers) mountedAt(mountpoint string) *tarnv1.Assignment {
 	if as := w.assignment(filepath.Base(mountpoint)); as != nil {
 		return as
@@ -311,14 +312,15 @@ func (w *workers) mountedAt(mountpoint string) *tarnv1.Assignment {
 	return nil
 }
 
-// exporting reports that clients may reach a share through the host's own server.
+// exporting reports whether any share is exported through the host's main NFS server.
 func (w *workers) exporting() bool {
 	return slices.ContainsFunc(w.assignments(), func(as *tarnv1.Assignment) bool {
 		return w.exportedByHost(w.report(as.GetReplicaId()))
 	})
 }
 
-// exportedByHost is false for a replica of a share network, which has a server of its own.
+// exportedByHost reports whether the host's main NFS server exports the replica. A replica in a share
+// network is exported by its share server instead.
 func (w *workers) exportedByHost(r *tarnv1.ReplicaReport) bool {
 	return len(r.GetExports()) > 0 && w.assignment(r.GetReplicaId()).GetExports().GetShareServer() == nil
 }

@@ -9,15 +9,17 @@ import (
 	"tarn/zfs"
 )
 
-// Departure gives the replicas of a host back as plain datasets, without agent and control plane. It is for root.
+// Departure turns the replicas of a host back into plain datasets, without agent or control plane. It
+// requires root.
 type Departure struct {
 	Datasets []replicate.Leaving
-	// Aside are divergent copies, which stay as they are.
+	// Aside lists the divergent copies, which are left unchanged.
 	Aside   []string
 	storage Storage
 }
 
-// PlanDeparture looks at pools of ZFS, and changes nothing. The caller closes the result.
+// PlanDeparture inspects the given ZFS pools without changing them, and returns the plan. The caller
+// must close the result.
 func PlanDeparture(ctx context.Context, pools []string) (*Departure, error) {
 	storage, err := zfs.New(zfs.Config{Pools: pools, UserProperties: replicate.Marks()})
 	if err != nil {
@@ -34,7 +36,7 @@ func PlanDeparture(ctx context.Context, pools []string) (*Departure, error) {
 	return d, nil
 }
 
-// OpenBy names the processes that have files of the datasets open, beside NFS servers.
+// OpenBy lists the processes, other than NFS servers, that have files open in the datasets.
 func (d *Departure) OpenBy(ctx context.Context) (all []string, err error) {
 	find := users{processes: zfs.NewUsers()}
 	for _, l := range d.Datasets {
@@ -50,7 +52,7 @@ func (d *Departure) OpenBy(ctx context.Context) (all []string, err error) {
 	return all, err
 }
 
-// Run gives each dataset back, also after another one has failed.
+// Run gives each dataset back. It continues after a failure and returns all errors.
 func (d *Departure) Run(ctx context.Context) error {
 	var errs []error
 	for _, l := range d.Datasets {

@@ -16,13 +16,12 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// forceFile below the data directory has the settings that the host's replicas are bound to,
-// as they were in force last.
+// forceFile, in the data directory, records the last effective values of the settings in inForce.
 const forceFile = "in_force.toml"
 
-// inForce are settings that do not change while the host has replicas.
+// inForce holds the settings that cannot change while the host has replicas.
 type inForce struct {
-	Replicas         bool        `toml:"replicas"` // there are some
+	Replicas         bool        `toml:"replicas"` // the host has replicas
 	Name             string      `toml:"name"`
 	Backend          string      `toml:"backend"`
 	AvailabilityZone string      `toml:"availability_zone"`
@@ -36,7 +35,7 @@ type boundPool struct {
 	ReplicationDomain string `toml:"replication_domain"`
 }
 
-// readInForce gives the zero value where nothing was in force yet.
+// readInForce reads forceFile. It returns the zero value if the file does not exist.
 func readInForce(dataDir string) (f inForce, err error) {
 	_, err = toml.DecodeFile(filepath.Join(dataDir, forceFile), &f)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -52,12 +51,12 @@ func (f inForce) equal(o inForce) bool {
 	return slices.Equal(f.Pools, o.Pools) && f.Replicas == o.Replicas && f.Name == o.Name && f.Backend == o.Backend && f.AvailabilityZone == o.AvailabilityZone && f.Base == o.Base
 }
 
-// Waiting says which settings of c a host with replicas does not take yet, one sentence
-// each, by what its data directory has of its last life. It expects Defaults.
+// Waiting returns one sentence for each setting of c that cannot take effect yet because the host has
+// replicas. It compares c with forceFile, and expects Defaults to have been applied.
 func (c Config) Waiting() []string {
 	f, err := readInForce(c.DataDir)
 	if errors.Is(err, os.ErrPermission) || err == nil && !f.Replicas {
-		return nil // nothing is known, or there is nothing to wait for
+		return nil // the file is unreadable for this user, or the host has no replicas
 	}
 	if err != nil {
 		return []string{err.Error()}
@@ -85,25 +84,26 @@ func (c Config) Waiting() []string {
 	return waiting
 }
 
-// heldSettings knows which settings are in force on a host with replicas, and which wait
-// until it has none. Safe for concurrent use.
+// heldSettings tracks which settings are in force on a host with replicas, and which changes are held
+// back until it has none. Safe for concurrent use.
 type heldSettings struct {
 	dir  string // the data directory
-	base string // in force
-	// waits is the configured base while the replicas are below another one; nil: none waits.
+	base string // the base dataset in force
+	// waits describes a changed base that is held back because the replicas are below the old one. It
+	// is nil if the base has not changed.
 	waits *tarnv1.HeldSetting
-	again signal // has the host registered anew: what it has and can do may be different
+	again signal // triggers a new registration
 	log   *slog.Logger
 
 	mu       sync.Mutex
 	inForce  inForce
-	replicas int  // as last assigned
+	replicas int  // number of replicas last assigned
 	holds    bool // the control plane holds settings back
 }
 
-// openHeld reads what was in force last. If the host's replicas are below another base than
-// cfg names, it sets cfg.Base to theirs. With a helper that is not possible: it goes by the
-// file, and serves no other datasets.
+// openHeld reads the settings last in force. If the host's replicas are below another base than cfg
+// names, it sets cfg.Base to their base. With a helper it only logs an error, because the helper reads
+// the base from agent.toml itself and refuses other datasets.
 func openHeld(cfg *Config, again signal) (*heldSettings, error) {
 	f, err := readInForce(cfg.DataDir)
 	if err != nil {
@@ -125,7 +125,8 @@ func openHeld(cfg *Config, again signal) (*heldSettings, error) {
 	return h, nil
 }
 
-// registered remembers what the control plane has of this host, and says what waits.
+// registered saves the settings that the control plane has accepted for this host, and logs a warning
+// for each one that it holds back.
 func (h *heldSettings) registered(host *tarnv1.Host) {
 	f := inForce{Name: host.GetName(), Backend: host.GetBackend(), AvailabilityZone: host.GetAvailabilityZone(), Base: h.base}
 	for _, p := range host.GetPools() {
@@ -141,8 +142,8 @@ func (h *heldSettings) registered(host *tarnv1.Host) {
 	}
 }
 
-// assigned remembers how many replicas the host has. Where settings wait, the host
-// registers anew when some have left: nothing may be in the way any more.
+// assigned records how many replicas the host has. If settings are held back and the number has
+// fallen, it triggers a new registration, since the settings may now be acceptable.
 func (h *heldSettings) assigned(replicas int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -156,7 +157,7 @@ func (h *heldSettings) assigned(replicas int) {
 	}
 }
 
-// save writes what is new. The caller has the lock.
+// save writes f to forceFile if it has changed. The caller holds h.mu.
 func (h *heldSettings) save(f inForce) {
 	if f.equal(h.inForce) {
 		return

@@ -9,24 +9,25 @@ import (
 	"tarn/zfs"
 )
 
-// sharingEvery is how often pools are asked for what ZFS itself exports.
+// sharingEvery is the interval between checks for datasets that ZFS itself exports.
 const sharingEvery = 5 * time.Minute
 
-// sharer knows which datasets the storage itself exports, and by which properties.
+// sharer lists the datasets that ZFS itself exports, with the responsible properties, and sets
+// properties.
 type sharer interface {
 	Shared(ctx context.Context, root string) (map[string][]string, error)
 	Set(ctx context.Context, name string, props map[string]string) error
 }
 
-// sharing switches off exports of the storage's own that somebody switched on: they let
-// clients in past the access rules of a share, on secondaries and without a lease, too.
+// sharing switches off sharenfs and sharesmb where an administrator has enabled them on replicas. Such
+// exports bypass the share's access rules, and work on secondaries and without a lease.
 type sharing struct {
 	storage sharer
-	roots   []string // datasets above all replicas of a pool
+	roots   []string // the base dataset of each pool
 	log     *slog.Logger
 }
 
-// run looks until ctx ends.
+// run calls look periodically until ctx ends.
 func (s *sharing) run(ctx context.Context) error {
 	ticker := time.NewTicker(sharingEvery)
 	defer ticker.Stop()
@@ -42,7 +43,8 @@ func (s *sharing) run(ctx context.Context) error {
 	}
 }
 
-// look does it once. A pool that is away, or too old for the properties, exports nothing.
+// look checks all pools once, and switches off the exports that it finds. It skips pools that are
+// unavailable or too old to have the properties.
 func (s *sharing) look(ctx context.Context) error {
 	var problems []error
 	for _, root := range s.roots {
