@@ -8,8 +8,8 @@ import (
 	"tarn/agent/endpoint"
 )
 
-// Addresses are the methods of endpoint.Host. There is no verb that sets an address: it comes and
-// goes with an export.
+// Addresses is the part of endpoint.Host that manages addresses. The helper has no verb that sets an
+// address directly: addresses are added and removed with their exports.
 type Addresses interface {
 	Renew(ctx context.Context, ends map[string]time.Duration) ([]endpoint.Status, error)
 	Features(ctx context.Context) (map[string]string, error)

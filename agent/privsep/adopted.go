@@ -17,28 +17,31 @@ import (
 	"tarn/internal/durable"
 )
 
-// Adopted are the datasets outside of the base that the agent may take over and give back. The
-// helper notes by itself what each was like, and allows nothing but that. Safe for concurrent use.
+// Adopted is the helper's persistent record of the datasets outside of the base that the agent may
+// adopt and give back. The helper reads each dataset's original properties itself, and lets the agent
+// restore only those. Safe for concurrent use.
 type Adopted struct {
 	file string
-	more bool // others may be added
+	more bool // further datasets may be adopted
 
 	mu  sync.Mutex
-	all map[string]original // by the dataset's own name
+	all map[string]original // by the dataset's original name
 }
 
-// original is what a dataset was like.
+// original is the state of a dataset before its adoption.
 type original struct {
-	// Mountpoint is the value of that property. Replicas may be mounted there once it is Taken.
+	// Mountpoint is the original value of that property. Once Taken is set, because the dataset was
+	// renamed into the base, replicas may be mounted there.
 	Mountpoint string
 	Taken      bool
-	// Assignments put its properties back. NAME=inherit lets one be inherited again.
+	// Assignments are the NAME=VALUE pairs that restore its properties. NAME=inherit stands for zfs
+	// inherit.
 	Assignments []string
 }
 
 const inheritedValue = "=inherit"
 
-// OpenAdopted reads what was noted in dir. With more, further datasets may be taken over.
+// OpenAdopted loads the record from dir. If more is set, further datasets may be adopted.
 func OpenAdopted(dir string, more bool) (*Adopted, error) {
 	a := &Adopted{file: filepath.Join(dir, "adopted.json"), more: more, all: map[string]original{}}
 	text, err := os.ReadFile(a.file)
@@ -51,7 +54,7 @@ func OpenAdopted(dir string, more bool) (*Adopted, error) {
 	return a, nil
 }
 
-// list must not be changed. A nil Adopted has none.
+// list returns the recorded datasets, or nil if a is nil. The caller must not modify the map.
 func (a *Adopted) list() map[string]original {
 	if a == nil {
 		return nil
@@ -66,7 +69,7 @@ func (a *Adopted) has(dataset string) bool {
 	return ok
 }
 
-// mountedAt reports that a dataset which was taken over had this path.
+// mountedAt reports whether dir is the original mountpoint of an adopted dataset.
 func (a *Adopted) mountedAt(dir string) bool {
 	for _, o := range a.list() {
 		if o.Taken && o.Mountpoint == dir {
@@ -76,11 +79,12 @@ func (a *Adopted) mountedAt(dir string) bool {
 	return false
 }
 
-// systemPath matches where an operating system has its own files.
+// systemPath matches the directories that hold the operating system's files.
 var systemPath = regexp.MustCompile(`^/($|(s?bin|boot|etc|lib(32|64)?|nix|opt|root|run|usr|var)(/|$))`)
 
-// CheckPath refuses to take over a dataset that is mounted at dir. taken are the paths of replicas:
-// links in a share are made by its users, so none may lie within another.
+// CheckPath returns an error if a dataset mounted at dir must not be adopted: if dir is a system path,
+// or lies above or below one of the replica mountpoints in taken. Shares must not nest, because their
+// users can create symbolic links in them.
 func CheckPath(dir string, taken []string) error {
 	const next = "mount the dataset elsewhere first (zfs set mountpoint=/srv/NAME)"
 	if systemPath.MatchString(dir) {
@@ -94,7 +98,7 @@ func CheckPath(dir string, taken []string) error {
 	return nil
 }
 
-// Recall notes a dataset that an earlier installation has taken over. It is for root.
+// Recall records a dataset that an earlier installation has adopted. It requires root.
 func (a *Adopted) Recall(dataset, mountpoint string, assignments []string) error {
 	return a.put(dataset, original{Mountpoint: mountpoint, Taken: true, Assignments: assignments})
 }
@@ -124,7 +128,7 @@ func (a *Adopted) put(dataset string, o original) error {
 	return nil
 }
 
-// orAdopted allows adopted datasets beside what check allows.
+// orAdopted returns a check that accepts adopted datasets, and passes all others to check.
 func (p Policy) orAdopted(check func(string) error) func(string) error {
 	return func(dataset string) error {
 		if p.Adopted.has(dataset) {
@@ -134,7 +138,8 @@ func (p Policy) orAdopted(check func(string) error) func(string) error {
 	}
 }
 
-// noteAdoption notes a dataset outside of the base when the agent marks it to be taken over.
+// noteAdoption records the original state of a dataset outside of the base when args is the zfs set
+// command that marks it for adoption. It ignores all other commands.
 func (s *Server) noteAdoption(ctx context.Context, args []string) error {
 	if len(args) < 3 || args[0] != "set" {
 		return nil
@@ -165,7 +170,8 @@ func (s *Server) noteAdoption(ctx context.Context, args []string) error {
 	return p.Adopted.put(dataset, o)
 }
 
-// rights returns the assignments that give a dataset setuid and devices back as they are now.
+// rights returns the assignments that would restore the dataset's current setuid and devices
+// properties.
 func (s *Server) rights(ctx context.Context, dataset string) (assignments []string, err error) {
 	out, err := s.zfs(ctx, "get", "-H", "-o", "property,value,source", "setuid,devices", dataset)
 	for line := range strings.Lines(string(out)) {
@@ -179,8 +185,9 @@ func (s *Server) rights(ctx context.Context, dataset string) (assignments []stri
 	return assignments, err
 }
 
-// beforeRename disarms a dataset that enters or leaves the base: files that the agent could write
-// must give nobody rights on this machine.
+// beforeRename sets setuid=off and devices=off on an adopted dataset that is renamed into or out of
+// the base, so that files written by the agent cannot grant privileges on this machine. It marks an
+// entering dataset as Taken.
 func (s *Server) beforeRename(ctx context.Context, args []string) error {
 	adopted := s.config.Policy.Adopted
 	if len(args) != 3 || args[0] != "rename" || !adopted.has(args[1]) && !adopted.has(args[2]) {

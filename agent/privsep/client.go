@@ -17,17 +17,17 @@ import (
 	"tarn/zfs"
 )
 
-// Client asks the helper. It keeps nothing between calls, so that the helper may be
-// restarted at any time. Safe for concurrent use.
+// Client calls the helper. It opens a new connection for each call and keeps no state, so the helper
+// may be restarted at any time. Safe for concurrent use.
 type Client struct {
-	// Socket is the helper's; absolute.
+	// Socket is the absolute path of the helper's Unix socket.
 	Socket string
 }
 
-// patience bounds connecting, asking and being told that a call has begun.
+// patience is the timeout for connecting, sending a call and receiving the confirmation of its start.
 const patience = 30 * time.Second
 
-// unreachable names the next step.
+// unreachable wraps a connection error in a zfs.Error that says how to start the helper.
 func (c Client) unreachable(verb string, err error) error {
 	return &zfs.Error{
 		Op: verb, Object: c.Socket, Class: zfs.ErrToolMissing, Text: "the helper does not answer: " + err.Error(),
@@ -35,7 +35,7 @@ func (c Client) unreachable(verb string, err error) error {
 	}
 }
 
-// ask opens a call. The connection is the caller's.
+// ask connects to the helper and sends a call. The caller must close the connection.
 func (c Client) ask(ctx context.Context, asked call, files ...*os.File) (*net.UnixConn, error) {
 	dial, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -55,8 +55,8 @@ func (c Client) ask(ctx context.Context, asked call, files ...*os.File) (*net.Un
 	return conn, nil
 }
 
-// hear reads one answer.
-func hear(conn *net.UnixConn) (answer, error) {
+// readAnswer reads and decodes one answer from the helper.
+func readAnswer(conn *net.UnixConn) (answer, error) {
 	body, files, err := receive(conn)
 	closeAll(files)
 	if err != nil {
@@ -73,7 +73,7 @@ func (a answer) err(verb, object string) error {
 	switch {
 	case a.Refused != "":
 		return &zfs.Error{Op: verb, Object: object, Class: zfs.ErrPermission, Text: a.Refused, Next: "the helper's configuration says what it may do"}
-	case a.Failed != "" && a.Class == "" && verb == verbApply: // ZFS has no part in it
+	case a.Failed != "" && a.Class == "" && verb == verbApply: // an export error, so not a zfs.Error
 		return errors.New(a.Failed)
 	case a.Failed != "":
 		class, ok := classes[a.Class]
@@ -85,7 +85,7 @@ func (a answer) err(verb, object string) error {
 	return nil
 }
 
-// Launch starts zfs(8) or zpool(8), as zfs.Launcher has it.
+// Launch implements zfs.Launcher. It has the helper start zfs(8) or zpool(8).
 func (c Client) Launch(tool string, args []string, stdin, stdout, stderr *os.File) (zfs.Launched, error) {
 	if stdin == nil {
 		null, err := os.Open(os.DevNull)
@@ -98,8 +98,8 @@ func (c Client) Launch(tool string, args []string, stdin, stdout, stderr *os.Fil
 	return c.begin(call{Verb: tool, Args: args}, stdin, stdout, stderr)
 }
 
-// StartDeadman starts the process that ends service at the end of a lease, with root's
-// rights and a life of its own. It reads from orders and writes to answers.
+// StartDeadman has the helper start the dead-man, as root and independent of both agent and helper.
+// The dead-man reads from orders and writes to answers.
 func (c Client) StartDeadman(orders, answers *os.File) (*Process, error) {
 	return c.begin(call{Verb: verbDeadman}, orders, answers)
 }
@@ -109,7 +109,7 @@ func (c Client) begin(asked call, files ...*os.File) (*Process, error) {
 	if err != nil {
 		return nil, err
 	}
-	a, err := hear(conn)
+	a, err := readAnswer(conn)
 	if err == nil {
 		err = conn.SetDeadline(time.Time{})
 	}
@@ -124,7 +124,7 @@ func (c Client) begin(asked call, files ...*os.File) (*Process, error) {
 	return &Process{conn: conn, verb: asked.Verb, object: object(asked)}, nil
 }
 
-// object is what a call is about, for messages: the last of its arguments.
+// object returns the last argument of a call, which error messages name as its subject.
 func object(c call) string {
 	if len(c.Args) == 0 {
 		return ""
@@ -132,17 +132,18 @@ func object(c call) string {
 	return c.Args[len(c.Args)-1]
 }
 
-// Process is one that the helper started.
+// Process is a process that the helper has started for the agent.
 type Process struct {
 	conn         *net.UnixConn
 	verb, object string
 	writing      sync.Mutex
 }
 
-// Wait gives nil, a zfs.ExitStatus or a *zfs.Error. It is called once.
+// Wait blocks until the process exits, and returns nil, a zfs.ExitStatus or a *zfs.Error. It must be
+// called only once.
 func (p *Process) Wait() error {
 	defer p.conn.Close()
-	a, err := hear(p.conn)
+	a, err := readAnswer(p.conn)
 	switch {
 	case err != nil:
 		return &zfs.Error{
@@ -155,16 +156,16 @@ func (p *Process) Wait() error {
 	return a.err(p.verb, p.object)
 }
 
-// Kill ends the process and those that it started; it does not wait.
+// Kill asks the helper to kill the process and its children. It does not wait.
 func (p *Process) Kill() {
 	p.writing.Lock()
 	defer p.writing.Unlock()
 	if p.conn.SetWriteDeadline(time.Now().Add(patience)) == nil {
-		_ = send(p.conn, call{Kill: true}) // an error: it has ended
+		_ = send(p.conn, call{Kill: true}) // fails only if the process has ended
 	}
 }
 
-// do is a call that is answered at once.
+// do makes a call that starts no process, and waits for its single answer.
 func (c Client) do(ctx context.Context, asked call) (answer, error) {
 	conn, err := c.ask(ctx, asked)
 	if err != nil {
@@ -176,14 +177,14 @@ func (c Client) do(ctx context.Context, asked call) (answer, error) {
 	if err := conn.SetDeadline(time.Now().Add(longest)); err != nil {
 		return answer{}, err
 	}
-	a, err := hear(conn)
+	a, err := readAnswer(conn)
 	if err != nil {
 		return answer{}, errors.Join(ctx.Err(), c.unreachable(asked.Verb, err))
 	}
 	return a, a.err(asked.Verb, object(asked))
 }
 
-// longest is how long a call without a process may take: servers are waited for.
+// longest is the timeout of a call that starts no process. Such a call may wait for an NFS server.
 const longest = time.Minute
 
 func mode(readOnly bool) string {
@@ -193,37 +194,37 @@ func mode(readOnly bool) string {
 	return "rw"
 }
 
-// Remount as zfs.Launcher has it.
+// Remount implements zfs.Launcher.
 func (c Client) Remount(ctx context.Context, dataset string, readOnly bool) error {
 	_, err := c.do(ctx, call{Verb: verbRemount, Args: []string{mode(readOnly), dataset}})
 	return err
 }
 
-// Unmount as zfs.Launcher has it.
+// Unmount implements zfs.Launcher.
 func (c Client) Unmount(ctx context.Context, dataset string) error {
 	_, err := c.do(ctx, call{Verb: verbUnmount, Args: []string{dataset}})
 	return err
 }
 
-// SetRoot as zfs.Launcher has it.
+// SetRoot implements zfs.Launcher.
 func (c Client) SetRoot(ctx context.Context, dataset string, want zfs.RootDir) error {
 	_, err := c.do(ctx, call{Verb: verbRoot, Args: rootArgs(dataset, want)})
 	return err
 }
 
-// Holders as zfs.Launcher has it.
+// Holders implements zfs.Launcher.
 func (c Client) Holders(ctx context.Context, device string) ([]string, error) {
 	a, err := c.do(ctx, call{Verb: verbHolders, Args: []string{device}})
 	return a.Holders, err
 }
 
-// KernelClients as package export has it, of the machine's own server.
+// KernelClients has the helper call export.KernelClients for the host's kernel NFS server.
 func (c Client) KernelClients(ctx context.Context, mountpoint string) ([]string, error) {
 	a, err := c.do(ctx, call{Verb: verbClients, Args: []string{mountpoint}})
 	return a.Holders, err
 }
 
-// Apply has the helper's server export a mountpoint (export.Kernel.Apply).
+// Apply has the helper's NFS server export a mountpoint (see export.Kernel.Apply).
 func (c Client) Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
 	exports, err := proto.Marshal(want)
 	if err != nil {
@@ -241,13 +242,13 @@ func (c Client) Apply(ctx context.Context, mountpoint string, want *tarnv1.Expor
 	return reported, rules, err
 }
 
-// Remove takes a mountpoint away from all clients.
+// Remove has the helper unexport a mountpoint.
 func (c Client) Remove(ctx context.Context, mountpoint string) error {
 	_, err := c.do(ctx, call{Verb: verbRemove, Args: []string{mountpoint}})
 	return err
 }
 
-// List gives what is exported.
+// List returns the helper's current exports.
 func (c Client) List(ctx context.Context) ([]export.Export, error) {
 	a, err := c.do(ctx, call{Verb: verbExported})
 	if err != nil {
@@ -260,7 +261,7 @@ func (c Client) List(ctx context.Context) ([]export.Export, error) {
 	return list, nil
 }
 
-// Run returns when ctx ends: the servers are the helper's to keep alive.
+// Run only waits for ctx to end, because the helper runs the NFS servers.
 func (c Client) Run(ctx context.Context) error {
 	<-ctx.Done()
 	return nil

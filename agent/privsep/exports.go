@@ -11,8 +11,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// exports does the verbs about clients of shares. Rules are judged by the exporter, which
-// takes prefixes and levels and no option of a server's.
+// exports handles the verbs apply, remove and exported. The exporter validates the access rules; it
+// accepts only IP prefixes and access levels, never raw server options.
 func (s *Server) exports(ctx context.Context, asked call) (a answer, changes bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, longest)
 	defer cancel()

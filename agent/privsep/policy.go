@@ -10,35 +10,35 @@ import (
 	"tarn/zfs"
 )
 
-// ErrRefused says that a call is none that the helper does for anybody.
+// ErrRefused means that the helper's policy does not allow a call.
 var ErrRefused = errors.New("refused by the helper")
 
-// Pool is what the helper may touch of one pool.
+// Pool is a pool in which the helper may work.
 type Pool struct {
 	Name string
 	// Mountpoint is the directory below which replicas are mounted; "" for /NAME/BASE.
 	Mountpoint string
 }
 
-// Policy is what calls are held against.
+// Policy defines which calls the helper allows.
 type Policy struct {
 	Pools []Pool
 	// Base is the dataset below each pool that holds the replicas, one component.
 	Base string
-	// KeyDir holds the keys of encrypted shares; "": none are loaded.
+	// KeyDir holds the keys of encrypted shares. If it is empty, no key may be loaded.
 	KeyDir string
-	// Adopted are datasets outside of the base; nil: there are none.
+	// Adopted records the adopted datasets outside of the base. It may be nil.
 	Adopted *Adopted
 
-	also  []string // assignments that tests need besides
-	trees bool     // datasets of any depth, which the engine's tests make
+	also  []string // additional assignments to allow, for tests
+	trees bool     // allow datasets at any depth, for the engine's tests
 }
 
-// Check refuses a command of zfs(8) or zpool(8) that is not of a known shape and about
-// what is below the base. changes tells whether it does more than look.
+// Check returns an error unless a zfs(8) or zpool(8) command has a known form and changes only
+// datasets that the policy allows. changes is false for read-only commands.
 func (p Policy) Check(tool string, args []string) (changes bool, err error) {
 	if len(args) == 0 {
-		return false, p.tool(tool) // prints its usage
+		return false, p.tool(tool) // the tool only prints its usage
 	}
 	table := zfsVerbs
 	if tool == toolZpool {
@@ -76,7 +76,8 @@ func (p Policy) pool(name string) (Pool, bool) {
 	return p.Pools[i], true
 }
 
-// visible allows looking at anything in the configured pools.
+// visible accepts any dataset, snapshot or bookmark in the configured pools. It is the check for
+// read-only commands.
 func (p Policy) visible(name string) error {
 	dataset := name
 	if i := strings.IndexAny(name, "@#"); i >= 0 {
@@ -95,7 +96,8 @@ func (p Policy) visible(name string) error {
 	return nil
 }
 
-// Owned allows changing the base of a pool and what is below it.
+// Owned returns nil if the dataset is the base of a configured pool or lies below it, so that the
+// agent may change it.
 func (p Policy) Owned(dataset string) error {
 	if err := zfs.ValidateDataset(dataset); err != nil {
 		return err
@@ -110,7 +112,7 @@ func (p Policy) Owned(dataset string) error {
 	return nil
 }
 
-// below is Owned without the base itself.
+// below is like Owned, but rejects the base itself.
 func (p Policy) below(dataset string) error {
 	if err := p.Owned(dataset); err != nil {
 		return err
@@ -137,7 +139,7 @@ func (p Policy) bookmark(full string) error {
 	return p.Owned(dataset)
 }
 
-// mounts is the directory below which a pool's replicas are mounted.
+// mounts returns the directory below which a pool's replicas are mounted.
 func (p Policy) mounts(pool Pool) string {
 	if pool.Mountpoint != "" {
 		return filepath.Clean(pool.Mountpoint)
@@ -145,7 +147,8 @@ func (p Policy) mounts(pool Pool) string {
 	return "/" + pool.Name + "/" + p.Base
 }
 
-// mountable allows directories at or below where a pool's replicas belong.
+// mountable accepts a pool's mount directory, paths below it, and the original mountpoints of adopted
+// datasets.
 func (p Policy) mountable(dir string) error {
 	if !filepath.IsAbs(dir) || filepath.Clean(dir) != dir || strings.ContainsAny(dir, "\x00\n") {
 		return fmt.Errorf("%.300q is not a clean absolute path", dir)
@@ -161,9 +164,9 @@ func (p Policy) mountable(dir string) error {
 	return fmt.Errorf("%s is not below a pool's mountpoint", dir)
 }
 
-// exportable allows where single replicas are mounted: exporting the directory above them
-// would export them all, and what is below one is its clients' to make, links to elsewhere
-// included, which servers follow.
+// exportable accepts only the mountpoint of a single replica. Exporting the parent directory would
+// export all replicas. A path inside a replica could be a symbolic link made by a client, which the
+// NFS server would follow.
 func (p Policy) exportable(dir string) error {
 	if err := p.mountable(dir); err != nil || p.Adopted.mountedAt(dir) {
 		return err

@@ -131,7 +131,7 @@ func FuzzDecodeCall(f *testing.F) {
 			t.Errorf("%q passes", c.Args)
 		}
 		for _, a := range c.Args[1:] {
-			if dir, ok := strings.CutPrefix(a, "mountpoint=/"); ok && "/"+dir != policy().place(dataset) {
+			if dir, ok := strings.CutPrefix(a, "mountpoint=/"); ok && "/"+dir != policy().allowedMountpoint(dataset) {
 				t.Errorf("%q passes", c.Args)
 			}
 			if strings.HasPrefix(a, "-") && strings.ContainsAny(a, "rRFfda") && a != "-f" {

@@ -8,9 +8,9 @@ import (
 	"tarn/zfs"
 )
 
-// natives are the properties that may be set, with the values that keep a replica from
-// becoming reachable, privileged or bootable by itself. Package zfs has the closed list of the
-// others, which travel with a share.
+// natives maps the native properties that the agent may set to checks of their values. The checks keep
+// a replica from becoming exported, privileged or mounted at boot. Package zfs has the separate list
+// of the properties that are replicated with a share.
 var natives = map[string]func(p Policy, value string) error{
 	"quota": amount, "refquota": amount, "reservation": amount, "refreservation": amount, "readonly": enum("on", "off"),
 	"canmount": enum("off", "noauto"), "overlay": enum("on"), "zoned": enum("off"), "setuid": enum("off"), "devices": enum("off"),
@@ -49,7 +49,7 @@ func word(_ Policy, v string) error {
 	return words(v)
 }
 
-// assignment allows NAME=VALUE.
+// assignment checks one NAME=VALUE argument.
 func (p Policy) assignment(text string) error {
 	name, value, ok := strings.Cut(text, "=")
 	if !ok {
@@ -67,7 +67,7 @@ func (p Policy) assignment(text string) error {
 	return p.mark(name, value)
 }
 
-// mark allows user properties of tarn's.
+// mark accepts valid user properties with the prefix "tarn:".
 func (p Policy) mark(name, value string) error {
 	if !strings.HasPrefix(name, "tarn:") {
 		return fmt.Errorf("property %.80q", name)

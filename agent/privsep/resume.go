@@ -11,8 +11,8 @@ import (
 	"tarn/zfs"
 )
 
-// continued gives the token of a send that goes on where one was cut.
-func continued(args []string) (token string, ok bool) {
+// resumeToken returns the token if args is a zfs send -t, which resumes an interrupted stream.
+func resumeToken(args []string) (token string, ok bool) {
 	i := slices.Index(args, "-t")
 	if len(args) == 0 || args[0] != "send" || i < 0 || i+1 >= len(args) {
 		return "", false
@@ -20,12 +20,11 @@ func continued(args []string) (token string, ok bool) {
 	return args[i+1], true
 }
 
-// checkContinued looks at what a resume token is about, which anybody can write: zfs send -t
-// takes its name for a hint only, and sends a snapshot of the pool that has its GUID, the one
-// that is nearest to the name (guid_to_name in OpenZFS). If the dataset named has it, and is
-// the caller's, that is the one. Otherwise none may have it that is not below the base, which
-// a list of the whole pool tells. If none has it at all, zfs says so.
-func (s *Server) checkContinued(ctx context.Context, token string) error {
+// checkResumeToken makes sure that a resume token, which the caller can forge, selects a snapshot
+// below the base. zfs send -t treats the token's name only as a hint: it sends the snapshot with the
+// token's GUID that is nearest to that name in the pool (guid_to_name in OpenZFS). So both the name
+// and the GUID are checked. If no snapshot has the GUID, zfs reports that itself.
+func (s *Server) checkResumeToken(ctx context.Context, token string) error {
 	info, err := zfs.ParseToken(token)
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrRefused, err)
@@ -37,8 +36,9 @@ func (s *Server) checkContinued(ctx context.Context, token string) error {
 	return s.onlyBelow(ctx, "resume token", dataset, info.ToGUID)
 }
 
-// checkBase looks at the base of an increment, GUID 0 for none: zfs-fuse puts one for a dataset
-// that is not there into whatever dataset of the pool has its base. OpenZFS does not.
+// checkBase makes sure that an incremental stream's base snapshot (GUID 0 for a full stream) is below
+// the base dataset. Only zfs-fuse needs this: if the target does not exist, it receives the stream
+// into any dataset of the pool that has that snapshot.
 func (s *Server) checkBase(ctx context.Context, target string, base zfs.GUID) error {
 	if base == 0 || zfs.KernelModule() {
 		return nil
@@ -47,11 +47,11 @@ func (s *Server) checkBase(ctx context.Context, target string, base zfs.GUID) er
 	return s.onlyBelow(ctx, "increment", dataset, base)
 }
 
-// onlyBelow refuses what names a snapshot of a pool by its GUID only, if zfs may take it for
-// one that is not below the base.
+// onlyBelow returns an error if zfs could resolve guid to a snapshot outside of the base. If dataset
+// itself has the snapshot, zfs picks that one. Otherwise the whole pool is searched.
 func (s *Server) onlyBelow(ctx context.Context, what, dataset string, guid zfs.GUID) error {
-	// What is not there any more lists nothing.
-	if list, err := s.snapshotsOf(ctx, dataset, "-d", "1"); err == nil && len(named(list, guid)) > 0 {
+	// An error here may only mean that the dataset no longer exists.
+	if list, err := s.snapshotsOf(ctx, dataset, "-d", "1"); err == nil && len(snapshotsWithGUID(list, guid)) > 0 {
 		return nil
 	}
 	pool, _, _ := strings.Cut(dataset, "/")
@@ -59,7 +59,7 @@ func (s *Server) onlyBelow(ctx context.Context, what, dataset string, guid zfs.G
 	if err != nil {
 		return err
 	}
-	for _, name := range named(list, guid) {
+	for _, name := range snapshotsWithGUID(list, guid) {
 		if err := s.config.Policy.snapshot(name); err != nil {
 			return fmt.Errorf("%w: %s: its snapshot is %.300q: %w", ErrRefused, what, name, err)
 		}
@@ -67,8 +67,9 @@ func (s *Server) onlyBelow(ctx context.Context, what, dataset string, guid zfs.G
 	return nil
 }
 
-// named are the snapshots of a list that have a GUID.
-func named(list []byte, wanted zfs.GUID) (names []string) {
+// snapshotsWithGUID returns the names of the snapshots with the wanted GUID in the output of
+// snapshotsOf.
+func snapshotsWithGUID(list []byte, wanted zfs.GUID) (names []string) {
 	for line := range bytes.Lines(list) {
 		guid, name, _ := strings.Cut(strings.TrimSuffix(string(line), "\n"), "\t")
 		if guid == wanted.String() && strings.Contains(name, "@") {
@@ -78,17 +79,17 @@ func named(list []byte, wanted zfs.GUID) (names []string) {
 	return names
 }
 
-// snapshotsOf lists GUIDs and names of the snapshots of a dataset and what is below it, as far
-// as depth says.
+// snapshotsOf lists the GUIDs and names of the snapshots of a dataset and its descendants. depth holds
+// optional arguments that limit the recursion, such as "-d", "1".
 func (s *Server) snapshotsOf(ctx context.Context, dataset string, depth ...string) ([]byte, error) {
 	args := append([]string{"list", "-Hp", "-t", "snapshot", "-o", "guid,name", "-r"}, depth...)
-	if !zfs.KernelModule() { // zfs-fuse, where list shows no exact numbers, and get what is no snapshot
+	if !zfs.KernelModule() { // zfs-fuse: list prints no exact numbers, so use get, which also prints other datasets
 		args = append([]string{"get", "-Hp", "-o", "value,name", "-r"}, append(depth, "guid")...)
 	}
 	return s.zfs(ctx, append(args, dataset)...)
 }
 
-// zfs runs a command of the helper's own, and returns what it printed.
+// zfs runs a zfs command on the helper's own behalf, without a policy check, and returns its output.
 func (s *Server) zfs(ctx context.Context, args ...string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience/2)
 	defer cancel()

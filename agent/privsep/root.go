@@ -8,8 +8,8 @@ import (
 	"tarn/zfs"
 )
 
-// The root directory of a share is its clients' to use, whoever they are: every owner is
-// allowed, and every mode but one that gives an owner's rights away.
+// rootArgs encodes the arguments of verbRoot. A share's root directory belongs to its clients, so the
+// helper allows any owner, and any mode without the setuid bit.
 
 func rootArgs(dataset string, want zfs.RootDir) []string {
 	return []string{
@@ -25,7 +25,7 @@ func (s *Server) root(args []string) error {
 	return zfs.SetRoot(dataset, want)
 }
 
-// rootDir reads what rootArgs wrote, of mounted replicas only.
+// rootDir parses and checks the arguments that rootArgs encodes. The dataset must be a replica.
 func (p Policy) rootDir(args []string) (dataset string, want zfs.RootDir, err error) {
 	if len(args) != 4 {
 		return "", want, fmt.Errorf("%d arguments, four are needed", len(args))

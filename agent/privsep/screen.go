@@ -12,18 +12,18 @@ import (
 	"tarn/zfs"
 )
 
-// receives tells a command that reads a stream.
+// receives reports whether args is a zfs receive that reads a stream.
 func receives(args []string) bool { return len(args) > 1 && args[0] == "receive" && args[1] != "-A" }
 
-// screen stands between a caller's stream and zfs receive, which does what a stream says: set
-// properties, a mountpoint anywhere among them, or make a clone of any data of the pool.
+// screen filters the caller's stream before it reaches zfs receive. An unchecked stream could set
+// properties, including an arbitrary mountpoint, or clone any data in the pool.
 type screen struct {
-	from, to *os.File // the caller's, and the pipe to zfs
-	stdin    *os.File // the other end of that pipe
-	errs     *os.File // where the caller reads what zfs says, until the stream is let in
+	from, to *os.File // the caller's stream, and the write end of the pipe to zfs
+	stdin    *os.File // the read end of that pipe
+	errs     *os.File // the caller's stderr; open until the stream is accepted or refused
 	judge    func(zfs.StreamHeader) error
 	done     chan struct{}
-	refused  error // set before done
+	refused  error // set before done is closed
 }
 
 func newScreen(files []*os.File, judge func(zfs.StreamHeader) error) (*screen, error) {
@@ -42,7 +42,8 @@ func newScreen(files []*os.File, judge func(zfs.StreamHeader) error) (*screen, e
 	return s, nil
 }
 
-// duplicate gives another descriptor of a file: one that waits can be ended by a Close.
+// duplicate duplicates a file descriptor. If waits is set, it makes the descriptor non-blocking, so
+// that Close interrupts a pending read.
 func duplicate(f *os.File, waits bool) (*os.File, error) {
 	raw, err := f.SyscallConn()
 	if err != nil {
@@ -65,10 +66,10 @@ func duplicate(f *os.File, waits bool) (*os.File, error) {
 	return os.NewFile(fd, f.Name()), err
 }
 
-// run copies until the stream or its reader ends.
+// run checks and copies the stream until it ends or zfs stops reading.
 func (s *screen) run() {
 	defer close(s.done)
-	// zfs says itself that a stream was too short; the rest is said here.
+	// zfs itself reports a truncated stream. Only refusals are reported here.
 	_ = zfs.Screen(s.to, s.from, s.judge, func(err error) {
 		switch {
 		case errors.Is(err, zfs.ErrStreamRefused):
@@ -77,14 +78,13 @@ func (s *screen) run() {
 			s.refused = err
 		}
 		if s.refused != nil {
-			_, _ = fmt.Fprintln(s.errs, s.refused) // it may have hung up
+			_, _ = fmt.Fprintln(s.errs, s.refused) // the caller may have disconnected
 		}
 		_ = s.errs.Close()
 	})
 }
 
-// end comes when zfs has ended: what still comes is of no use. Its error is why the stream was
-// not let in.
+// end stops the copying after zfs has exited. It returns the reason if the stream was refused.
 func (s *screen) end() error {
 	_ = s.from.Close()
 	_ = s.to.Close()
@@ -92,7 +92,7 @@ func (s *screen) end() error {
 	return s.refused
 }
 
-// receive runs zfs receive on what the screen lets through.
+// receiveScreened runs zfs receive with a screen in front of its input.
 func (s *Server) receiveScreened(ctx context.Context, conn *net.UnixConn, cmd *exec.Cmd, files []*os.File) error {
 	target := cmd.Args[len(cmd.Args)-1]
 	screen, err := newScreen(files, func(h zfs.StreamHeader) error { return s.checkBase(ctx, target, h.FromGUID) })

@@ -18,42 +18,42 @@ import (
 	"tarn/zfs"
 )
 
-// Exporter serves shares to clients, with root's rights.
+// Exporter serves shares to clients. It runs in the helper, as root.
 type Exporter interface {
 	Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error)
 	Remove(ctx context.Context, mountpoint string) error
 	List(ctx context.Context) ([]export.Export, error)
 }
 
-// Config of a Server.
+// Config configures a Server.
 type Config struct {
 	Policy Policy
-	// UID is the user that is served; nobody else is, but for root.
+	// UID is the only user besides root whose calls are accepted.
 	UID uint32
-	// Exporter; nil: there is none.
+	// Exporter handles the export verbs. If it is nil, they are refused.
 	Exporter Exporter
-	// Addresses that Exporter has set; nil: there are none.
+	// Addresses manages the addresses of Exporter's endpoints. It may be nil.
 	Addresses Addresses
-	// Deadman is the command that guards leases; nil: it is not started for anybody.
+	// Deadman is the dead-man's command line. If it is nil, no dead-man is started.
 	Deadman []string
-	// DeadmanOnly serves that verb and no other.
+	// DeadmanOnly refuses every verb but the one that starts a dead-man.
 	DeadmanOnly bool
-	// Command makes the process of a tool. nil: zfs.Command.
+	// Command builds the process for zfs or zpool. Default: zfs.Command.
 	Command func(tool string, args []string) (*exec.Cmd, error)
 	Logger  *slog.Logger
 }
 
-// Server is the helper's side.
+// Server is the helper's side of the socket: it checks and executes the agent's calls.
 type Server struct {
 	config Config
 	log    *slog.Logger
 	slots  chan struct{}
 }
 
-// maxCalls is how many calls may be open at once; streams take one each.
+// maxCalls limits the concurrent calls. Each running stream counts as one.
 const maxCalls = 512
 
-// NewServer checks nothing and starts nothing.
+// NewServer returns a Server. It neither validates config nor starts anything.
 func NewServer(config Config) *Server {
 	if config.Command == nil {
 		config.Command = zfs.Command
@@ -65,8 +65,8 @@ func NewServer(config Config) *Server {
 	return s
 }
 
-// Listen opens the socket for the user that is served alone, in place of an earlier
-// life's.
+// Listen opens a Unix socket at path that only uid and root can connect to. It replaces a socket left
+// by an earlier process.
 func Listen(ctx context.Context, path string, uid uint32) (*net.UnixListener, error) {
 	if info, err := os.Lstat(path); err == nil && info.Mode()&os.ModeSocket == 0 {
 		return nil, fmt.Errorf("%s is there and no socket", path)
@@ -78,15 +78,16 @@ func Listen(ctx context.Context, path string, uid uint32) (*net.UnixListener, er
 	if err != nil {
 		return nil, fmt.Errorf("open socket: %w", err)
 	}
-	// Whoever connects before this is asked who they are all the same.
+	// A connection made before the chmod is harmless: serve checks the caller's UID anyway.
 	if err := errors.Join(os.Chmod(path, 0o600), os.Lchown(path, int(uid), -1)); err != nil {
 		return nil, errors.Join(fmt.Errorf("give socket to its user: %w", err), listener.Close())
 	}
 	return listener.(*net.UnixListener), nil
 }
 
-// Run serves until ctx ends. It closes the listener. Processes that were started go on: the
-// dead-man has to, and a stream that is sent ends with its files. One that is received ends.
+// Run serves calls until ctx ends, and closes the listener. Started processes keep running: the
+// dead-man must, and a zfs send ends when its files are closed. A zfs receive ends, because its input
+// passes through the helper.
 func (s *Server) Run(ctx context.Context, listener *net.UnixListener) error {
 	defer context.AfterFunc(ctx, func() { _ = listener.Close() })()
 	var calls sync.WaitGroup
@@ -116,7 +117,7 @@ func (s *Server) Run(ctx context.Context, listener *net.UnixListener) error {
 	}
 }
 
-// peer is who called, as the kernel says.
+// peer returns the caller's credentials, from SO_PEERCRED.
 func peer(conn *net.UnixConn) (*syscall.Ucred, error) {
 	raw, err := conn.SyscallConn()
 	if err != nil {
@@ -130,7 +131,7 @@ func peer(conn *net.UnixConn) (*syscall.Ucred, error) {
 	return cred, errors.Join(err, credErr)
 }
 
-// serve is one call, from its caller's identity to its line in the log.
+// serve handles one connection: it authenticates the caller, reads and executes the call, and logs it.
 func (s *Server) serve(ctx context.Context, conn *net.UnixConn) {
 	who, err := peer(conn)
 	if err != nil || who.Uid != s.config.UID && who.Uid != 0 {
@@ -152,14 +153,14 @@ func (s *Server) serve(ctx context.Context, conn *net.UnixConn) {
 		changes, err = s.handle(ctx, conn, asked, files)
 	}
 	if errors.Is(err, ErrRefused) || errors.Is(err, errMessage) {
-		_ = send(conn, answer{Refused: err.Error()}) // it has hung up: nobody to tell
+		_ = send(conn, answer{Refused: err.Error()}) // fails only if the caller has disconnected
 	} else if err != nil {
 		_ = send(conn, answer{Failed: err.Error(), Class: classOf(err)})
 	}
 	s.audit(ctx, who, asked, changes, time.Since(began), err)
 }
 
-// audit writes the line of a call: what only looks is for debugging.
+// audit logs a call: refusals as warnings, changes as information, and read-only calls at debug level.
 func (s *Server) audit(ctx context.Context, who *syscall.Ucred, asked call, changes bool, took time.Duration, err error) {
 	level := slog.LevelInfo
 	switch {
@@ -175,7 +176,7 @@ func (s *Server) audit(ctx context.Context, who *syscall.Ucred, asked call, chan
 	s.log.Log(ctx, level, "call", "uid", who.Uid, "pid", who.Pid, "verb", asked.Verb, "args", line, "took", took.Round(time.Millisecond), "err", err)
 }
 
-// handle does one call and tells the caller; errors are the caller's to be told.
+// handle executes one call and sends the answer on success. It returns errors for serve to send.
 func (s *Server) handle(ctx context.Context, conn *net.UnixConn, asked call, files []*os.File) (changes bool, err error) {
 	if s.config.DeadmanOnly && asked.Verb != verbDeadman {
 		return true, fmt.Errorf("%w: %.40q: this helper starts dead-men only", ErrRefused, asked.Verb)
@@ -194,7 +195,7 @@ func (s *Server) handle(ctx context.Context, conn *net.UnixConn, asked call, fil
 	return changes, err
 }
 
-// tool runs zfs(8) or zpool(8) on the caller's files.
+// tool runs zfs(8) or zpool(8) with the passed files as stdin, stdout and stderr.
 func (s *Server) tool(ctx context.Context, conn *net.UnixConn, asked call, files []*os.File) (changes bool, err error) {
 	if changes, err = s.allow(ctx, asked); err != nil {
 		return changes, err
@@ -222,7 +223,8 @@ func (s *Server) tool(ctx context.Context, conn *net.UnixConn, asked call, files
 	return changes, follow(ctx, conn, cmd, files)
 }
 
-// allow holds a command against the policy, and against what is on the pools.
+// allow checks a command against the policy and, where needed, against the pools' current contents. It
+// also records and prepares adoptions.
 func (s *Server) allow(ctx context.Context, asked call) (changes bool, err error) {
 	if asked.Verb != toolZFS {
 		return s.config.Policy.Check(asked.Verb, asked.Args)
@@ -233,13 +235,13 @@ func (s *Server) allow(ctx context.Context, asked call) (changes bool, err error
 	if changes, err = s.config.Policy.Check(asked.Verb, asked.Args); err != nil {
 		return changes, err
 	}
-	if token, ok := continued(asked.Args); ok {
-		return changes, s.checkContinued(ctx, token)
+	if token, ok := resumeToken(asked.Args); ok {
+		return changes, s.checkResumeToken(ctx, token)
 	}
 	return changes, s.beforeRename(ctx, asked.Args)
 }
 
-// deadman starts the guard of leases in a session of its own: it outlives everybody.
+// deadman starts the dead-man in a new session (setsid), so that it outlives both agent and helper.
 func (s *Server) deadman(ctx context.Context, conn *net.UnixConn, asked call, files []*os.File) error {
 	switch {
 	case len(s.config.Deadman) == 0:
@@ -253,13 +255,13 @@ func (s *Server) deadman(ctx context.Context, conn *net.UnixConn, asked call, fi
 	return follow(ctx, conn, cmd, files)
 }
 
-// follow runs cmd, tells how it ended, and kills it and its kin when the caller says so.
-// Neither the caller's end nor the helper's is its own.
+// follow runs cmd, and sends the caller its start and its exit status. It kills the process group if
+// the caller requests that. The process keeps running if the caller disconnects or the helper stops.
 func follow(ctx context.Context, conn *net.UnixConn, cmd *exec.Cmd, files []*os.File) error {
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start: %w", err)
 	}
-	closeAll(files) // the process has them: a reader of its output sees its end
+	closeAll(files) // the child has its own copies; keeping these would withhold EOF from the reader
 	ended, gone := make(chan error, 1), make(chan struct{})
 	go func() { ended <- cmd.Wait() }()
 	if err := errors.Join(send(conn, answer{Started: true}), conn.SetReadDeadline(time.Time{})); err != nil {
@@ -298,7 +300,7 @@ func follow(ctx context.Context, conn *net.UnixConn, cmd *exec.Cmd, files []*os.
 	return nil
 }
 
-// service is a verb without a process of its own.
+// service executes a verb that the helper implements itself, without starting a process.
 func (s *Server) service(ctx context.Context, asked call) (a answer, changes bool, err error) {
 	switch asked.Verb {
 	case verbRemount:
@@ -342,7 +344,7 @@ func (s *Server) remount(args []string) error {
 	return zfs.Remount(args[1], args[0] == "ro")
 }
 
-// device allows "major:minor".
+// device checks that args is a single device number, "major:minor".
 func device(args []string) error {
 	err := one(func(d string) error {
 		major, minor, ok := strings.Cut(d, ":")

@@ -124,7 +124,7 @@ func TestDeadmanOnly(t *testing.T) {
 		t.Errorf("%v", err)
 	}
 	orders, tell, err1 := os.Pipe()
-	hear, answers, err2 := os.Pipe()
+	readAnswer, answers, err2 := os.Pipe()
 	if err := errors.Join(err1, err2); err != nil {
 		t.Fatal(err)
 	}
@@ -134,7 +134,7 @@ func TestDeadmanOnly(t *testing.T) {
 	}
 	_, _ = orders.Close(), answers.Close()
 	_, _ = tell.WriteString("orders\n")
-	if said, err := io.ReadAll(hear); string(said) != "got orders\n" || err != nil {
+	if said, err := io.ReadAll(readAnswer); string(said) != "got orders\n" || err != nil {
 		t.Errorf("%q, %v", said, err)
 	}
 	if err := p.Wait(); err != nil {

@@ -10,15 +10,15 @@ import (
 	"tarn/zfs"
 )
 
-// verb is one command of a tool: whether it changes anything, and which arguments it may
-// have. What has no entry is not run.
+// verb describes one subcommand of zfs or zpool: whether it changes anything, and how to check its
+// arguments. Subcommands without an entry are refused.
 type verb struct {
 	changes bool
 	check   func(p Policy, args []string) error
 }
 
 var zfsVerbs = map[string]verb{
-	"version": {false, func(_ Policy, args []string) error { return shape(args, nil, nothing) }},
+	"version": {false, func(_ Policy, args []string) error { return checkArgs(args, nil, nothing) }},
 	"list":    {false, Policy.checkList},
 	"get":     {false, Policy.checkGet},
 	"holds":   {false, Policy.checkHolds},
@@ -27,15 +27,15 @@ var zfsVerbs = map[string]verb{
 	"clone":   {true, Policy.checkClone},
 	"destroy": {true, Policy.checkDestroy},
 	"rename":  {true, Policy.checkRename},
-	"promote": {true, func(p Policy, args []string) error { return shape(args, nil, one(p.below)) }},
+	"promote": {true, func(p Policy, args []string) error { return checkArgs(args, nil, one(p.below)) }},
 	"set":     {true, Policy.checkSet},
 	"inherit": {true, Policy.checkInherit},
 	"mount": {true, func(p Policy, args []string) error {
-		return shape(args, options{"-o": restricting}, one(p.orAdopted(p.is(kindReplica))))
+		return checkArgs(args, options{"-o": checkMountOptions}, one(p.orAdopted(p.is(kindReplica))))
 	}},
-	"unmount":  {true, func(p Policy, args []string) error { return shape(args, options{"-f": nil}, one(p.orAdopted(p.Owned))) }},
-	"snapshot": {true, func(p Policy, args []string) error { return shape(args, nil, each(p.snapshot)) }},
-	"rollback": {true, func(p Policy, args []string) error { return shape(args, nil, one(p.snapshot)) }},
+	"unmount":  {true, func(p Policy, args []string) error { return checkArgs(args, options{"-f": nil}, one(p.orAdopted(p.Owned))) }},
+	"snapshot": {true, func(p Policy, args []string) error { return checkArgs(args, nil, each(p.snapshot)) }},
+	"rollback": {true, func(p Policy, args []string) error { return checkArgs(args, nil, one(p.snapshot)) }},
 	"hold":     {true, Policy.checkHold},
 	"release":  {true, Policy.checkHold},
 	"bookmark": {true, Policy.checkBookmark},
@@ -46,17 +46,18 @@ var zfsVerbs = map[string]verb{
 var zpoolVerbs = map[string]verb{
 	"list":    {false, Policy.checkPools},
 	"get":     {false, Policy.checkPoolGet},
-	"status":  {false, func(p Policy, args []string) error { return shape(args, options{"-v": nil}, one(p.configured)) }},
-	"sync":    {false, func(p Policy, args []string) error { return shape(args, nil, one(p.configured)) }},
-	"upgrade": {false, func(_ Policy, args []string) error { return shape(args, options{"-v": nil}, nothing) }},
+	"status":  {false, func(p Policy, args []string) error { return checkArgs(args, options{"-v": nil}, one(p.configured)) }},
+	"sync":    {false, func(p Policy, args []string) error { return checkArgs(args, nil, one(p.configured)) }},
+	"upgrade": {false, func(_ Policy, args []string) error { return checkArgs(args, options{"-v": nil}, nothing) }},
 }
 
-// options are those that a verb may have, before everything else; a nil check is of one
-// without a value.
+// options maps each allowed option of a verb to the check of its value, or to nil if it takes no
+// value. Options must precede all other arguments.
 type options map[string]func(value string) error
 
-// shape holds arguments against options and what follows them.
-func shape(args []string, known options, rest func([]string) error) error {
+// checkArgs checks the leading options of args against known, and passes the remaining arguments to
+// rest.
+func checkArgs(args []string, known options, rest func([]string) error) error {
 	for len(args) > 0 && strings.HasPrefix(args[0], "-") {
 		check, ok := known[args[0]]
 		switch {
@@ -129,12 +130,13 @@ func oneOf(values ...string) func(string) error {
 	}
 }
 
-// restricting are options of a mount that take rights away.
-func restricting(v string) error {
+// checkMountOptions accepts only mount options that restrict access.
+func checkMountOptions(v string) error {
 	return each(oneOf("ro", "nosuid", "nodev", "noexec"))(strings.Split(v, ","))
 }
 
-// words are lists of columns, properties or kinds: letters, digits and what joins them.
+// words accepts a list of columns, properties or dataset types: lower-case letters, digits and a few
+// separators.
 func words(v string) error {
 	for _, r := range v {
 		if !strings.ContainsRune("abcdefghijklmnopqrstuvwxyz0123456789_,:@.+-", r) {
@@ -145,11 +147,11 @@ func words(v string) error {
 }
 
 func (p Policy) checkList(args []string) error {
-	return shape(args, options{"-H": nil, "-Hp": nil, "-r": nil, "-d": oneOf("1"), "-t": words, "-o": words}, each(p.visible))
+	return checkArgs(args, options{"-H": nil, "-Hp": nil, "-r": nil, "-d": oneOf("1"), "-t": words, "-o": words}, each(p.visible))
 }
 
 func (p Policy) checkGet(args []string) error {
-	return shape(args, options{"-H": nil, "-Hp": nil, "-r": nil, "-d": oneOf("1"), "-t": words, "-o": words}, func(args []string) error {
+	return checkArgs(args, options{"-H": nil, "-Hp": nil, "-r": nil, "-d": oneOf("1"), "-t": words, "-o": words}, func(args []string) error {
 		if len(args) < 2 {
 			return errors.New("properties and names are needed")
 		}
@@ -157,12 +159,12 @@ func (p Policy) checkGet(args []string) error {
 	})
 }
 
-// probed is asked about by the engine to see whether this zfs lists holds; no pool can
-// have this name's dataset without being configured.
+// probed is the snapshot name with which the engine tests whether zfs supports the holds command. It
+// is allowed although its pool is not configured.
 const probed = "tarn-probe@none"
 
 func (p Policy) checkHolds(args []string) error {
-	return shape(args, options{"-H": nil, "-Hp": nil}, one(func(name string) error {
+	return checkArgs(args, options{"-H": nil, "-Hp": nil}, one(func(name string) error {
 		if name == probed {
 			return nil
 		}
@@ -185,7 +187,7 @@ func (p Policy) checkSend(args []string) error {
 		return p.snapshot(info.ToName)
 	}
 	known := options{"-nP": nil, "-c": nil, "-e": nil, "-L": nil, "-w": nil, "-i": base, "-t": token}
-	return shape(args, known, func(rest []string) error {
+	return checkArgs(args, known, func(rest []string) error {
 		if slices.Contains(args, "-t") {
 			return nothing(rest)
 		}
@@ -194,20 +196,20 @@ func (p Policy) checkSend(args []string) error {
 }
 
 func (p Policy) checkCreate(args []string) error {
-	return shape(args, options{"-o": p.assignment}, one(func(dataset string) error {
-		return errors.Join(p.is(kindBase, kindDir, kindReplica)(dataset), p.placed(dataset, args), p.unmounted(dataset, args), p.harmless(dataset, args))
+	return checkArgs(args, options{"-o": p.assignment}, one(func(dataset string) error {
+		return errors.Join(p.is(kindBase, kindDir, kindReplica)(dataset), p.checkMountpoints(dataset, args), p.checkNotMounted(dataset, args), p.checkBaseProperties(dataset, args))
 	}))
 }
 
 func (p Policy) checkClone(args []string) error {
-	return shape(args, options{"-o": p.assignment}, two(p.snapshot, func(dataset string) error {
-		return errors.Join(p.is(kindReplica, kindKept)(dataset), p.placed(dataset, args), p.unmounted(dataset, args))
+	return checkArgs(args, options{"-o": p.assignment}, two(p.snapshot, func(dataset string) error {
+		return errors.Join(p.is(kindReplica, kindKept)(dataset), p.checkMountpoints(dataset, args), p.checkNotMounted(dataset, args))
 	}))
 }
 
 // checkDestroy allows one filesystem, one bookmark, or snapshots of one filesystem.
 func (p Policy) checkDestroy(args []string) error {
-	return shape(args, options{"-nvp": nil}, one(func(name string) error {
+	return checkArgs(args, options{"-nvp": nil}, one(func(name string) error {
 		if strings.Contains(name, "#") {
 			return p.bookmark(name)
 		}
@@ -225,7 +227,7 @@ func (p Policy) checkDestroy(args []string) error {
 }
 
 func (p Policy) checkRename(args []string) error {
-	return shape(args, nil, func(args []string) error {
+	return checkArgs(args, nil, func(args []string) error {
 		if len(args) == 2 && strings.Contains(args[0], "@") {
 			from, _, _ := strings.Cut(args[0], "@")
 			if to, _, _ := strings.Cut(args[1], "@"); from != to {
@@ -241,23 +243,24 @@ func (p Policy) checkRename(args []string) error {
 }
 
 func (p Policy) checkSet(args []string) error {
-	return shape(args, nil, func(args []string) error {
+	return checkArgs(args, nil, func(args []string) error {
 		if len(args) < 2 {
 			return errors.New("properties and a dataset are needed")
 		}
 		dataset := args[len(args)-1]
 		changes := slices.DeleteFunc(slices.Clone(args[:len(args)-1]), func(a string) bool { return slices.Contains(p.Adopted.list()[dataset].Assignments, a) })
-		// A replica that tarn made is given back where it is, and is then mounted at boot like any dataset.
+		// A replica that tarn created is given back in place, and is then mounted at boot like any
+		// dataset.
 		if len(changes) == 0 || slices.Equal(changes, []string{"canmount=on"}) && p.kind(dataset) == kindReplica {
 			return nil
 		}
-		return errors.Join(each(p.assignment)(changes), p.orAdopted(p.Owned)(dataset), p.placed(dataset, changes))
+		return errors.Join(each(p.assignment)(changes), p.orAdopted(p.Owned)(dataset), p.checkMountpoints(dataset, changes))
 	})
 }
 
 func (p Policy) checkInherit(args []string) error {
-	return shape(args, nil, func(args []string) error {
-		// The engine lets a pool write what it has by inheriting what is not set.
+	return checkArgs(args, nil, func(args []string) error {
+		// The engine forces a pool to sync by inheriting a property that is not set.
 		if len(args) == 2 && args[0] == "tarn:sync" && p.configured(args[1]) == nil {
 			return nil
 		}
@@ -271,7 +274,7 @@ func (p Policy) checkInherit(args []string) error {
 			return nil
 		}
 		if _, known := natives[args[0]]; known || zfs.ClassOf(args[0]) != zfs.ClassLocal {
-			// What the base has is what keeps all below it harmless.
+			// Not on the base itself: its properties keep all datasets below it harmless.
 			return p.below(args[1])
 		}
 		return errors.Join(p.mark(args[0], ""), p.orAdopted(p.Owned)(args[1]))
@@ -279,7 +282,7 @@ func (p Policy) checkInherit(args []string) error {
 }
 
 func (p Policy) checkHold(args []string) error {
-	return shape(args, nil, func(args []string) error {
+	return checkArgs(args, nil, func(args []string) error {
 		if len(args) < 2 {
 			return errors.New("a tag and snapshots are needed")
 		}
@@ -288,20 +291,20 @@ func (p Policy) checkHold(args []string) error {
 }
 
 func (p Policy) checkBookmark(args []string) error {
-	return shape(args, nil, two(p.snapshot, p.bookmark))
+	return checkArgs(args, nil, two(p.snapshot, p.bookmark))
 }
 
-// checkReceive allows receiving without mounting, or dropping what arrived in part.
+// checkReceive allows receiving without mounting (-u), or discarding a partial receive (-A).
 func (p Policy) checkReceive(args []string) error {
 	if len(args) > 0 && args[0] == "-A" {
-		return shape(args, options{"-A": nil}, one(p.below))
+		return checkArgs(args, options{"-A": nil}, one(p.below))
 	}
 	if len(args) == 0 || args[0] != "-u" {
 		return errors.New("what arrives is not mounted: -u comes first")
 	}
-	return shape(args, options{"-u": nil, "-s": nil, "-o": p.assignment}, one(func(name string) error {
+	return checkArgs(args, options{"-u": nil, "-s": nil, "-o": p.assignment}, one(func(name string) error {
 		dataset, _, _ := strings.Cut(name, "@")
-		return errors.Join(p.snapshot(name), p.is(kindReplica, kindKept)(dataset), p.placed(dataset, args))
+		return errors.Join(p.snapshot(name), p.is(kindReplica, kindKept)(dataset), p.checkMountpoints(dataset, args))
 	}))
 }
 
@@ -309,10 +312,10 @@ func (p Policy) checkLoadKey(args []string) error {
 	if len(args) == 0 || args[0] != "-L" {
 		return errors.New("the key's file is named: -L comes first")
 	}
-	return shape(args, options{"-L": p.keyFile, "-n": nil}, one(p.below))
+	return checkArgs(args, options{"-L": p.keyFile, "-n": nil}, one(p.below))
 }
 
-// keyFile allows files directly in the directory of keys.
+// keyFile accepts a file:// URL of a file directly in KeyDir.
 func (p Policy) keyFile(url string) error {
 	file, ok := strings.CutPrefix(url, "file://")
 	if !ok || p.KeyDir == "" || filepath.Clean(file) != file || filepath.Dir(file) != filepath.Clean(p.KeyDir) {
@@ -329,7 +332,7 @@ func (p Policy) configured(pool string) error {
 }
 
 func (p Policy) checkPools(args []string) error {
-	return shape(args, options{"-H": nil, "-Hp": nil, "-o": words}, func(args []string) error {
+	return checkArgs(args, options{"-H": nil, "-Hp": nil, "-o": words}, func(args []string) error {
 		if len(args) == 0 {
 			return nil
 		}
@@ -338,7 +341,7 @@ func (p Policy) checkPools(args []string) error {
 }
 
 func (p Policy) checkPoolGet(args []string) error {
-	return shape(args, options{"-H": nil, "-Hp": nil, "-o": words}, func(args []string) error {
+	return checkArgs(args, options{"-H": nil, "-Hp": nil, "-o": words}, func(args []string) error {
 		if len(args) < 2 {
 			return errors.New("properties and pools are needed")
 		}

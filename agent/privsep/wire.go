@@ -25,23 +25,23 @@ import (
 
 // Verbs besides zfs and zpool.
 const (
-	verbRemount  = "remount"  // args: dataset, ro or rw
+	verbRemount  = "remount"  // args: ro or rw, dataset
 	verbUnmount  = "unmount"  // args: dataset
 	verbRoot     = "root"     // args: user, group, octal mode, dataset
 	verbHolders  = "holders"  // args: device
 	verbClients  = "clients"  // args: mountpoint
 	verbDeadman  = "deadman"  // with two files: orders, answers
-	verbApply    = "apply"    // args: mountpoint, ro or rw; exports
+	verbApply    = "apply"    // args: ro or rw, mountpoint; with Exports
 	verbRemove   = "remove"   // args: mountpoint
 	verbExported = "exported" // no args
-	verbRenew    = "renew"    // ends
+	verbRenew    = "renew"    // no args; with Ends
 	verbFeatures = "features" // no args
 )
 
-// classes are the failures that an agent has to tell apart.
+// classes are the errors that keep their identity across the socket, by their name on the wire.
 var classes = map[string]error{"busy": zfs.ErrBusy, "not mounted": zfs.ErrNotMounted, "read-only": zfs.ErrReadOnly}
 
-// classOf is the key of err in classes.
+// classOf returns the key of err in classes, or "".
 func classOf(err error) string {
 	for key, class := range classes {
 		if errors.Is(err, class) {
@@ -51,31 +51,31 @@ func classOf(err error) string {
 	return ""
 }
 
-// call is what the agent asks for.
+// call is a request from the agent to the helper.
 type call struct {
 	Verb string   `json:"verb"`
 	Args []string `json:"args,omitempty"`
-	// Exports is a tarn.v1.Exports.
+	// Exports is an encoded tarn.v1.Exports.
 	Exports []byte `json:"exports,omitempty"`
 	Kill    bool   `json:"kill,omitempty"`
-	// Ends of leases by replica.
+	// Ends holds the end of each lease, by replica id.
 	Ends map[string]time.Duration `json:"ends,omitempty"`
 }
 
-// answer is what became of it.
+// answer is the helper's response to a call.
 type answer struct {
 	Started bool `json:"started,omitempty"`
 	Ended   bool `json:"ended,omitempty"`
-	// Status is how a tool ended when not well.
+	// Status is the exit status of a process that failed.
 	Status string `json:"status,omitempty"`
-	// Refused says why nothing was done; Failed what went wrong with it.
+	// Refused is the reason why the call was not executed. Failed is the error of an executed call.
 	Refused string `json:"refused,omitempty"`
 	Failed  string `json:"failed,omitempty"`
-	// Class is what kind of failure, a key of classes; "" for all others.
+	// Class is the failure's key in classes, or "" for any other failure.
 	Class string `json:"class,omitempty"`
 
 	Holders []string `json:"holders,omitempty"`
-	// Reported are tarn.v1.ReportedExport, Rules tarn.v1.RuleError.
+	// Reported holds encoded tarn.v1.ReportedExport messages, and Rules tarn.v1.RuleError messages.
 	Reported  [][]byte          `json:"reported,omitempty"`
 	Rules     [][]byte          `json:"rules,omitempty"`
 	Exported  json.RawMessage   `json:"exported,omitempty"`
@@ -84,7 +84,7 @@ type answer struct {
 }
 
 const (
-	// maxMessage has room for the longest command of package zfs, 512 KiB.
+	// maxMessage leaves room for the longest command of package zfs, 512 KiB.
 	maxMessage = 1 << 20
 	maxArgs    = 16 << 10
 	maxFiles   = 3
@@ -92,7 +92,7 @@ const (
 
 var errMessage = errors.New("bad message")
 
-// decodeCall reads what came over the socket; nothing in it is trusted after that either.
+// decodeCall parses a call and checks basic limits. The result is still untrusted.
 func decodeCall(data []byte) (call, error) {
 	var c call
 	if err := json.Unmarshal(data, &c); err != nil {
@@ -125,7 +125,7 @@ func send(conn *net.UnixConn, message any, files ...*os.File) error {
 		var fds []int
 		for _, f := range files {
 			fd := int(f.Fd())
-			// Tools expect to wait in read and write.
+			// zfs and zpool expect blocking descriptors.
 			if err := syscall.SetNonblock(fd, false); err != nil {
 				return fmt.Errorf("hand over a file: %w", err)
 			}
@@ -143,7 +143,7 @@ func send(conn *net.UnixConn, message any, files ...*os.File) error {
 	return nil
 }
 
-// receive reads one message and the files that came with it, which are the caller's to close.
+// receive reads one message and the files that came with it. The caller must close the files.
 func receive(conn *net.UnixConn) (body []byte, files []*os.File, err error) {
 	head, oob := make([]byte, 4), make([]byte, syscall.CmsgSpace(4*maxFiles))
 	n, oobn, flags, _, err := conn.ReadMsgUnix(head, oob)

@@ -6,20 +6,20 @@ import (
 	"strings"
 )
 
-// What a dataset at or below the base may be. Mounting follows links, and what is in a
-// file system is its writers' to make: so nothing is ever mounted, by whatever verb, but
-// directly below a directory that root made.
+// kind classifies a dataset at or below the base. Mounting follows symbolic links, and any writer of a
+// file system can create those. So no verb may mount a dataset anywhere but directly below a directory
+// that root has created.
 type kind int
 
 const (
 	kindNone    kind = iota
 	kindBase         // POOL/BASE, which holds no data
-	kindDir          // POOL/BASE/.DIR, likewise
+	kindDir          // POOL/BASE/.DIR, which holds no data either
 	kindReplica      // POOL/BASE/NAME, mounted at PLACE/NAME
-	kindKept         // POOL/BASE/.DIR/NAME: arriving, or put aside
+	kindKept         // POOL/BASE/.DIR/NAME: being received, or a divergent copy
 )
 
-// kind is told by the name alone.
+// kind classifies a dataset by its name alone.
 func (p Policy) kind(dataset string) kind {
 	if p.Owned(dataset) != nil {
 		return kindNone
@@ -39,7 +39,7 @@ func (p Policy) kind(dataset string) kind {
 	return kindNone
 }
 
-// is allows datasets of some kinds.
+// is returns a check that accepts only datasets of the given kinds.
 func (p Policy) is(kinds ...kind) func(dataset string) error {
 	return func(dataset string) error {
 		if err := p.Owned(dataset); err != nil {
@@ -52,8 +52,9 @@ func (p Policy) is(kinds ...kind) func(dataset string) error {
 	}
 }
 
-// place is the one directory where a dataset may be mounted; "" for none.
-func (p Policy) place(dataset string) string {
+// allowedMountpoint returns the only directory at which a dataset may be mounted, or "" if there is
+// none.
+func (p Policy) allowedMountpoint(dataset string) string {
 	pool, rest, _ := strings.Cut(dataset, "/")
 	known, _ := p.pool(pool)
 	switch p.kind(dataset) {
@@ -65,21 +66,22 @@ func (p Policy) place(dataset string) string {
 	return ""
 }
 
-// placed holds the mountpoints among assignments against the dataset that gets them.
-func (p Policy) placed(dataset string, assignments []string) error {
+// checkMountpoints rejects any mountpoint assignment other than "none", the dataset's allowed
+// mountpoint or, for a replica, the original mountpoint of an adopted dataset.
+func (p Policy) checkMountpoints(dataset string, assignments []string) error {
 	for _, a := range assignments {
 		dir, ok := strings.CutPrefix(a, "mountpoint=")
 		former := p.kind(dataset) == kindReplica && p.Adopted.mountedAt(dir)
-		if ok && dir != "none" && !former && (dir == "" || dir != p.place(dataset)) {
+		if ok && dir != "none" && !former && (dir == "" || dir != p.allowedMountpoint(dataset)) {
 			return fmt.Errorf("%.300q is not where dataset %s is mounted", dir, dataset)
 		}
 	}
 	return nil
 }
 
-// unmounted demands of what is made, but for replicas and the base, that it is not
-// mounted in the same breath.
-func (p Policy) unmounted(dataset string, assignments []string) error {
+// checkNotMounted requires canmount=off or noauto for a new dataset, unless it is a replica or the
+// base, so that creating it does not mount it.
+func (p Policy) checkNotMounted(dataset string, assignments []string) error {
 	if k := p.kind(dataset); p.trees || k == kindBase || k == kindReplica {
 		return nil
 	}
@@ -89,9 +91,9 @@ func (p Policy) unmounted(dataset string, assignments []string) error {
 	return nil
 }
 
-// harmless demands of the base what all below it inherits: files that a stream brings give
-// nobody rights on this machine, and are shared by nobody but tarn.
-func (p Policy) harmless(dataset string, assignments []string) error {
+// checkBaseProperties requires that a new base has setuid, devices and sharenfs off. Its children
+// inherit them, so received files grant no privileges on this machine, and only tarn exports them.
+func (p Policy) checkBaseProperties(dataset string, assignments []string) error {
 	if p.kind(dataset) != kindBase {
 		return nil
 	}
