@@ -11,16 +11,15 @@ import (
 	"tarn/zfs"
 )
 
-// damageEvery is how often pools are asked for what they cannot read.
+// damageEvery is the interval between checks for permanent data errors.
 const damageEvery = time.Minute
 
-// Surveyor knows the permanent errors of a pool.
+// Surveyor lists the permanent data errors of a pool.
 type Surveyor interface {
 	Damage(ctx context.Context, pool string) ([]zfs.Damage, error)
 }
 
-// Damages remembers what the pools have found unreadable. Safe for concurrent use; run
-// is called once.
+// Damages tracks which datasets have permanent data errors. Safe for concurrent use; call Run once.
 type Damages struct {
 	Storage Surveyor
 	Names   []string
@@ -30,7 +29,7 @@ type Damages struct {
 	found map[string]error // by dataset
 }
 
-// Run looks until ctx ends.
+// Run checks the pools periodically until ctx ends.
 func (d *Damages) Run(ctx context.Context) error {
 	ticker := time.Tick(damageEvery)
 	for {
@@ -43,8 +42,8 @@ func (d *Damages) Run(ctx context.Context) error {
 	}
 }
 
-// look asks all pools. One that does not answer keeps what was known of it until it
-// does: pools tells that it is missing.
+// look reads the errors of all pools. If a pool does not respond, its previous errors are kept; Watch
+// reports that the pool is missing.
 func (d *Damages) look(ctx context.Context) {
 	next := map[string]error{}
 	for _, pool := range d.Names {
@@ -78,7 +77,8 @@ func (d *Damages) keep(pool string, next map[string]error) {
 	}
 }
 
-// note takes over what was found; the same trouble stays the same error.
+// note stores the errors found, and logs new ones. An unchanged error keeps its previous value, so
+// that callers can compare by identity.
 func (d *Damages) note(next map[string]error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -92,7 +92,7 @@ func (d *Damages) note(next map[string]error) {
 	d.found = next
 }
 
-// Of is what is wrong with a dataset, nil if nothing is known.
+// Of returns an error that describes a dataset's damage, or nil if none is known.
 func (d *Damages) Of(dataset string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

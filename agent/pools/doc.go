@@ -1,4 +1,4 @@
-// Package pools looks after a host's pools, whatever replicas do there: whether each pool can
-// be used, what it cannot read, datasets of replicas that are not assigned to the host, and
-// orders to destroy divergent copies.
+// Package pools has the agent's tasks that concern whole pools rather than single replicas. It
+// monitors pool health, data errors, free space and properties, finds replica datasets that are not
+// assigned to the host, and carries out orders to destroy divergent copies.
 package pools

@@ -24,24 +24,24 @@ import (
 // when it is set locally.
 const markReplica = "tarn:replica"
 
-// Replicas are those that are assigned to the host.
+// Replicas describes the replicas that are assigned to the host.
 type Replicas interface {
-	Datasets() map[string]bool  // that somebody takes care of
-	Tended(dataset string) bool // somebody does at this moment
-	Revision() uint64           // of the assignments, or of earlier ones; 0: none are known yet
+	Datasets() map[string]bool  // the datasets of all assigned replicas
+	Tended(dataset string) bool // the dataset is assigned now, or its worker is still stopping
+	Revision() uint64           // of the assignments, possibly an earlier one; 0 before the first
 }
 
-// Orphans finds datasets that carry a replica's mark and are assigned to nobody:
-// left by a forced removal, or by a control plane restored from a backup. They
-// are taken out of reach and told, never destroyed: nobody asked for that.
+// Orphans finds datasets that are marked as replicas but are not assigned to the host, as after a
+// forced removal or a restore of the control plane from a backup. It unexports, unmounts and reports
+// them, but never destroys them.
 type Orphans struct {
 	Storage  replicate.Engine
 	Exports  replicate.Exporter
-	Roots    map[string]string // by pool: the dataset above all replicas
+	Roots    map[string]string // the base dataset of each pool
 	Replicas Replicas
-	Wake     <-chan struct{}           // has Run look again
-	Told     func()                    // hears that there may be something new to Tell
-	Leased   func(dataset string) bool // it may be written now; nil: none may
+	Wake     <-chan struct{}           // triggers a sweep
+	Told     func()                    // called after each sweep of Run, to trigger a report
+	Leased   func(dataset string) bool // reports whether the dataset may be written; if nil, none may
 	// Endpoints returns the replica of each mountpoint that has an address of its own. Optional.
 	Endpoints func(context.Context) (map[string]string, error)
 	Log       *slog.Logger
@@ -49,21 +49,20 @@ type Orphans struct {
 	mu    sync.Mutex
 	found map[string]int
 	told  map[string]bool
-	// copies are divergent copies of replicas that are not assigned here; swept: they
-	// are known of all pools.
+	// copies are the divergent copies of replicas that are not assigned here.
 	copies []*tarnv1.DivergentCopy
-	// unknown are the orphans themselves, as their marks say.
+	// unknown describes the orphans, from their marks. swept is true if the last sweep listed all
+	// pools.
 	unknown []*tarnv1.UnknownReplica
 	swept   bool
-	under   uint64 // the revision that they were looked for under
+	under   uint64 // the revision of the assignments at the last sweep
 }
 
-// maxUnknown bounds what a report tells of datasets that are assigned to nobody.
+// maxUnknown limits the number of orphans in a report.
 const maxUnknown = 4000
 
-// Tell puts into a report the divergent copies that no replica on this host has, and the
-// datasets of replicas that are not assigned here, as last seen, and if all pools have been
-// looked through.
+// Tell adds the result of the last sweep to a report: the orphans, the divergent copies of unassigned
+// replicas, and whether all pools could be listed.
 func (o *Orphans) Tell(req *tarnv1.ReportRequest) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -71,29 +70,28 @@ func (o *Orphans) Tell(req *tarnv1.ReportRequest) {
 	req.OrphansKnown, req.OrphansRevision = o.swept, o.under
 }
 
-// Divergent are the copies that tell tells of.
+// Divergent returns the divergent copies of unassigned replicas, as of the last sweep.
 func (o *Orphans) Divergent() []*tarnv1.DivergentCopy {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.copies
 }
 
-// Counts are the orphans by pool, as last seen.
+// Counts returns the number of orphans in each pool, as of the last sweep.
 func (o *Orphans) Counts() map[string]int {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return maps.Clone(o.found)
 }
 
-// sweepEvery is how often datasets are looked through without being asked.
+// sweepEvery is the interval between periodic sweeps.
 const sweepEvery = 10 * time.Minute
 
-// sweepShare bounds what looking costs where assignments change all the time: one part in
-// so many of the time.
+// sweepShare limits sweeping to about 1/sweepShare of the time when assignments change constantly.
 const sweepShare = 20
 
-// Run looks for orphans when it is woken, and now and then, until ctx ends; never before the
-// assignments are known, when everything would be one.
+// Run sweeps periodically and whenever Wake fires, until ctx ends. It does not sweep before the first
+// assignments have arrived, because every replica would look like an orphan.
 func (o *Orphans) Run(ctx context.Context) error {
 	ticker := time.NewTicker(sweepEvery)
 	defer ticker.Stop()
@@ -120,7 +118,7 @@ func (o *Orphans) Run(ctx context.Context) error {
 	}
 }
 
-// Sweep looks through all pools once.
+// Sweep lists all pools once, records the orphans, and unexports and unmounts them.
 func (o *Orphans) Sweep(ctx context.Context) error {
 	found, told := map[string]int{}, map[string]bool{}
 	problems := []error{o.closeEndpoints(ctx)}
@@ -144,7 +142,7 @@ func (o *Orphans) Sweep(ctx context.Context) error {
 			if isReplica(d, root) && !taken[d.Name] {
 				found[pool]++
 				unknown = append(unknown, replicate.UnknownOf(d))
-				if o.Replicas.Tended(d.Name) { // since the listing, and its worker may have exported it; or by one that has yet to end
+				if o.Replicas.Tended(d.Name) { // assigned since the listing and perhaps exported, or its worker is still stopping
 					continue
 				}
 				told[d.Name] = true
@@ -162,8 +160,8 @@ func (o *Orphans) Sweep(ctx context.Context) error {
 	return errors.Join(problems...)
 }
 
-// closeEndpoints ends those of replicas that have left the host. A replica whose dataset was lost
-// cannot do that itself, and its address and VLAN may be given out again.
+// closeEndpoints removes the endpoints of replicas that have left the host. A replica whose dataset
+// was lost cannot do that itself, and its address and VLAN may be given out again.
 func (o *Orphans) closeEndpoints(ctx context.Context) error {
 	if o.Endpoints == nil {
 		return nil
@@ -178,8 +176,9 @@ func (o *Orphans) closeEndpoints(ctx context.Context) error {
 	return err
 }
 
-// isReplica tells a replica's own dataset from staging, divergent copies and
-// what is not ours. Only local marks count: streams and parents bring others'.
+// isReplica reports whether d is the main dataset of a replica, rather than a staging dataset, a
+// divergent copy or a foreign dataset. Only a local mark counts: a received or inherited one belongs
+// to another dataset.
 func isReplica(d zfs.Dataset, root string) bool {
 	mark := d.User[markReplica]
 	return mark.Source == zfs.SourceLocal && path.Dir(d.Name) == root && mark.Value == path.Base(d.Name) &&
@@ -196,7 +195,7 @@ func (o *Orphans) hide(ctx context.Context, d zfs.Dataset) error {
 	return withdraw(ctx, o.Storage, o.Exports, d)
 }
 
-// withdraw takes a dataset out of everybody's reach.
+// withdraw unexports and unmounts a dataset.
 func withdraw(ctx context.Context, storage replicate.Mounter, exports replicate.Exporter, d zfs.Dataset) error {
 	if d.Mountpoint != "" {
 		if err := exports.Remove(ctx, d.Mountpoint); err != nil {
@@ -209,7 +208,7 @@ func withdraw(ctx context.Context, storage replicate.Mounter, exports replicate.
 	return storage.Unmount(ctx, d.Name, false)
 }
 
-// writable are tarn's datasets of a pool that are mounted and could be written, and may not.
+// writable returns the replica datasets of a pool that are mounted read-write without a lease.
 func (o *Orphans) writable(ctx context.Context, pool string) ([]zfs.Dataset, error) {
 	root := o.Roots[pool]
 	list, err := o.Storage.Datasets(ctx, root)
@@ -221,8 +220,8 @@ func (o *Orphans) writable(ctx context.Context, pool string) ([]zfs.Dataset, err
 	}), err
 }
 
-// Quiesce takes the writable datasets of tarn in some pools out of reach, assigned or not, unless
-// they are Leased. It is for the start and the end of an agent.
+// Quiesce unexports and unmounts all writable replica datasets in the pools, assigned or not, unless
+// they are Leased. The agent calls it at startup and shutdown.
 func (o *Orphans) Quiesce(ctx context.Context, pools ...string) error {
 	var problems []error
 	for _, pool := range pools {
@@ -232,11 +231,12 @@ func (o *Orphans) Quiesce(ctx context.Context, pools ...string) error {
 	return errors.Join(problems...)
 }
 
-// withdrawAtOnce is how many datasets Quiesce works on at a time. They share the work that grows
-// with the host: writing the table of exports, and the search for open files.
+// withdrawAtOnce is how many datasets Quiesce handles concurrently. Concurrent calls share the work
+// that grows with the host's size: writing the export table, and searching for open files.
 const withdrawAtOnce = 128
 
-// withdrawAll tries all datasets. The error counts the failures, and has the first.
+// withdrawAll withdraws all datasets, even if some fail. The error counts the failures and wraps the
+// first.
 func (o *Orphans) withdrawAll(ctx context.Context, datasets []zfs.Dataset) error {
 	var group errgroup.Group
 	var failed atomic.Int64
@@ -256,8 +256,8 @@ func (o *Orphans) withdrawAll(ctx context.Context, datasets []zfs.Dataset) error
 	return nil
 }
 
-// unassignedCopies are the divergent copies in a listing of a pool whose replicas are not
-// assigned to this host.
+// unassignedCopies returns the divergent copies in a pool's listing whose replicas are not assigned to
+// this host.
 func unassignedCopies(list []zfs.Dataset, root string, assigned map[string]bool) []*tarnv1.DivergentCopy {
 	var copies []*tarnv1.DivergentCopy
 	for _, d := range list {

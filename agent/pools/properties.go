@@ -18,7 +18,8 @@ type PropertyLister interface {
 	AllProperties(ctx context.Context, root string, below bool) (map[string]zfs.Properties, error)
 }
 
-// Properties lists the properties of all replicas of a pool at once, and hands each worker its own.
+// Properties periodically lists the properties of all replicas of a pool in one call, and passes each
+// worker those of its dataset.
 type Properties struct {
 	Storage PropertyLister
 	// Root is the dataset above all replicas of the pool.
@@ -27,7 +28,7 @@ type Properties struct {
 	Log     *slog.Logger
 }
 
-// Run lists until ctx ends.
+// Run lists the properties every propertiesEvery until ctx ends.
 func (p *Properties) Run(ctx context.Context) error {
 	for ticker := time.Tick(propertiesEvery); ; {
 		select {

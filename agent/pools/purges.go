@@ -10,15 +10,15 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// purgeAgain is how long a purge that something stands in the way of is left alone.
+// purgeAgain is the delay before a failed purge is retried.
 const purgeAgain = 30 * time.Second
 
-// Purges carries out the orders to destroy divergent copies, and tells how that went
-// until the control plane has taken them back. Safe for concurrent use.
+// Purges carries out the orders to destroy divergent copies, and reports each outcome until the
+// control plane withdraws the order. Safe for concurrent use.
 type Purges struct {
-	// do destroys one copy; nil means that nothing of it is left.
+	// do destroys one copy. It returns nil only if the copy is completely gone.
 	do func(context.Context, *tarnv1.PurgeOrder) error
-	// tried counts tries by their result.
+	// tried is called with the result of each attempt, for metrics.
 	tried func(result string)
 	// told is called when there is something new to report.
 	told func()
@@ -27,16 +27,16 @@ type Purges struct {
 
 	mu     sync.Mutex
 	orders []*tarnv1.PurgeOrder
-	went   map[uint64]*tarnv1.PurgeReport // by GUID
+	went   map[uint64]*tarnv1.PurgeReport // outcome of the last attempt, by GUID
 }
 
-// NewPurges returns orders that do carries out. tried hears the result of each attempt, and told
-// that there is news for the control plane.
+// NewPurges returns a Purges that destroys copies with do. It calls tried with the result of each
+// attempt, and told when there is a new outcome to report.
 func NewPurges(do func(context.Context, *tarnv1.PurgeOrder) error, tried func(string), told func(), log *slog.Logger) *Purges {
 	return &Purges{do: do, tried: tried, told: told, log: log, kick: make(chan struct{}, 1), went: map[uint64]*tarnv1.PurgeReport{}}
 }
 
-// Want takes the orders that stand now.
+// Want replaces the current orders, and forgets the outcomes of withdrawn ones.
 func (p *Purges) Want(orders []*tarnv1.PurgeOrder) {
 	p.mu.Lock()
 	p.orders = orders
@@ -52,7 +52,7 @@ func (p *Purges) Want(orders []*tarnv1.PurgeOrder) {
 	}
 }
 
-// Reports tells how each order that stands went; none for those not yet tried.
+// Reports returns the last outcome of each current order that has been attempted.
 func (p *Purges) Reports() []*tarnv1.PurgeReport {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -83,7 +83,7 @@ func (p *Purges) Run(ctx context.Context) error {
 	}
 }
 
-// open are the orders that are not known to be carried out.
+// open returns the orders that have not succeeded yet.
 func (p *Purges) open() []*tarnv1.PurgeOrder {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -96,10 +96,10 @@ func (p *Purges) open() []*tarnv1.PurgeOrder {
 	return list
 }
 
-// note remembers the outcome of one try.
+// note logs and stores the outcome of one attempt.
 func (p *Purges) note(ctx context.Context, o *tarnv1.PurgeOrder, err error) {
 	if ctx.Err() != nil {
-		return // nobody knows
+		return // interrupted, so the outcome is unknown
 	}
 	r := &tarnv1.PurgeReport{Guid: o.GetGuid(), Gone: err == nil}
 	if err != nil {

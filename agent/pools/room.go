@@ -13,50 +13,53 @@ import (
 )
 
 const (
-	// roomEvery is how often the free space is looked at, and roomShare the part of the time, one in so
-	// many, that this may take.
+	// roomEvery is the interval between checks of the free space. Slow checks are spaced out further,
+	// so that they take about 1/roomShare of the time.
 	roomEvery = 5 * time.Second
 	roomShare = 20
-	// leastReserve and one part in reserveShare of a pool's space, whichever is more, stay free.
+	// A pool's reserve of free space is leastReserve or 1/reserveShare of its size, whichever is
+	// larger.
 	leastReserve = 1 << 30
 	reserveShare = 20
-	// shedPatience bounds the wait for one replica.
+	// shedPatience is the timeout of one call of Shed.
 	shedPatience = 30 * time.Second
 )
 
-// Shedder is a replica that can give up snapshots.
+// Shedder is a replica that can destroy snapshots to free space.
 type Shedder interface {
 	Dataset() string
 	// Shed removes some snapshots of a rank, and returns how many.
 	Shed(ctx context.Context, rank retention.Rank) int
 }
 
-// Measurer is the storage as Room needs it.
+// Measurer is the part of the storage engine from which Room reads space usage.
 type Measurer interface {
 	Dataset(ctx context.Context, name string) (zfs.Dataset, error)
 	Datasets(ctx context.Context, root string) ([]zfs.Dataset, error)
 }
 
-// Room keeps the snapshots of a pool's replicas from filling it. The pool is short when it has less free
-// space than its reserve, and less than the snapshots take: removing them is no remedy for a pool that
-// is full of files.
+// Room keeps the snapshots of a pool's replicas from filling it. A pool is short of space when its
+// free space is below both its reserve and the space that the snapshots use. The second condition
+// spares the snapshots of a pool that is full of files.
 type Room struct {
 	Storage Measurer
 	// Root is the dataset above all replicas of the pool.
 	Root string
 	// Replicas returns the pool's replicas, and whether one of them is active.
 	Replicas func() (all []Shedder, serving bool)
-	// Freeing returns the bytes of destroyed snapshots that are not available yet; nil: always 0.
+	// Freeing returns the bytes of destroyed snapshots that the pool has yet to free. If nil, that is
+	// 0.
 	Freeing func(ctx context.Context) (int64, error)
 	Log     *slog.Logger
 
 	crowded atomic.Bool
 }
 
-// Crowded reports that the pool has active replicas and is very short, although no snapshot can go.
+// Crowded reports whether the pool has active replicas and less than half its reserve free, although
+// no more snapshots can be destroyed.
 func (r *Room) Crowded() bool { return r.crowded.Load() }
 
-// Run makes room until ctx ends.
+// Run checks the free space, and destroys snapshots when needed, until ctx ends.
 func (r *Room) Run(ctx context.Context) error {
 	for rest := roomEvery; ; {
 		select {
@@ -75,8 +78,8 @@ func (r *Room) Run(ctx context.Context) error {
 	}
 }
 
-// makeRoom has snapshots removed, rank by rank and the largest history first, until the pool is not
-// short. It reports whether any went.
+// makeRoom destroys snapshots until the pool is no longer short of space: rank by rank, starting with
+// the replica whose snapshots use the most. It reports whether any were destroyed.
 func (r *Room) makeRoom(ctx context.Context) (shed bool, err error) {
 	replicas, serving := r.Replicas()
 	if len(replicas) == 0 {
@@ -101,8 +104,8 @@ func (r *Room) makeRoom(ctx context.Context) (shed bool, err error) {
 	return shed, err
 }
 
-// space is a pool's, in bytes. used has the snapshots of each replica's dataset, and is empty while the
-// reserve is free.
+// space is a pool's usage in bytes. used maps each dataset to the space of its snapshots, and is
+// filled only when the free space is below the reserve.
 type space struct {
 	free, reserve, snapshots int64
 	used                     map[string]int64

@@ -12,37 +12,35 @@ import (
 	"tarn/zfs"
 )
 
-// Unavailable is the health of a pool that the storage does not show, or cannot
-// say anything about.
+// Unavailable is the health of a pool that the storage does not list or cannot open.
 const Unavailable = "UNAVAIL"
 
-// Inventory says what the storage is and has.
+// Inventory lists the storage engine's capabilities and pools.
 type Inventory interface {
 	Capabilities(ctx context.Context) (zfs.Capabilities, error)
 	Pools(ctx context.Context) ([]zfs.PoolStatus, error)
 }
 
-// Watch looks after the configured pools: what the storage says of them, and
-// whether they may be used. One that is missing, exported or suspended is no
-// reason to end: the host says so, and goes on when the pool is back. Safe for
-// concurrent use; look and run are for one caller.
+// Watch monitors the status of the configured pools, and decides whether each is usable. A missing,
+// exported or suspended pool does not stop the agent: the host reports it, and resumes when the pool
+// is back. Safe for concurrent use, except that calls of Look and Run must not overlap.
 type Watch struct {
 	Inventory Inventory
-	Names     []string      // of the configured pools
-	Every     time.Duration // between two looks
-	// Prepare makes a pool that came (back) usable. It is repeated until it succeeds.
+	Names     []string      // the configured pools
+	Every     time.Duration // interval between checks
+	// Prepare makes a pool usable after it has appeared. It is retried until it succeeds.
 	Prepare func(ctx context.Context, pool string) error
-	// Changed hears that pools became usable, or ceased to be.
+	// Changed is called with the pools that became usable or unusable.
 	Changed func(usable, lost []string)
 	Log     *slog.Logger
 
 	mu       sync.Mutex
 	seen     []zfs.PoolStatus // as last listed
 	prepared map[string]zfs.GUID
-	problems map[string]error // of pools that cannot be used; nil before the first look
+	problems map[string]error // why each unusable pool is so; nil before the first check
 }
 
-// Run looks until ctx ends.
+// Run calls Look periodically until ctx ends.
 func (p *Watch) Run(ctx context.Context) error {
 	ticker := time.Tick(p.Every)
 	for {
@@ -55,7 +53,7 @@ func (p *Watch) Run(ctx context.Context) error {
 	}
 }
 
-// Look asks the storage once, and makes usable what is.
+// Look reads the pools' status once, prepares those that have appeared, and calls Changed if needed.
 func (p *Watch) Look(ctx context.Context) {
 	list, err := p.Inventory.Pools(ctx)
 	if ctx.Err() != nil {
@@ -80,8 +78,8 @@ func (p *Watch) Look(ctx context.Context) {
 	}
 }
 
-// examine tells what stands in the way of using a pool, and prepares one that has
-// come back since the last look, or is another one than it was.
+// examine returns the reason why a pool is unusable, or nil. It first prepares a healthy pool that has
+// appeared since the last check or has a new GUID.
 func (p *Watch) examine(ctx context.Context, name string, s zfs.PoolStatus) error {
 	p.mu.Lock()
 	known, prepared := p.prepared[name]
@@ -117,7 +115,7 @@ func (p *Watch) remember(name string, guid zfs.GUID, prepared bool) {
 	}
 }
 
-// usable judges a pool by its health, and names the next step.
+// usable returns an error, with its remedy, if the pool's health does not allow using it.
 func usable(name string, s zfs.PoolStatus) error {
 	switch {
 	case s.Name == "" || s.Health == Unavailable && s.GUID == 0:
@@ -130,7 +128,8 @@ func usable(name string, s zfs.PoolStatus) error {
 	return nil
 }
 
-// note keeps what a look found and says what is different.
+// note stores the result of a check, logs changes, and returns the pools that became usable or
+// unusable.
 func (p *Watch) note(list []zfs.PoolStatus, next map[string]error) (usable, lost []string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -152,11 +151,12 @@ func (p *Watch) note(list []zfs.PoolStatus, next map[string]error) (usable, lost
 	return usable, lost
 }
 
-// unknown is the health of pools that could not be listed. They may well serve, so no failover follows.
+// unknown is the health of pools that could not be listed. They may still be serving, so it triggers
+// no failover.
 const unknown = "UNKNOWN"
 
-// Status is every configured pool as last seen; one that is not there is
-// unavailable and has no size.
+// Status returns the last seen status of every configured pool. A pool that was not listed has no
+// size, and the health Unavailable or unknown.
 func (p *Watch) Status() []zfs.PoolStatus {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -174,7 +174,7 @@ func (p *Watch) Status() []zfs.PoolStatus {
 	return all
 }
 
-// Err is nil when all pools can be used.
+// Err returns the problems of all unusable pools, or nil.
 func (p *Watch) Err() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -187,7 +187,7 @@ func (p *Watch) Err() error {
 	return errors.Join(problems...)
 }
 
-// Present are the configured pools that were there at the last look, usable or not.
+// Present returns the configured pools that were imported at the last check, whether usable or not.
 func (p *Watch) Present() []string {
 	var names []string
 	for _, s := range p.Status() {
@@ -198,8 +198,8 @@ func (p *Watch) Present() []string {
 	return names
 }
 
-// Unprepared is why nothing may be done on a pool: it is not there, or not yet made
-// ready. One that is suspended stays prepared: what is on it still has to be taken care of.
+// Unprepared returns an error if a pool is missing or not yet prepared, so that nothing may be done on
+// it. A suspended pool stays prepared, because its replicas still need their workers.
 func (p *Watch) Unprepared(name string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -212,14 +212,14 @@ func (p *Watch) Unprepared(name string) error {
 	return fmt.Errorf("%w: pool %s has not been looked at yet", zfs.ErrPoolUnavailable, name)
 }
 
-// Missing reports that a pool could not be used at the last look.
+// Missing returns the reason why a pool was unusable at the last check, or nil.
 func (p *Watch) Missing(name string) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.problems[name]
 }
 
-// Find returns the status of a pool; without a name if the list has none.
+// Find returns the status of the named pool, or the zero value if it is not in the list.
 func Find(pools []zfs.PoolStatus, name string) zfs.PoolStatus {
 	if i := slices.IndexFunc(pools, func(p zfs.PoolStatus) bool { return p.Name == name }); i >= 0 {
 		return pools[i]
