@@ -14,12 +14,14 @@ import (
 
 const nfsPort = 2049
 
-// checkEvery is the time between two questions to the neighbours and the server of an endpoint.
+// checkEvery is the interval between checks of an endpoint for address conflicts and a responding
+// server.
 const checkEvery = 10 * time.Second
 
 var errLease = errors.New("the lease has ended")
 
-// life is how long the address may last from now on.
+// life returns the remaining lifetime of the address: until the latest lease end of its members, or
+// netns.Forever if it does not expire.
 func (e *endpoint) life(s state) time.Duration {
 	var last time.Duration
 	for _, m := range s.Members {
@@ -31,8 +33,9 @@ func (e *endpoint) life(s state) time.Duration {
 	return last - e.config.Clock()
 }
 
-// set calls a method of the attachment with the life of the address. A process may be stopped
-// on its way there, so the lease is looked at afterwards, too.
+// set calls method with the address's remaining lifetime. It checks the lease again afterwards,
+// because the process may have been suspended in between, and disconnects the namespace if the lease
+// has ended.
 func (e *endpoint) set(s state, method func(time.Duration) error) (err error) {
 	if life := e.life(s); life > 0 {
 		err = method(life)
@@ -43,7 +46,8 @@ func (e *endpoint) set(s state, method func(time.Duration) error) (err error) {
 	return err
 }
 
-// take makes sure that the endpoint has its address, and that nobody else has it.
+// take makes sure that the endpoint has its address and that no other machine uses it. For a new or
+// recovered address it has watch announce it and reset the connections of the waiting clients.
 func (e *endpoint) take(ctx context.Context, waiting []string) error {
 	fresh, err := e.connect()
 	if err == nil && !fresh && e.suspect.Load() {
@@ -77,7 +81,8 @@ func (e *endpoint) connect() (fresh bool, err error) {
 	return true, nil
 }
 
-// renew reports whether all is well. It passes over an endpoint that is being changed.
+// renew extends the address's lifetime to the lease ends in ends, and reports whether the endpoint is
+// healthy. It skips an endpoint that is locked for a change.
 func (e *endpoint) renew(ends map[string]time.Duration) bool {
 	if !e.mu.TryLock() {
 		return true
@@ -88,7 +93,7 @@ func (e *endpoint) renew(ends map[string]time.Duration) bool {
 		return true
 	}
 	for at, m := range s.Members {
-		if end, ok := ends[m.Replica]; ok && (end > m.End || end == 0 && m.End != 0) { // Apply may have brought a later one
+		if end, ok := ends[m.Replica]; ok && (end > m.End || end == 0 && m.End != 0) { // Apply may have set a later end
 			s.Members[at], changed = member{m.Replica, m.Path, end}, true
 		}
 	}
@@ -96,14 +101,14 @@ func (e *endpoint) renew(ends map[string]time.Duration) bool {
 		return true
 	}
 	e.renewed = time.Now()
-	if changed && e.save(s) != nil { // the file is for the next process
+	if changed && e.save(s) != nil { // only the next process needs the file, so go on
 		e.known.Store(&s)
 	}
 	return e.set(s, s.Renew) == nil && !e.suspect.Load() && e.server != nil && e.server.life.Err() == nil
 }
 
-// watch announces an address that was just taken, with pauses that grow. From then on it checks
-// and announces it regularly, since neighbours and switches may miss or forget that.
+// watch announces a newly taken address at growing intervals. After that it checks and announces the
+// address regularly, since neighbours and switches may miss or forget an announcement.
 func (e *endpoint) watch(ctx context.Context) {
 	var waiting []string
 	for pause := checkEvery; ; pause = min(max(3*pause, 50*time.Millisecond), checkEvery) {
@@ -128,8 +133,8 @@ func (e *endpoint) watch(ctx context.Context) {
 	}
 }
 
-// check restores the clients' way to the address, asks the neighbours for the address, and then asks
-// the server there.
+// check probes for an address conflict, restores the routes to the address, and tests that the
+// endpoint's NFS server responds.
 func (e *endpoint) check(ctx context.Context) error {
 	s := e.state()
 	if err := cmp.Or(s.Probe(), s.Mend()); err != nil {

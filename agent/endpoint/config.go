@@ -1,9 +1,9 @@
 // Package endpoint serves shares at service addresses and in share networks.
 //
-// An endpoint is an address in a network namespace, with an NFS server of its own. A service
-// address has one replica, a share server those of one subnet. An endpoint is made for its first
-// export and goes with its last. A service address is set after its export, is taken away before
-// it, and expires with the lease.
+// An endpoint is an address in a network namespace, with a dedicated NFS server. A service address
+// serves one replica, and a share server serves the replicas of one subnet. An endpoint is created
+// with its first export and removed with its last. A service address is added after its export, is
+// removed before it, and expires with the lease.
 //
 // All state is below /run: a host that boots has no endpoint. docs/internals/design/0009-endpoints.md has
 // the reasons.
@@ -27,7 +27,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Server is an exporter of package export.
+// Server is an NFS server of package export.
 type Server interface {
 	export.Recorder
 	Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error)
@@ -40,15 +40,15 @@ type Server interface {
 // agent.toml.
 type Interface struct {
 	Name string `toml:"name"`
-	// Tags by which address pools and subnets ask for it.
+	// Tags are the names by which address pools and subnets select the interface.
 	Tags []string `toml:"tags"`
-	// Prefixes limit the addresses that are taken outside of VLANs. Default: no limit.
+	// Prefixes limit the addresses that may be used outside of VLANs. Default: no limit.
 	Prefixes []netip.Prefix `toml:"prefixes"`
 	// ShareNetworks allows share servers, on any VLAN.
 	ShareNetworks bool `toml:"share_networks"`
 }
 
-// Place is what the server of an endpoint is made for.
+// Place holds the directory, namespace, address and lock grace period for an endpoint's NFS server.
 type Place struct {
 	Dir       string
 	Namespace netns.Namespace
@@ -56,35 +56,37 @@ type Place struct {
 	Grace     time.Duration
 }
 
-// Config of a Host.
+// Config configures a Host.
 type Config struct {
-	// Dir is from DirOf.
+	// Dir holds the endpoints' state; see DirOf.
 	Dir        string
 	Interfaces []Interface
 	// Open makes the server of an endpoint.
 	Open func(Place) (Server, error)
 	// FenceServers lets the address of a share server expire with the last lease of its shares.
 	FenceServers bool
-	// Clock returns the present time of the clock that ends of leases are given in.
+	// Clock returns the current time on the clock that lease ends refer to.
 	Clock  func() time.Duration
 	Logger *slog.Logger
 }
 
-// Root has the directories of all agents of a machine. Shares are mounted below it, so it must
-// not be one that a package or a service manager empties.
+// Root holds the endpoint directories of all agents of a machine. Shares are mounted below it, so it
+// must not be a directory that a package or a service manager empties.
 const Root = "/run/tarn-endpoints"
 
-// DirOf returns where the endpoints of the agent or helper with a data directory are.
+// DirOf returns the endpoint directory of the agent or helper that uses dataDir.
 func DirOf(dataDir string) string {
 	return fmt.Sprintf("%s/%.4x", Root, sha256.Sum256([]byte(filepath.Clean(dataDir))))
 }
 
-// Below Dir each endpoint has a directory in one of these, named by its replica or by its server.
+// Subdirectories of Dir. Each service address has a directory named by its replica id in the first,
+// and each share server one named by its id in the second.
 const addresses, servers = "addresses", "servers"
 
 func namespaceIn(dir string) netns.Namespace { return netns.Namespace(dir + "/net") }
 
-// attachment checks an endpoint of want, which an agent without privileges may have made up.
+// attachment validates the endpoint e of want and converts it to a netns.Attachment. The input is
+// untrusted, because in the helper it comes from the unprivileged agent.
 func (c Config) attachment(kind string, e *tarnv1.Endpoint, want *tarnv1.Exports) (a netns.Attachment, err error) {
 	a = netns.Attachment{
 		Namespace: namespaceIn(filepath.Join(c.Dir, kind, e.GetId())), Isolated: want.GetShareServer() != nil,

@@ -19,7 +19,7 @@ import (
 
 var errClosed = errors.New("it is being removed; this is tried again")
 
-// stateFile is written before anything else of an endpoint is made.
+// stateFile holds an endpoint's state. It is written before the namespace or the server is created.
 const stateFile = "endpoint.json"
 
 type state struct {
@@ -31,14 +31,14 @@ type state struct {
 // member is a replica that an endpoint serves.
 type member struct {
 	Replica, Path string
-	// End of its lease; 0 for none.
+	// End is when the replica's lease ends, or 0 if it never does.
 	End time.Duration
 }
 
 type endpoint struct {
 	config *Config
 	dir    string
-	taken  chan []string // the address is to be announced, and these clients woken
+	taken  chan []string // tells watch to announce the address and to reset these clients' connections
 
 	// These are read without mu.
 	known   atomic.Pointer[state]
@@ -51,7 +51,7 @@ type endpoint struct {
 	renewed time.Time
 }
 
-// state returns a copy.
+// state returns a copy of the endpoint's current state.
 func (e *endpoint) state() state {
 	s := state{Members: map[string]member{}}
 	if known := e.known.Load(); known != nil {
@@ -88,7 +88,7 @@ func (e *endpoint) save(s state) error {
 	return nil
 }
 
-// join notes a member, and returns the server that is to export it.
+// join records a member, starts the endpoint's server if needed, and returns that server.
 func (e *endpoint) join(ctx context.Context, a netns.Attachment, grace time.Duration, mountpoint string, m member) (*running, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -109,7 +109,7 @@ func (e *endpoint) join(ctx context.Context, a netns.Attachment, grace time.Dura
 	return e.server, err
 }
 
-// resume serves what an earlier process has left.
+// resume starts the server of an endpoint that an earlier process has left.
 func (e *endpoint) resume(ctx context.Context) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -119,7 +119,7 @@ func (e *endpoint) resume(ctx context.Context) error {
 	return e.start(ctx)
 }
 
-// leave takes a member away, and the whole endpoint with the last one.
+// leave unexports and removes a member. After the last member it destroys the whole endpoint.
 func (e *endpoint) leave(ctx context.Context, mountpoint string) error {
 	if e.isService() {
 		if err := namespaceIn(e.dir).Disconnect(); err != nil {
@@ -147,7 +147,8 @@ func (e *endpoint) leave(ctx context.Context, mountpoint string) error {
 	return os.RemoveAll(e.dir)
 }
 
-// unexport may wait for a file system, for which no other member is to wait.
+// unexport removes a member's export. It does not hold e.mu meanwhile, so that a hung file system does
+// not block the other members.
 func (e *endpoint) unexport(ctx context.Context, mountpoint string) error {
 	e.mu.Lock()
 	server := e.server

@@ -8,8 +8,8 @@ import (
 	"tarn/agent/netns"
 )
 
-// Features returns the capabilities of the host: the tags that work for each purpose, and under
-// service_addresses and share_servers "true" or what is missing.
+// Features returns the host's network capabilities: the usable interface tags for each purpose, and
+// under service_addresses and share_servers either "true" or the missing prerequisite.
 func (h *Host) Features(context.Context) (map[string]string, error) {
 	if len(h.config.Interfaces) == 0 {
 		return Lacking(NoInterface), nil
@@ -38,12 +38,13 @@ func (h *Host) Features(context.Context) (map[string]string, error) {
 // NoInterface is the reason that a host reports when agent.toml has no [[interface]].
 const NoInterface = "needs an [[interface]] in agent.toml"
 
-// Lacking returns the capabilities of a host that can have no endpoints, for a reason.
+// Lacking returns the capabilities of a host that cannot have endpoints for the given reason.
 func Lacking(why string) map[string]string {
 	return map[string]string{"service_addresses": why, "share_servers": why}
 }
 
-// tags lists those of the interfaces that work, and says what is wrong with another one.
+// tags returns the comma-separated tags of the working interfaces, and the error of one that does not
+// work, if any. With shareNetworks it considers only interfaces that allow share networks.
 func (h *Host) tags(shareNetworks bool) (list, missing string) {
 	var tags []string
 	for _, i := range h.config.Interfaces {

@@ -19,10 +19,10 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Host exports through the host's own server and through endpoints, as each share wants it.
-// Calls for one mountpoint come one at a time; otherwise it is safe for concurrent use.
+// Host exports each share through the host's main NFS server or through endpoints, as the share
+// requires. It is safe for concurrent use, except that calls for one mountpoint must not overlap.
 type Host struct {
-	Server    // the host's own
+	Server    // the host's main server
 	config    Config
 	supported func() (plain, vlan error)
 
@@ -31,7 +31,7 @@ type Host struct {
 	ended     bool
 }
 
-// NewHost reads which endpoints an earlier process has left. It starts nothing.
+// NewHost returns a Host with the endpoints that an earlier process has left. It starts nothing.
 func NewHost(own Server, config Config) (*Host, error) {
 	h := &Host{Server: own, config: config, supported: sync.OnceValues(netns.Supported), endpoints: map[string]*endpoint{}}
 	files, _ := filepath.Glob(filepath.Join(config.Dir, "*", "*", stateFile)) // the pattern is valid
@@ -62,7 +62,8 @@ func (h *Host) Run(ctx context.Context) error {
 	return err
 }
 
-// at returns the endpoint of a directory; nil after Run.
+// at returns the endpoint for a directory, creating its record if needed. It returns nil after Run has
+// ended.
 func (h *Host) at(dir string) *endpoint {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -75,7 +76,7 @@ func (h *Host) at(dir string) *endpoint {
 	return h.endpoints[dir]
 }
 
-// all returns the service addresses before the share servers.
+// all returns the open endpoints, service addresses before share servers.
 func (h *Host) all() []*endpoint {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -83,21 +84,23 @@ func (h *Host) all() []*endpoint {
 	return slices.SortedFunc(maps.Values(h.endpoints), func(a, b *endpoint) int { return cmp.Compare(a.dir, b.dir) })
 }
 
-// Apply puts the whole rule set of a mountpoint in force. The service address is the first location.
+// Apply exports a mountpoint with exactly the rules in want. The service address, if any, is the first
+// of the returned locations.
 func (h *Host) Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) (all []*tarnv1.ReportedExport, refused []*tarnv1.RuleError, err error) {
 	service, server := want.GetService(), want.GetShareServer()
 	if err := h.leave(ctx, mountpoint, service, server); err != nil {
 		return nil, nil, err
 	}
 	if server == nil {
-		all, refused, err = h.Server.Apply(ctx, mountpoint, named(want, ""), readOnly)
+		all, refused, err = h.Server.Apply(ctx, mountpoint, withPath(want, ""), readOnly)
 	} else if all, refused, err = h.serve(ctx, servers, server, mountpoint, want, readOnly); err != nil {
 		err = fmt.Errorf("share server %s: %w", server.GetAddress(), err)
 	}
 	if service == nil {
 		return all, refused, err
 	}
-	// Also after a failure: clients must not keep the former rules there.
+	// Apply to the service address even after a failure, so that the old rules do not stay in force
+	// there.
 	first, _, failed := h.serve(ctx, addresses, service, mountpoint, want, readOnly)
 	if err != nil || failed != nil {
 		return nil, nil, cmp.Or(err, fmt.Errorf("service address %s: %w", path.Dir(service.GetAddress()), failed))
@@ -108,8 +111,8 @@ func (h *Host) Apply(ctx context.Context, mountpoint string, want *tarnv1.Export
 	return append(first, all...), refused, nil
 }
 
-// named is want for one server, which serves it under a path; "" is the mountpoint.
-func named(want *tarnv1.Exports, path string) *tarnv1.Exports {
+// withPath returns a copy of want with the given export path; "" stands for the mountpoint.
+func withPath(want *tarnv1.Exports, path string) *tarnv1.Exports {
 	out := proto.CloneOf(want)
 	out.Path = path
 	return out
@@ -129,14 +132,14 @@ func (h *Host) serve(ctx context.Context, kind string, at *tarnv1.Endpoint, moun
 	if err != nil {
 		return nil, nil, err
 	}
-	locations, refused, err := server.apply(ctx, mountpoint, named(want, at.GetPath()), readOnly)
+	locations, refused, err := server.apply(ctx, mountpoint, withPath(want, at.GetPath()), readOnly)
 	if err != nil {
 		return nil, nil, err
 	}
 	return locations, refused, e.take(ctx, want.GetFormerClients())
 }
 
-// Remove takes the service address of a mountpoint away, and then its exports.
+// Remove removes a mountpoint's service address, and then its exports.
 func (h *Host) Remove(ctx context.Context, mountpoint string) error {
 	err := h.leave(ctx, mountpoint)
 	return cmp.Or(h.Server.Remove(ctx, mountpoint), err)
@@ -153,7 +156,7 @@ func (h *Host) List(ctx context.Context) ([]export.Export, error) {
 	return all, err
 }
 
-// leave takes a mountpoint from all endpoints but some.
+// leave removes a mountpoint from all endpoints except those in but.
 func (h *Host) leave(ctx context.Context, mountpoint string, but ...*tarnv1.Endpoint) (err error) {
 	for _, e := range h.all() {
 		now := e.state()
@@ -168,20 +171,21 @@ func (h *Host) leave(ctx context.Context, mountpoint string, but ...*tarnv1.Endp
 	return err
 }
 
-// Status is that of a replica at one endpoint.
+// Status is the state of a replica at one endpoint.
 type Status struct {
 	Replica string
-	// Broken says that Apply has something to repair or to report.
+	// Broken means that Apply should be called again, to repair the endpoint or to return its error.
 	Broken bool `json:",omitempty"`
-	// Clients were connected to its service address at the last check: IP:port of each.
+	// Clients lists IP:port of the clients connected to the service address at the last check.
 	Clients []string `json:",omitempty"`
 }
 
-// maxClients bounds those of an answer. Further ones find the next owner by themselves, later.
+// maxClients limits the clients that Renew returns. Any others reconnect to the next owner on their
+// own, only later.
 const maxClients = 10_000
 
-// Renew extends each address to the end of its replicas' leases. ends is by replica id, and 0 is no
-// end. It returns a Status for each replica whose endpoint is broken or has clients.
+// Renew extends each address to the end of its replicas' leases. ends maps replica ids to lease ends,
+// where 0 means never. It returns a Status for each replica whose endpoint is broken or has clients.
 func (h *Host) Renew(_ context.Context, ends map[string]time.Duration) (all []Status, _ error) {
 	endpoints, room := h.all(), maxClients
 	for i, broken := range renewAll(endpoints, ends) {
@@ -197,8 +201,8 @@ func (h *Host) Renew(_ context.Context, ends map[string]time.Duration) (all []St
 	return all, nil
 }
 
-// renewAll reports which endpoints are broken. It works on many at once, because each waits for a
-// lock of the kernel, which new links hold for long.
+// renewAll renews all endpoints and reports which are broken. It works on many at once, because each
+// renewal waits for a kernel lock that the creation of links holds for a long time.
 func renewAll(all []*endpoint, ends map[string]time.Duration) []bool {
 	broken := make([]bool, len(all))
 	var group errgroup.Group

@@ -8,15 +8,15 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// running is the server of an endpoint, with the goroutines that keep and check it.
+// running is an endpoint's NFS server, with the goroutines that run and monitor it.
 type running struct {
 	Server
-	life context.Context // its cause says why it has ended
+	life context.Context // canceled when the server stops; the cause is the reason
 	end  context.CancelCauseFunc
 	done sync.WaitGroup
 }
 
-// start makes the namespace and its server, unless that runs.
+// start creates the namespace and starts its server, unless the server is running already.
 func (e *endpoint) start(ctx context.Context) error {
 	if e.server != nil && e.server.life.Err() == nil {
 		return nil
@@ -48,7 +48,7 @@ func (r *running) stop() {
 	}
 }
 
-// apply does not wait for a server that has ended.
+// apply calls the server's Apply, and cancels it if the server stops.
 func (r *running) apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -17,10 +17,10 @@ type Severer struct {
 	shared  sync.Map // *export.Severer of the host's server and of each share server, by directory
 }
 
-// NewSeverer is for the agent or helper with a data directory. It starts nothing.
+// NewSeverer returns a Severer for the agent or helper that uses dataDir. It starts nothing.
 func NewSeverer(dataDir string) *Severer { return &Severer{dataDir: dataDir} }
 
-// Sever drops the service address of a dataset, and then has every server let go of it.
+// Sever disconnects the dataset's service address, and then unexports the dataset from every server.
 func (s *Severer) Sever(ctx context.Context, dataset string) error {
 	service := filepath.Join(DirOf(s.dataDir), addresses, path.Base(dataset))
 	err := namespaceIn(service).Disconnect()
@@ -37,7 +37,7 @@ func (s *Severer) Sever(ctx context.Context, dataset string) error {
 	for _, server := range all {
 		go func() {
 			results <- server.Sever(ctx, func(e export.Export) bool {
-				// A share that was taken over is mounted where it was before.
+				// An adopted share keeps its original mountpoint.
 				return path.Base(e.Mountpoint) == path.Base(dataset) || e.Source == dataset
 			})
 		}()
