@@ -14,30 +14,31 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Forever is the life of an address that does not expire.
+// Forever is the lifetime of an address that does not expire.
 const Forever = time.Duration(math.MaxInt64)
 
-// ErrAbsent says that a namespace does not have its address.
+// ErrAbsent means that the namespace does not have its address.
 var ErrAbsent = errors.New("the address has expired or was removed")
 
-// Take gives a connected namespace its address and routes. The kernel removes them after life,
-// which counts in whole seconds.
+// Take adds the address and its routes to a connected namespace. The kernel removes them after life,
+// which is rounded down to whole seconds, but at least one.
 func (a Attachment) Take(life time.Duration) error {
 	own, gateway, err := a.hostSide()
 	if err != nil {
 		return err
 	}
-	if err := a.Namespace.Do(func() error { return netlink.AddrReplace(named(a.link()), a.inside(life)) }); err != nil {
+	if err := a.Namespace.Do(func() error { return netlink.AddrReplace(linkNamed(a.link()), a.inside(life)) }); err != nil {
 		return fmt.Errorf("set the address: %w", err)
 	}
 	if err := a.route(own, gateway); err != nil || !a.Routed {
 		return err
 	}
-	return a.routeIn(single(own), life)
+	return a.routeIn(hostPrefix(own), life)
 }
 
-// Mend restores the way of clients to an address: the kernel deletes routes with the host's own
-// address, routers change, and a bridge that is configured anew forgets its VLANs.
+// Mend restores the routes and the VLAN membership that clients need to reach the address. They can
+// get lost: the kernel deletes routes together with the host's address, routers change, and a
+// reconfigured bridge forgets its VLANs.
 func (a Attachment) Mend() error {
 	if err := a.Namespace.Do(func() error { _, err := a.holder(); return err }); err != nil {
 		return err
@@ -55,17 +56,17 @@ func (a Attachment) route(own, gateway netip.Addr) error {
 	if err != nil || !own.IsValid() || a.Routed {
 		return err
 	}
-	return route(a.Namespace.outside(), netlink.Route{Dst: single(a.Address.Addr()), Src: own.AsSlice(), Scope: netlink.SCOPE_LINK})
+	return route(a.Namespace.outside(), netlink.Route{Dst: hostPrefix(a.Address.Addr()), Src: own.AsSlice(), Scope: netlink.SCOPE_LINK})
 }
 
-// Renew gives the address a new life. It never brings back one that is gone.
+// Renew sets a new lifetime for the address. It never restores an address that has expired.
 func (a Attachment) Renew(life time.Duration) error {
 	err := a.Namespace.Do(func() error {
 		link, err := a.holder()
 		if err != nil {
 			return err
 		}
-		if a.VLAN != 0 { // which goes down with its parent, and loses its routes
+		if a.VLAN != 0 { // a VLAN link goes down with its parent, and loses its routes
 			err = a.routeOut(netip.Addr{}, a.Gateway)
 		}
 		return errors.Join(err, netlink.AddrReplace(link, a.inside(life)))
@@ -77,12 +78,12 @@ func (a Attachment) Renew(life time.Duration) error {
 	if err != nil {
 		return err
 	}
-	return a.routeIn(single(own), life)
+	return a.routeIn(hostPrefix(own), life)
 }
 
-// holder is the link of the thread's namespace that has the address.
+// holder returns the link that has the address in the calling thread's namespace, or ErrAbsent.
 func (a Attachment) holder() (netlink.Link, error) {
-	link, err := working(a.link())
+	link, err := workingLink(a.link())
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +93,7 @@ func (a Attachment) holder() (netlink.Link, error) {
 	return link, nil
 }
 
-// addresses are the global ones of a link in the attachment's family.
+// addresses returns a link's global addresses of the attachment's address family.
 func (a Attachment) addresses(link netlink.Link) (all []netip.Addr) {
 	list, err := netlink.AddrList(link, a.family())
 	for try := 0; errors.Is(err, netlink.ErrDumpInterrupted) && try < 3; try++ {
@@ -122,13 +123,14 @@ func (a Attachment) family() int {
 
 func (a Attachment) inside(life time.Duration) *netlink.Addr {
 	if a.Routed {
-		return lasting(single(a.Address.Addr()), life)
+		return addrWithLifetime(hostPrefix(a.Address.Addr()), life)
 	}
-	return lasting(ipNet(a.Address), life)
+	return addrWithLifetime(ipNet(a.Address), life)
 }
 
-// lasting switches the kernel's detection of duplicates off, which takes a second: see Probe.
-func lasting(ip *net.IPNet, life time.Duration) *netlink.Addr {
+// addrWithLifetime returns a netlink address that expires after life. It disables the kernel's
+// duplicate address detection, which takes a second; Probe does that job.
+func addrWithLifetime(ip *net.IPNet, life time.Duration) *netlink.Addr {
 	address := &netlink.Addr{IPNet: ip, Flags: unix.IFA_F_NODAD}
 	if life != Forever {
 		address.ValidLft = max(1, int(life/time.Second))
@@ -137,12 +139,12 @@ func lasting(ip *net.IPNet, life time.Duration) *netlink.Addr {
 	return address
 }
 
-// hostSide returns the host's address and router on the interface; each may be missing.
+// hostSide returns the host's own address and default gateway on the interface. Either may be zero.
 func (a Attachment) hostSide() (own, gateway netip.Addr, err error) {
 	if a.Isolated {
 		return own, gateway, nil
 	}
-	link, err := working(a.Interface)
+	link, err := workingLink(a.Interface)
 	if err != nil {
 		return own, gateway, err
 	}
@@ -160,13 +162,14 @@ func (a Attachment) hostSide() (own, gateway netip.Addr, err error) {
 			gateway, _ = netip.AddrFromSlice(r.Gw)
 		}
 	}
-	if errors.Is(err, netlink.ErrDumpInterrupted) { // by the routes of other addresses
+	if errors.Is(err, netlink.ErrDumpInterrupted) { // concurrent changes to the routes of other addresses
 		err = nil
 	}
 	return own, gateway.Unmap(), err
 }
 
-// routeOut sets the routes of the namespace. Without a gateway other networks are left to the host.
+// routeOut sets the routes inside the namespace. Without a gateway, the default route leads to the
+// host.
 func (a Attachment) routeOut(host, gateway netip.Addr) (err error) {
 	all := ipNet(netip.PrefixFrom(a.Address.Addr(), 0).Masked())
 	switch {
@@ -178,14 +181,15 @@ func (a Attachment) routeOut(host, gateway netip.Addr) (err error) {
 	if err != nil || !host.IsValid() {
 		return err
 	}
-	return route(hostLink, netlink.Route{Dst: single(host)})
+	return route(hostLink, netlink.Route{Dst: hostPrefix(host)})
 }
 
-// routeIn gives the host its route as that to the peer of an address, since routes do not expire.
+// routeIn gives the host a route to the address. It adds an address with a peer rather than a plain
+// route, because routes do not expire.
 func (a Attachment) routeIn(own *net.IPNet, life time.Duration) error {
-	address := lasting(own, life)
-	address.Peer = single(a.Address.Addr())
-	if err := netlink.AddrReplace(named(a.Namespace.outside()), address); err != nil {
+	address := addrWithLifetime(own, life)
+	address.Peer = hostPrefix(a.Address.Addr())
+	if err := netlink.AddrReplace(linkNamed(a.Namespace.outside()), address); err != nil {
 		return fmt.Errorf("set the host's route: %w", err)
 	}
 	return nil
@@ -203,7 +207,7 @@ func route(name string, r netlink.Route) error {
 	return nil
 }
 
-func single(a netip.Addr) *net.IPNet { return ipNet(netip.PrefixFrom(a, a.BitLen())) }
+func hostPrefix(a netip.Addr) *net.IPNet { return ipNet(netip.PrefixFrom(a, a.BitLen())) }
 
 func ipNet(p netip.Prefix) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}

@@ -15,13 +15,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Links in a namespace.
+// Names of the links in a namespace.
 const (
 	// Uplink leads to the network of the clients.
 	Uplink = "uplink"
-	// hostLink leads to the host, which cannot reach the children of its own interfaces.
+	// hostLink is a veth link to the host, which cannot reach ipvlan or macvlan children of its own
+	// interfaces.
 	hostLink = "host"
-	// newLink becomes Uplink. The kernel refuses a new name that the parent's namespace has.
+	// newLink is the temporary name of Uplink at creation. The kernel refuses a name that exists in
+	// the parent's namespace.
 	newLink = "tarn-new"
 )
 
@@ -33,9 +35,9 @@ type Attachment struct {
 	// be a VLAN.
 	Parent    Namespace
 	Interface string
-	// Routed: the host forwards the packets, and Interface only says which address is the host's.
+	// Routed means that the host forwards the packets. Interface then only selects the host's address.
 	Routed bool
-	// Isolated: there is no way to the host.
+	// Isolated means that the namespace has no link to the host.
 	Isolated bool
 	// Gateway, VLAN and MTU may be zero.
 	Gateway   netip.Addr
@@ -44,14 +46,14 @@ type Attachment struct {
 
 // Working returns why an interface of the calling thread's namespace cannot be used, or nil.
 func Working(name string) error {
-	_, err := working(name)
+	_, err := workingLink(name)
 	return err
 }
 
-func working(name string) (netlink.Link, error) {
+func workingLink(name string) (netlink.Link, error) {
 	link, err := netlink.LinkByName(name)
 	switch {
-	case absent(err):
+	case isAbsent(err):
 		return nil, fmt.Errorf("there is no interface %s: compare `ip link` with [[interface]] in agent.toml", name)
 	case err != nil:
 		return nil, fmt.Errorf("find interface %s: %w", name, err)
@@ -63,7 +65,7 @@ func working(name string) (netlink.Link, error) {
 	return link, nil
 }
 
-// Connect replaces the links of the namespace. They have no address yet.
+// Connect deletes and recreates the links of the namespace. It does not add the address; Take does.
 func (a Attachment) Connect() error {
 	if err := errors.Join(a.Namespace.eachLink(netlink.LinkDel), a.forwarding()); err != nil {
 		return err
@@ -74,7 +76,7 @@ func (a Attachment) Connect() error {
 	}
 	defer inside.Close()
 	err = a.Parent.Do(func() error {
-		parent, err := working(a.Interface)
+		parent, err := workingLink(a.Interface)
 		if err == nil && !a.Routed {
 			err = errors.Join(a.addUplink(parent, netlink.NsFd(inside.Fd())), a.joinVLAN())
 		}
@@ -87,7 +89,7 @@ func (a Attachment) Connect() error {
 		return err
 	}
 	return a.Namespace.eachLink(func(link netlink.Link) (err error) {
-		a.quiet(link)
+		a.disableUnusedIPv6(link)
 		if link.Attrs().Name == newLink {
 			err = netlink.LinkSetName(link, Uplink)
 		}
@@ -95,7 +97,7 @@ func (a Attachment) Connect() error {
 	})
 }
 
-// Settings of the kernel that Routed needs.
+// The sysctl settings that Routed needs.
 const forward4, forward6 = "net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding"
 
 // Forwarding returns the names of the IPv4 and IPv6 forwarding settings that are on.
@@ -117,7 +119,9 @@ func (a Attachment) forwarding() error {
 	return nil
 }
 
-// addUplink prefers ipvlan to macvlan: hypervisors and switches often admit one MAC address only.
+// addUplink creates the link to the clients' network: a VLAN link if a.VLAN is set, else ipvlan or,
+// failing that, macvlan. It prefers ipvlan because hypervisors and switches often admit only one MAC
+// address.
 func (a Attachment) addUplink(parent netlink.Link, inside any) (err error) {
 	attrs := netlink.LinkAttrs{Name: newLink, ParentIndex: parent.Attrs().Index, Namespace: inside, MTU: a.MTU, TxQLen: -1}
 	switch {
@@ -147,7 +151,7 @@ func (a Attachment) joinVLAN() error {
 	if a.VLAN == 0 {
 		return nil
 	}
-	link, err := working(a.Interface)
+	link, err := workingLink(a.Interface)
 	bridge, ok := link.(*netlink.Bridge)
 	if !ok || bridge.VlanFiltering == nil || !*bridge.VlanFiltering {
 		return err
@@ -166,7 +170,8 @@ func (a Attachment) joinVLAN() error {
 	return nil
 }
 
-// addHostLink gives both ends one MAC address, so that they need no neighbour discovery.
+// addHostLink creates the veth pair between the namespace and the host. Both ends get the same MAC
+// address, so that they need no neighbour discovery.
 func (a Attachment) addHostLink(parent netlink.Link, inside any) error {
 	mac := net.HardwareAddr{0xfe, 't', 'a', 'r', 'n', 0}
 	link := &netlink.Veth{
@@ -179,27 +184,28 @@ func (a Attachment) addHostLink(parent netlink.Link, inside any) error {
 	if err := netlink.LinkAdd(link); err != nil {
 		return fmt.Errorf("add a link to the host: %w", err)
 	}
-	a.quiet(link)
+	a.disableUnusedIPv6(link)
 	return errors.Join(netlink.LinkSetARPOff(link), netlink.LinkSetUp(link),
-		a.Namespace.Do(func() error { return netlink.LinkSetARPOff(named(hostLink)) }))
+		a.Namespace.Do(func() error { return netlink.LinkSetARPOff(linkNamed(hostLink)) }))
 }
 
-// quiet switches IPv6 off where that is possible and not needed: its multicasts reach every other link.
-func (a Attachment) quiet(link netlink.Link) {
+// disableUnusedIPv6 tries to disable IPv6 on the link of an IPv4 attachment, because its multicasts
+// would reach every other link.
+func (a Attachment) disableUnusedIPv6(link netlink.Link) {
 	if a.Address.Addr().Is4() {
 		_ = os.WriteFile("/proc/sys/net/ipv6/conf/"+link.Attrs().Name+"/disable_ipv6", []byte("1"), 0)
 	}
 }
 
-// outside is the name of the host's end of hostLink.
+// outside returns the name of the host's end of hostLink.
 func (n Namespace) outside() string {
 	var st unix.Stat_t
-	_ = unix.Stat(string(n), &st) // without the namespace no link has the name
+	_ = unix.Stat(string(n), &st) // if the namespace is missing, the result matches no link
 	return fmt.Sprintf("tarn%08x", uint32(st.Ino))
 }
 
-// Disconnect makes sure that no packet passes, and that the host has no route to the address.
-// Only Connect takes that back. A namespace that does not exist is no error.
+// Disconnect sets the namespace's links down, so that no packet passes and the host has no route to
+// the address. Only Connect undoes that. A namespace that does not exist is no error.
 func (n Namespace) Disconnect() error {
 	if !n.Exists() {
 		return nil
@@ -208,7 +214,7 @@ func (n Namespace) Disconnect() error {
 	if err == nil {
 		err = netlink.LinkSetDown(link)
 	}
-	if absent(err) {
+	if isAbsent(err) {
 		err = nil
 	}
 	return errors.Join(err, n.eachLink(netlink.LinkSetDown))

@@ -15,17 +15,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// RFC 5227 waits for seconds, which clients would feel at each promotion. Neighbours on a wire
-// answer within a millisecond, and later probes find the others.
+// RFC 5227 waits for seconds, which would delay clients at each promotion. Wired neighbours answer
+// within a millisecond, and later probes find slower ones.
 const (
 	probes    = 3
 	probeWait = 20 * time.Millisecond
 	maxClaims = 4
 )
 
-// Probe returns an error if somebody else has the address. With Routed it looks at this host only.
+// Probe returns an error if this host or another machine already uses the address. With Routed it
+// checks only this host.
 func (a Attachment) Probe() error {
-	if a.VLAN == 0 && a.Parent == Host && local(a.Address.Addr()) {
+	if a.VLAN == 0 && a.Parent == Host && isLocal(a.Address.Addr()) {
 		return errors.New("it is an address of this host: take it out of the ranges")
 	}
 	if a.Routed {
@@ -39,20 +40,20 @@ func (a Attachment) Probe() error {
 		}
 		return err
 	})
-	from, name := a.Parent, a.Interface // ipvlan leaves the answers to its parent
+	from, name := a.Parent, a.Interface // with ipvlan, the replies arrive at the parent
 	if a.VLAN != 0 {
 		from, name = a.Namespace, Uplink
 	}
 	return errors.Join(err, from.Do(func() error { return probe(name, a.Address.Addr(), self) }))
 }
 
-func local(a netip.Addr) bool {
+func isLocal(a netip.Addr) bool {
 	routes, err := netlink.RouteGet(a.AsSlice())
 	return err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL
 }
 
 func probe(name string, address netip.Addr, self net.HardwareAddr) error {
-	link, err := working(name)
+	link, err := workingLink(name)
 	if err != nil {
 		return err
 	}
@@ -97,7 +98,8 @@ func ask(wire *os.File, probe []byte, address netip.Addr) (claims []net.Hardware
 	return claims, nil
 }
 
-// Announce tells neighbours and switches once where the address is, if the namespace has it.
+// Announce sends one gratuitous ARP request or neighbour advertisement, so that neighbours and
+// switches learn where the address is. It fails if the namespace does not have the address.
 func (a Attachment) Announce() error {
 	return a.Namespace.Do(func() error {
 		link, err := a.holder()
@@ -114,10 +116,11 @@ func (a Attachment) Announce() error {
 	})
 }
 
-// release does not wait: closing a packet socket takes the kernel tens of milliseconds.
+// release closes a packet socket in the background, because that takes the kernel tens of
+// milliseconds.
 func release(wire *os.File) { go wire.Close() }
 
-// openWire returns a socket for whole frames, which receives those that may claim the address.
+// openWire opens a raw packet socket on the link, with a filter for frames that may claim the address.
 func openWire(link netlink.Link, address netip.Addr) (*os.File, error) {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
@@ -126,9 +129,9 @@ func openWire(link netlink.Link, address netip.Addr) (*os.File, error) {
 	kind, at := layout(address)
 	raw := address.AsSlice()
 	filter := []unix.SockFilter{
-		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: 0xfffff004}, // SKF_AD_PKTTYPE: frames of VLANs are for other hosts
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: 0xfffff004}, // SKF_AD_PKTTYPE: drop frames for other hosts, as those of VLANs are
 		{Code: unix.BPF_JMP | unix.BPF_JEQ, K: unix.PACKET_OTHERHOST, Jt: 5},
-		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: 0xfffff008}, // SKF_AD_IFINDEX: or for another link
+		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: 0xfffff008}, // SKF_AD_IFINDEX: drop frames of other links
 		{Code: unix.BPF_JMP | unix.BPF_JEQ, K: uint32(link.Attrs().Index), Jf: 3},
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS, K: uint32(at + len(raw) - 4)},
 		{Code: unix.BPF_JMP | unix.BPF_JEQ, K: binary.BigEndian.Uint32(raw[len(raw)-4:]), Jf: 1},

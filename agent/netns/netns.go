@@ -17,11 +17,11 @@ import (
 // Namespace is the file at which a network namespace is mounted.
 type Namespace string
 
-// Host is the namespace of this process. Its Do just calls the function.
+// Host is the namespace of this process. Its Do calls the function directly.
 const Host Namespace = ""
 
-// Do runs f in the namespace, on a thread that ends with it. Sockets that f opens and processes
-// that it starts stay there; its goroutines do not run there.
+// Do runs f in the namespace, on a dedicated OS thread that exits afterwards. Sockets that f opens and
+// processes that it starts stay in the namespace; goroutines that it starts run outside of it.
 func (n Namespace) Do(f func() error) error {
 	if n == Host {
 		return f()
@@ -33,7 +33,7 @@ func onThread(enter, f func() error) error {
 	done := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread()
-		if unix.Gettid() == unix.Getpid() { // that thread never ends, and /proc/self shows it
+		if unix.Gettid() == unix.Getpid() { // avoid the main thread: it never exits, and /proc/self shows its namespace
 			defer runtime.UnlockOSThread()
 			done <- onThread(enter, f)
 		} else if err := enter(); err != nil {
@@ -54,23 +54,24 @@ func (n Namespace) enter() error {
 	return unix.Setns(int(file.Fd()), unix.CLONE_NEWNET)
 }
 
-// Exists reports that the namespace was made and not destroyed.
+// Exists reports whether a network namespace is mounted at n.
 func (n Namespace) Exists() bool {
 	var st unix.Statfs_t
 	return unix.Statfs(string(n), &st) == nil && st.Type == unix.NSFS_MAGIC
 }
 
-// Make makes the namespace, with nothing but loopback, unless it exists.
+// Make creates the namespace with only a loopback interface, unless it exists.
 func (n Namespace) Make() error {
 	if n.Exists() {
 		return nil
 	}
 	return inNew(func() error {
-		// What the host has set is inherited. In containers it cannot be changed, and nothing depends on it.
+		// Reset settings inherited from the host. Errors are ignored: in containers the settings are
+		// read-only, and nothing depends on them.
 		for _, key := range []string{"ipv4/ip_forward", "ipv4/conf/all/rp_filter", "ipv4/conf/default/rp_filter", "ipv6/conf/default/accept_ra", "ipv6/conf/default/accept_dad"} {
 			_ = os.WriteFile("/proc/sys/net/"+key, []byte("0"), 0)
 		}
-		if err := errors.Join(netlink.LinkSetUp(named("lo")), os.WriteFile(string(n), nil, 0o600)); err != nil {
+		if err := errors.Join(netlink.LinkSetUp(linkNamed("lo")), os.WriteFile(string(n), nil, 0o600)); err != nil {
 			return err
 		}
 		return unix.Mount("/proc/thread-self/ns/net", string(n), "", unix.MS_BIND, "")
@@ -100,7 +101,7 @@ func (n Namespace) eachLink(do func(netlink.Link) error) error {
 			if failed == nil {
 				failed = do(link)
 			}
-			if !absent(failed) {
+			if !isAbsent(failed) {
 				err = errors.Join(err, failed)
 			}
 		}
@@ -108,12 +109,12 @@ func (n Namespace) eachLink(do func(netlink.Link) error) error {
 	})
 }
 
-// named is a link of which netlink finds the rest.
-func named(name string) netlink.Link {
+// linkNamed returns a link with only its name set, from which netlink looks up the index.
+func linkNamed(name string) netlink.Link {
 	return &netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: name}}
 }
 
-func absent(err error) bool {
+func isAbsent(err error) bool {
 	_, none := errors.AsType[netlink.LinkNotFoundError](err)
 	return none || errors.Is(err, unix.ENODEV)
 }

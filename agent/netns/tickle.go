@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Both functions only save clients some waiting, so they report no errors.
+// Clients and Tickle only shorten the clients' wait after a move, so they report no errors.
 
-// Clients returns IP:port of those that are connected to a port of the address.
+// Clients returns IP:port of each client with an established TCP connection to port in the namespace.
 func (a Attachment) Clients(port uint16) (all []string) {
 	_ = a.Namespace.Do(func() error {
 		sockets, err := netlink.SocketDiagTCP(uint8(a.family()))
