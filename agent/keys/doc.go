@@ -1,7 +1,7 @@
-// Package keys keeps the encryption keys of shares as files of one directory: 32
-// random bytes in <share>.key, for the eyes of the agent's user alone.
+// Package keys stores the encryption keys of shares in one directory: 32 random bytes in <share>.key,
+// readable only by the agent's user.
 //
-// It makes a key once, durably, and never overwrites, moves or removes one. What it
-// gives away is a file's name, never its content: ZFS reads the key itself. Files that
-// other people put into the directory count as soon as they are there.
+// It creates each key once, durably, and never overwrites, moves or removes one. It returns only file
+// names, never key material: ZFS reads the key itself. Key files that an operator copies into the
+// directory take effect immediately.
 package keys

@@ -12,14 +12,14 @@ import (
 	"tarn/internal/durable"
 )
 
-// Size of a key in bytes: what ZFS calls keyformat=raw.
+// Size is the length of a key in bytes (keyformat=raw in ZFS).
 const Size = 32
 
 // Classes of errors; test with errors.Is.
 var (
-	// ErrMissing: the share has no key file here.
+	// ErrMissing means that the share has no key file on this host.
 	ErrMissing = errors.New("key file is missing")
-	// ErrUnusable: there is a file, but it is not a key or not a secret.
+	// ErrUnusable means that the key file exists, but is not a key or is accessible to other users.
 	ErrUnusable = errors.New("key file cannot be used")
 )
 
@@ -27,8 +27,8 @@ var (
 // processes too.
 type Store struct{ dir string }
 
-// Open makes the directory if it is missing, for its owner only, and refuses one that
-// others may look into.
+// Open returns the Store in dir, and creates the directory with mode 0700 if it is missing. It refuses
+// a directory that other users can access.
 func Open(dir string) (*Store, error) {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
@@ -47,15 +47,15 @@ func Open(dir string) (*Store, error) {
 	return &Store{dir: dir}, nil
 }
 
-// Path is the absolute name of a share's key file, there or not. share is an id: a
-// single path element.
+// Path returns the absolute path of a share's key file, whether or not it exists. share is an id, and
+// so a single path element.
 func (s *Store) Path(share string) string { return filepath.Join(s.dir, share+".key") }
 
-// Check says why the share's key file cannot be used: ErrMissing or ErrUnusable, with
-// the next step in its text. nil means that there is a file of the right size which
-// nobody else may read, not that it is the right key.
+// Check returns ErrMissing or ErrUnusable, wrapped with a remedy, if the share's key file cannot be
+// used. nil means that the file has the right size and is private to its owner, not that it holds the
+// right key.
 func (s *Store) Check(share string) error {
-	if err := valid(share); err != nil {
+	if err := checkID(share); err != nil {
 		return err
 	}
 	path := s.Path(share)
@@ -73,8 +73,7 @@ func (s *Store) Check(share string) error {
 	return nil
 }
 
-// Make gives the share a key that is durable when it returns. A key that is there
-// already stays.
+// Make creates a random key for the share, and returns once it is durable. An existing key is kept.
 func (s *Store) Make(share string) error {
 	if err := s.Check(share); !errors.Is(err, ErrMissing) {
 		return err
@@ -86,8 +85,9 @@ func (s *Store) Make(share string) error {
 	if err != nil {
 		return fmt.Errorf("write key: %w", err)
 	}
-	defer os.Remove(tmp) //nolint:errcheck // its other name stays
-	// A link, not a rename: whoever was quicker keeps the key that he made.
+	defer os.Remove(tmp) //nolint:errcheck // the key stays under its final name
+	// Link instead of rename, so that a key that a concurrent caller has just created is not
+	// overwritten.
 	if err := os.Link(tmp, s.Path(share)); err != nil && !errors.Is(err, fs.ErrExist) {
 		return fmt.Errorf("name key: %w", err)
 	}
@@ -97,8 +97,8 @@ func (s *Store) Make(share string) error {
 	return s.Check(share)
 }
 
-// valid refuses ids that would name a file elsewhere.
-func valid(share string) error {
+// checkID rejects share ids that would name a hidden file or a file outside of the directory.
+func checkID(share string) error {
 	if share == "" || share[0] == '.' || strings.ContainsAny(share, "/\x00") {
 		return fmt.Errorf("share id %.100q names no key file: %w", share, ErrUnusable)
 	}
