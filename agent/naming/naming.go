@@ -1,8 +1,7 @@
-// Package naming has the names that tarn gives to what it makes in a pool beside
-// datasets: snapshots, holds and bookmarks.
+// Package naming defines the names of the snapshots, holds and bookmarks that tarn creates.
 //
-// Released hosts have such names on disk, and peers read each other's: none of them
-// may change.
+// None of these names may change: released versions have written them to disk, and hosts parse each
+// other's.
 package naming
 
 import (
@@ -17,29 +16,29 @@ import (
 
 // Prefixes of snapshot names.
 const (
-	replicationPrefix = "tarn."                  // replication snapshots, and retired ones of users
+	replicationPrefix = "tarn."                  // replication snapshots, and retired user snapshots
 	FinalPrefix       = "tarn-final-"            // + epoch: the last snapshot of an owner
-	DivergentPrefix   = "tarn-divergent-"        // + epoch: the head of data put aside
+	DivergentPrefix   = "tarn-divergent-"        // + epoch: the newest state of a divergent copy
 	UserPrefix        = "tarn-user-"             // + snapshot id: asked for by a user
-	RetiredPrefix     = replicationPrefix + "x." // + snapshot id: removed by its user, still a base
+	RetiredPrefix     = replicationPrefix + "x." // + snapshot id: deleted by its user, but still the base of an increment
 )
 
 // Tags of holds. Tarn never releases HoldDivergent before the copy is purged.
 const (
 	HoldLast      = "tarn.last."     // + replica id: the newest snapshot that it received
 	HoldStep      = "tarn.step."     // + id of the receiving replica: base and target of its last step, on the source
-	HoldDivergent = "tarn:divergent" // data put aside
+	HoldDivergent = "tarn:divergent" // a divergent copy
 )
 
-// share8 is the end of a share's id: of a UUID version 7 that is the random part.
+// share8 returns the last eight characters of a share's id, which are random in a UUID version 7.
 func share8(share string) string { return share[max(0, len(share)-8):] }
 
-// stampLayout is the time in a snapshot's name: UTC, and without the colons that Windows clients
+// stampLayout formats the time in a snapshot's name: UTC, and without colons, which Windows clients
 // cannot open.
 const stampLayout = "2006-01-02_15-04-05Z"
 
-// Replication returns the name of a replication snapshot that is taken at a time. Released builds
-// left the time out.
+// Replication returns the name of a replication snapshot taken at the given time. Names from released
+// builds lack the time.
 func Replication(share string, epoch, seq uint64, at time.Time) string {
 	return fmt.Sprintf("%s%s.%s.%d.%d", replicationPrefix, at.UTC().Format(stampLayout), share8(share), epoch, seq)
 }
@@ -56,8 +55,8 @@ func HasTime(name string) bool {
 	return len(stamp) == len(stampLayout) && stamp[len(stamp)-1] == 'Z' && IsReplication(name)
 }
 
-// Position reads epoch and number back from the name of one of the share's replication snapshots,
-// with or without a time. Both are 0 for every other name.
+// Position parses the epoch and sequence number from the name of one of the share's replication
+// snapshots, with or without a time. Both are 0 for every other name.
 func Position(name, share string) (epoch, seq uint64) {
 	rest, ok := strings.CutPrefix(name, replicationPrefix)
 	if ok && HasTime(name) {
@@ -78,25 +77,25 @@ func IsForeign(name string) bool {
 	return !strings.HasPrefix(name, replicationPrefix) && !strings.HasPrefix(name, "tarn-")
 }
 
-// ToolRuns reports a snapshot that another tool took in the last two days: more may follow.
+// ToolRuns reports whether v is a foreign snapshot from the last two days, which suggests that another
+// snapshot tool is still active.
 func ToolRuns(v zfs.Version) bool {
 	return v.Kind == zfs.KindSnapshot && IsForeign(v.Name) && time.Since(v.Creation) < 48*time.Hour
 }
 
-// IsFinal reports that a snapshot is the last one of an epoch's owner.
+// IsFinal reports whether name is that of the last snapshot of the given epoch's owner.
 func IsFinal(name string, epoch uint64) bool {
 	rest, ok := strings.CutPrefix(name, FinalPrefix+strconv.FormatUint(epoch, 10))
 	return ok && (rest == "" || rest[0] == '.')
 }
 
-// IsReplication reports that a snapshot was taken for replication alone, or is kept for
-// that alone. All others belong to users or operators.
+// IsReplication reports whether a snapshot exists only for replication. All others belong to users or
+// operators.
 func IsReplication(name string) bool {
 	return strings.HasPrefix(name, replicationPrefix) || strings.HasPrefix(name, FinalPrefix)
 }
 
-// HoldOwner returns the id of the replica that a hold of tarn's stands for, or "" for
-// every other hold.
+// HoldOwner returns the replica id in a HoldStep or HoldLast tag, or "" for every other tag.
 func HoldOwner(tag string) string {
 	if id, ok := strings.CutPrefix(tag, HoldStep); ok {
 		return id
@@ -108,14 +107,13 @@ func HoldOwner(tag string) string {
 	return id
 }
 
-// Cursor returns the name of the bookmark that takes the place of a base while its
-// replica is away.
+// Cursor returns the name of the bookmark that replaces a replica's incremental base snapshot while
+// that replica is unreachable.
 func Cursor(base zfs.GUID, replica string) string {
 	return "tarn.c." + base.String() + "." + replica
 }
 
-// CursorOwner returns the id of the replica that a cursor stands for, or "" for every
-// other version.
+// CursorOwner returns the replica id in a cursor bookmark's name, or "" if v is no cursor.
 func CursorOwner(v zfs.Version) string {
 	if v.Kind != zfs.KindBookmark {
 		return ""
@@ -127,9 +125,9 @@ func CursorOwner(v zfs.Version) string {
 	return replica
 }
 
-// Children finds the replicas' datasets that have others below them, and names one of
-// those for each. There is the listing below root, the dataset above all replicas. What
-// is staged or put aside does not count.
+// Children maps each replica dataset that has child datasets to the first of them by name. The keys of
+// there are the datasets below root, the pool's base dataset. Staging datasets and divergent copies
+// are ignored.
 func Children[D any](there map[string]D, root string) map[string]string {
 	children := map[string]string{}
 	for name := range there {
