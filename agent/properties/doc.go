@@ -1,5 +1,5 @@
-// Package properties decides which ZFS properties a copy is given, so that it has those of the
-// active replica. Package zfs has the table of the properties that travel.
+// Package properties decides which ZFS properties to set on a secondary replica (a copy), so that it
+// matches the active replica. Package zfs has the table of the properties that are replicated.
 //
 // All functions are pure. Values from another host are untrusted: one that the table does not allow
 // is never set. It may import zfs.

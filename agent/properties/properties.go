@@ -12,21 +12,22 @@ import (
 	"tarn/zfs"
 )
 
-// Mark is the user property in which a copy notes the share's values that it does not have itself,
-// and which of its user properties came from the active replica.
+// Mark is the user property in which a copy records the share's values that it has not applied, and
+// which of its user properties came from the active replica.
 const Mark = "tarn:properties"
 
-// MaxUser is how many user properties of a share travel.
+// MaxUser is the most user properties of a share that are replicated.
 const MaxUser = 100
 
-// Values are the properties of a share, by name. One that is missing is not known.
+// Values maps the names of a share's properties to their values. A missing entry means unknown.
 type Values = map[string]string
 
 // note is the content of Mark.
 type note struct {
-	// values are overridden by the host, or could not be set.
+	// values holds the share's values that the host overrides or that could not be set.
 	values Values
-	// user are short hashes of names: old versions of ZFS take 1 KiB.
+	// user holds short hashes of the replicated user properties' names. Full names would not fit: old
+	// versions of ZFS limit a value to 1 KiB.
 	user []string
 }
 
@@ -35,7 +36,7 @@ func noteOf(own zfs.Properties) note {
 	if own[Mark].Source != zfs.SourceLocal {
 		return n
 	}
-	query, _ := url.ParseQuery(own[Mark].Value) // the readable part is enough
+	query, _ := url.ParseQuery(own[Mark].Value) // on error, use the part that could be parsed
 	for name := range query {
 		if zfs.Travels(name, query.Get(name)) {
 			n.values[name] = query.Get(name)
@@ -58,7 +59,8 @@ func (n note) String() string {
 
 func hash(name string) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(name))) }
 
-// Trusted returns the values that may travel, and counts the user properties beyond MaxUser.
+// Trusted returns the values that may be replicated, and the number of user properties that it dropped
+// for exceeding MaxUser.
 func Trusted(values Values) (trusted Values, beyond int) {
 	trusted, users := Values{}, 0
 	for _, name := range slices.Sorted(maps.Keys(values)) {
@@ -75,8 +77,8 @@ func Trusted(values Values) (trusted Values, beyond int) {
 	return trusted, max(0, users-MaxUser)
 }
 
-// Of returns the share's values by the properties of its active replica. Where the host has overridden
-// a value while the replica was a copy, the share's is still the one from before.
+// Of derives the share's values from own, the properties of its active replica. If the host overrode a
+// value while the replica was a copy, Of returns the share's original value from Mark.
 func Of(own zfs.Properties) (values Values, beyond int) {
 	values, overridden := Values{}, noteOf(own).values
 	for name, p := range own {
@@ -93,7 +95,7 @@ func Of(own zfs.Properties) (values Values, beyond int) {
 	return Trusted(values)
 }
 
-// Local returns the properties that travel and are set on the dataset itself, with its Mark. A clone
+// Local returns the replicated properties that are set on the dataset itself, and its Mark. A clone
 // does not inherit them from its origin.
 func Local(own zfs.Properties) Values {
 	values := Values{}
@@ -105,7 +107,8 @@ func Local(own zfs.Properties) Values {
 	return values
 }
 
-// Initial returns the values that a new dataset below base has to be given.
+// Initial returns the values of want that must be set explicitly on a new dataset whose parent has the
+// properties base.
 func Initial(want Values, base zfs.Properties) Values {
 	values := Values{}
 	for name, value := range want {
@@ -117,32 +120,33 @@ func Initial(want Values, base zfs.Properties) Values {
 	return values
 }
 
-// overrides reports whether a host stores all copies in its own way: the property is set on the
-// dataset above them.
+// overrides reports whether the host imposes its own value of a storage property on all copies, by
+// setting it locally on the base dataset.
 func overrides(base zfs.Properties, name string) bool {
 	return zfs.ClassOf(name) == zfs.ClassStorage && base[name].Source == zfs.SourceLocal
 }
 
-// Alias is a value that was set, and that ZFS shows under another name.
+// Alias records that ZFS shows the property Name as Shown after it was set to Set.
 type Alias struct{ Name, Set, Shown string }
 
-// Change is how a copy has to change.
+// Change lists the property changes that a copy needs.
 type Change struct {
 	Set     Values
 	Inherit []string
-	// Differing are the access properties that are not the share's, sorted.
+	// Differing lists, sorted, the access properties whose values differ from the share's.
 	Differing []string
 	// Mark is the value of Mark afterwards, if the access properties in Differing still differ.
 	Mark string
-	// Remark says that Mark has another value now.
+	// Remark is true if Mark has changed and must be written.
 	Remark bool
 }
 
 // Empty reports whether there is nothing to do.
 func (c Change) Empty() bool { return len(c.Set) == 0 && len(c.Inherit) == 0 && !c.Remark }
 
-// Plan compares a copy's own properties with the share's. base are those of the dataset above it.
-// While want is nil, only the access properties that the copy has noted as differing are known.
+// Plan returns the changes that give a copy with the properties own the share's values want. base
+// holds the properties of the copy's parent. If want is nil, Plan uses the values that the copy has
+// recorded in Mark.
 func Plan(want Values, own, base zfs.Properties, aliases map[Alias]bool) Change {
 	before := noteOf(own)
 	c, after := Change{Set: Values{}}, note{values: Values{}}
@@ -189,8 +193,8 @@ func dropped(want Values, own zfs.Properties, noted note) (names []string) {
 	return names
 }
 
-// equivalent reports whether two values of an access property give the same access. xattr=on is the
-// name of sa or of dir, by the version of ZFS.
+// equivalent reports whether two values of an access property give the same access. xattr=on means sa
+// or dir, depending on the version of ZFS.
 func equivalent(name, a, b string) bool {
 	return a == b || name == zfs.PropXattr && a != "off" && b != "off" && (a == "on" || b == "on")
 }
