@@ -1,8 +1,8 @@
-// Package catalog owns the list of a replica's snapshots and bookmarks. The worker, the cadence
-// and retention put into it what they read from the storage, and ask it for the rest.
+// Package catalog caches the list of a replica's snapshots and bookmarks. The worker, the cadence and
+// retention all store their listings in it and read from it.
 //
-// They read at the same time, and answers arrive in any order. The answer to the later
-// question wins.
+// They query the storage concurrently, so results arrive in any order. The result of the query that
+// began last wins.
 package catalog
 
 import (
@@ -15,13 +15,13 @@ import (
 	"tarn/zfs"
 )
 
-// Moment orders questions to the storage. It is a count, because a clock can give two questions
-// the same time.
+// Moment orders queries to the storage. It is a counter, because a clock could give two queries the
+// same time.
 type Moment uint64
 
 var moments atomic.Uint64
 
-// Now returns a moment that is later than all before. Take it before asking the storage.
+// Now returns a Moment that is later than all previous ones. Call it before querying the storage.
 func Now() Moment { return Moment(moments.Add(1)) }
 
 // Lister lists the versions of a dataset.
@@ -29,12 +29,13 @@ type Lister interface {
 	Versions(ctx context.Context, dataset string) ([]zfs.Version, error)
 }
 
-// Catalog is the versions of one dataset. The zero value is empty. Safe for concurrent use.
+// Catalog caches the snapshots and bookmarks of one dataset. The zero value is empty. Safe for
+// concurrent use.
 type Catalog struct {
 	mu       sync.Mutex
 	versions zfs.History
-	listed   Moment     // of the listing in versions
-	added    []addition // since then
+	listed   Moment     // when the listing in versions was requested
+	added    []addition // snapshots added after that
 }
 
 type addition struct {
@@ -42,14 +43,16 @@ type addition struct {
 	zfs.Version
 }
 
-// Versions returns the last listing and the snapshots added since. Nobody may change the slice.
+// Versions returns the last listing and the snapshots added since. The caller must not modify the
+// slice.
 func (c *Catalog) Versions() zfs.History {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.versions
 }
 
-// Read lists the dataset, and returns versions that are not older than the call.
+// Read lists the dataset, updates the catalog, and returns a list that is at least as recent as the
+// start of the call.
 func (c *Catalog) Read(ctx context.Context, storage Lister, dataset string) (zfs.History, error) {
 	asked := Now()
 	list, err := storage.Versions(ctx, dataset)
@@ -87,6 +90,6 @@ func (c *Catalog) Add(asked Moment, v zfs.Version) {
 
 func (c *Catalog) extend(v zfs.Version) {
 	if _, known := c.versions.Find(v.GUID); !known {
-		c.versions = append(slices.Clip(c.versions), v) // others read the old slice
+		c.versions = append(slices.Clip(c.versions), v) // copy, because callers may still read the old slice
 	}
 }
