@@ -1,5 +1,5 @@
-// Package assigned keeps what the control plane has assigned to a host, of which it sends
-// what has changed. It may import proto/tarn/v1.
+// Package assigned maintains a host's set of assignments from the full sets and the deltas that the
+// control plane sends. It may import proto/tarn/v1.
 package assigned
 
 import (
@@ -8,24 +8,25 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Set is all that is assigned to a host as of a revision. The zero value has nothing. The
-// assignments in it are never changed.
+// Set holds all assignments of a host at one revision. The zero value is empty. The assignments in it
+// are never modified.
 type Set struct {
 	Revision uint64
 	replicas int
 	byShare  map[string][]*tarnv1.Assignment
 }
 
-// Change leads from one set to the next. It has the assignments of some shares, before and after.
+// Change is the difference between two sets: the old and the new assignments of the changed shares.
 type Change struct {
 	Revision      uint64
 	Before, After []*tarnv1.Assignment
-	// Whole says that After is the whole set. Before is empty then.
+	// Whole means that After is the complete set. Before is then empty.
 	Whole bool
 }
 
-// Take makes s the set that an answer tells of: it has the whole of it, or what has changed since
-// s. Changes of another set are an error, and leave s as it is. The whole set helps then.
+// Take updates s from a response, which holds either the full set or a delta, and returns the change.
+// A delta against another revision is an error and leaves s unchanged; the caller should then request
+// the full set.
 func (s *Set) Take(answer *tarnv1.AssignmentsResponse) (Change, error) {
 	c := Change{Revision: answer.GetRevision(), After: answer.GetAssignments(), Whole: answer.GetChangesSince() == 0}
 	switch {
@@ -45,5 +46,5 @@ func (s *Set) Take(answer *tarnv1.AssignmentsResponse) (Change, error) {
 	return c, nil
 }
 
-// Len counts the assignments.
+// Len returns the number of assignments.
 func (s *Set) Len() int { return s.replicas }
