@@ -1,5 +1,5 @@
-// Command tarn is the whole product in one binary: control-plane daemon, storage
-// agent, command line and a local cluster for playing.
+// Command tarn is the whole product in one binary: the control-plane daemon, the storage
+// agent, the command line and a local cluster for experiments.
 package main
 
 import (
@@ -11,9 +11,12 @@ import (
 	"tarn/cmd/tarn/cli"
 )
 
+// version is set by release builds, with -ldflags "-X main.version=VERSION".
+var version string
+
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	code := cli.Run(ctx, os.Args[1:], os.Environ(), os.Stdin, os.Stdout, os.Stderr)
+	code := cli.Program{Version: version}.Run(ctx, os.Args[1:], os.Environ(), os.Stdin, os.Stdout, os.Stderr)
 	stop()
 	os.Exit(code)
 }

@@ -19,6 +19,9 @@ import (
 type app struct {
 	globals
 
+	// Version and Revision identify this build, as `tarn version` prints them.
+	Version, Revision string
+
 	env    map[string]string
 	stdin  io.Reader
 	stdout io.Writer
@@ -50,6 +53,7 @@ type app struct {
 
 func newApp(env []string, stdin io.Reader, stdout, stderr io.Writer) *app {
 	a := &app{env: map[string]string{}, warned: map[string]bool{}, stdin: stdin, stdout: stdout, stderr: stderr, dial: dialConfigured}
+	a.Version, a.Revision = buildInfo("")
 	for _, pair := range env {
 		if k, v, ok := strings.Cut(pair, "="); ok {
 			a.env[k] = v

@@ -44,7 +44,7 @@ func (c *controlplaneCmd) Run(ctx context.Context, a *app) error {
 	if err != nil {
 		return usage("%w", err).next("tarn config check %s", path)
 	}
-	cfg.Version, cfg.Revision = buildInfo()
+	cfg.Version, cfg.Revision = a.Version, a.Revision
 	node := &restarting{cfg: cfg}
 	if err = node.open(); err == nil {
 		err = a.supervised(ctx, node)
@@ -114,7 +114,7 @@ func (c *agentCmd) Run(ctx context.Context, a *app) error {
 		return err
 	}
 	cfg.DeadmanCommand = deadman
-	cfg.Version, cfg.Revision = buildInfo()
+	cfg.Version, cfg.Revision = a.Version, a.Revision
 	if err = a.runAgent(ctx, cfg); err != nil {
 		a.explain(install.CheckAgent(cfg.Defaults()))
 	}

@@ -65,7 +65,7 @@ type root struct {
 	Dev        devCmd        `cmd:"" help:"A cluster of real processes on this machine."`
 	Demo       demoCmd       `cmd:"" help:"Walk through what tarn does, checking every step."`
 	Runbook    runbookCmd    `cmd:"" help:"Print what to do about an alert."`
-	Version    versionCmd    `cmd:"" help:"Print the version."`
+	Version    versionCmd    `cmd:"" help:"Print the version; tarn --version does the same."`
 	Completion completionCmd `cmd:"" help:"Print a shell completion script."`
 	Complete   completeCmd   `cmd:"" name:"__complete" hidden:"" help:"Print candidates for a command line."`
 }
@@ -75,11 +75,23 @@ const description = `tarn replicates file shares between ZFS storage hosts.
 Names or ids are accepted everywhere. A replica can be given as SHARE/ZONE, SHARE/HOST or SHARE/active.
 Exit codes: 0 done, 1 failed, 2 wrong usage or invalid value, 3 not found, 4 refused, 5 unavailable or timed out, 6 not allowed, 130 interrupted.`
 
-// Run executes one command line and returns its exit code. args lacks the
-// program's name; env is in the form of os.Environ. Cancelling ctx ends daemons
-// gracefully and everything else at once. It never calls os.Exit.
+// Run executes one command line and returns its exit code. args excludes the program's name; env has
+// the form of os.Environ. Cancelling ctx shuts daemons down gracefully and interrupts every other
+// command at once. Run never calls os.Exit.
 func Run(ctx context.Context, args, env []string, stdin io.Reader, stdout, stderr io.Writer) int {
+	return Program{}.Run(ctx, args, env, stdin, stdout, stderr)
+}
+
+// Program is the command line of one build.
+type Program struct {
+	// Version is the version of the release. If it is empty, the Go module's version is reported.
+	Version string
+}
+
+// Run is like the function Run. The commands and daemons report p.Version.
+func (p Program) Run(ctx context.Context, args, env []string, stdin io.Reader, stdout, stderr io.Writer) int {
 	a := newApp(env, stdin, stdout, stderr)
+	a.Version, a.Revision = buildInfo(p.Version)
 	code := run(ctx, args, a)
 	if a.api != nil {
 		a.api.Close()
@@ -98,11 +110,11 @@ func run(ctx context.Context, args []string, a *app) int {
 	if len(args) == 0 {
 		args = []string{"--help"}
 	}
-	parsed, err := parser.Parse(offFlags(args))
+	parsed, err := parser.Parse(expandShorthands(args))
 	if exited >= 0 {
 		return exited
 	}
-	if err != nil && commandPath(parsed, err) == "check " { // exit code 2 would be critical
+	if err != nil && commandPath(parsed, err) == "check " { // kong's exit code 2 would mean CRITICAL to a monitoring system
 		return a.report(a.unknown(err))
 	}
 	if err != nil {
@@ -112,7 +124,7 @@ func run(ctx context.Context, args []string, a *app) int {
 		return a.report(err)
 	}
 	a.globals = grammar.globals
-	a.Because = strings.Join(strings.FieldsFunc(a.Because, unicode.IsControl), " ") // it travels in a header
+	a.Because = strings.Join(strings.FieldsFunc(a.Because, unicode.IsControl), " ") // it is sent in an HTTP header
 	a.parser = parser
 	a.key = mintKey(parsed)
 	if verb := parsed.Selected(); verb != nil && (verb.Name == "list" || verb.Name == "show") {
@@ -123,7 +135,7 @@ func run(ctx context.Context, args []string, a *app) int {
 	if err == nil {
 		err = parsed.Run(a)
 	}
-	// Also of a command that failed half-way.
+	// Results are printed even if the command failed halfway.
 	if untold := a.printResults(); err == nil {
 		err = untold
 	}
@@ -133,13 +145,32 @@ func run(ctx context.Context, args []string, a *app) int {
 	return exitOK
 }
 
+// expandShorthands rewrites the two forms that the grammar does not describe: a leading --version,
+// and takeover's --NAME-is-off. As a global flag, --version would be a flag of every command.
+func expandShorthands(args []string) []string {
+	args = offFlags(args)
+	if len(args) > 0 && args[0] == "--version" {
+		args[0] = "version"
+	}
+	return args
+}
+
+// Grammar returns the parser's model of all commands and flags, for generating documentation.
+func Grammar() (*kong.Application, error) {
+	parser, err := newParser(new(root), newApp(nil, nil, io.Discard, io.Discard), func(int) {})
+	if err != nil {
+		return nil, err
+	}
+	return parser.Model, nil
+}
+
 func newParser(grammar *root, a *app, exit func(int)) (*kong.Kong, error) {
 	parser, err := kong.New(grammar,
 		kong.Name("tarn"),
 		kong.Description(description),
 		kong.Writers(a.stdout, a.stderr),
 		kong.Exit(exit),
-		// A negative number is a value that a rule of the server refuses, not a flag.
+		// Parse a negative number as a value, not as a flag: the server decides whether it is valid.
 		kong.WithHyphenPrefixedParameters(true),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, NoExpandSubcommands: true, WrapUpperBound: 110}),
 		kong.Resolvers(envResolver(a.env)),
@@ -151,8 +182,8 @@ func newParser(grammar *root, a *app, exit func(int)) (*kong.Kong, error) {
 	return parser, nil
 }
 
-// envResolver gives flags their value from the environment that Run was given
-// rather than the process's own.
+// envResolver resolves flags from the environment that was passed to Run, not from the process's
+// environment.
 func envResolver(env map[string]string) kong.Resolver {
 	return kong.ResolverFunc(func(_ *kong.Context, _ *kong.Path, flag *kong.Flag) (any, error) {
 		for _, name := range flag.Tag.Envs {
@@ -164,7 +195,8 @@ func envResolver(env map[string]string) kong.Resolver {
 	})
 }
 
-// commandPath is how far the words made sense, for pointing at the right help.
+// commandPath returns the subcommands that were parsed before the error, each followed by a space.
+// Hints use it to name the right --help.
 func commandPath(parsed *kong.Context, err error) string {
 	if pe, ok := err.(*kong.ParseError); ok && parsed == nil {
 		parsed = pe.Context

@@ -10,7 +10,7 @@ import (
 type versionCmd struct{}
 
 func (versionCmd) Run(a *app) error {
-	version, revision := buildInfo()
+	version, revision := a.Version, a.Revision
 	if a.Output != "table" {
 		return printMachine(a, a.stdout, map[string]string{
 			"version": version, "revision": revision, "os": runtime.GOOS, "arch": runtime.GOARCH, "go": runtime.Version(),
@@ -20,16 +20,17 @@ func (versionCmd) Run(a *app) error {
 	return nil
 }
 
-// buildInfo is the module's version and the commit that it was built from.
-func buildInfo() (version, revision string) {
+// buildInfo returns the version and the commit of this build. The version is release, or the Go
+// module's version if release is empty.
+func buildInfo(release string) (version, revision string) {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
-		return "unknown", ""
+		return cmp.Or(release, "unknown"), ""
 	}
 	for _, s := range info.Settings {
 		if s.Key == "vcs.revision" {
 			revision = s.Value[:min(12, len(s.Value))]
 		}
 	}
-	return info.Main.Version, revision
+	return cmp.Or(release, info.Main.Version), revision
 }
