@@ -24,7 +24,7 @@ func TestNoRequestBeginsInATreeThatIsGone(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := &call{session: &session{Server: r.server, peer: netip.MustParseAddr("127.0.0.1")}}
-	err := c.inside(found, writes, func(*place, Export, bool) error {
+	err := c.withTree(found, writes, func(*place, Export, bool) error {
 		t.Error("a request runs in a tree that was taken away")
 		return nil
 	})

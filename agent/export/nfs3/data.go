@@ -12,7 +12,7 @@ import (
 func read(c *call) func() error {
 	handle, offset, count := c.in.handle(), c.in.u64(), c.in.u32()
 	return func() error {
-		return c.on(handle, reads, func(f *file) error {
+		return c.withFile(handle, reads, func(f *file) error {
 			if offset > math.MaxInt64-maxData {
 				return statusInval
 			}
@@ -20,7 +20,7 @@ func read(c *call) func() error {
 			if err != nil {
 				return err
 			}
-			c.afterStat(f.place, &st)
+			c.postOpAttrOf(f.place, &st)
 			c.out.u32(uint32(len(data)))
 			c.out.flag(offset+uint64(len(data)) >= st.Size)
 			c.out.bytes(data)
@@ -30,7 +30,7 @@ func read(c *call) func() error {
 }
 
 func (f *file) read(offset int64, count uint32) ([]byte, unix.Statx_t, error) {
-	in, st, err := f.content(os.O_RDONLY)
+	in, st, err := f.openContent(os.O_RDONLY)
 	if err != nil {
 		return nil, st, err
 	}
@@ -42,7 +42,7 @@ func (f *file) read(offset int64, count uint32) ([]byte, unix.Statx_t, error) {
 	return data[:n], st, errors.Join(err, in.Close())
 }
 
-// How far a write is on disk when it is answered.
+// Values of stable_how: how durable a write is when it is acknowledged.
 const (
 	unstable = 0
 	dataSync = 1
@@ -53,18 +53,18 @@ func write(c *call) func() error {
 	handle, offset, count, stable := c.in.handle(), c.in.u64(), c.in.u32(), c.in.u32()
 	data := c.in.bytes(maxData)
 	return func() error {
-		return c.on(handle, writes, func(f *file) error {
+		return c.withFile(handle, writes, func(f *file) error {
 			if uint64(count) != uint64(len(data)) || stable > fileSync {
 				return statusInval
 			}
 			if offset > maxFile-uint64(len(data)) {
 				return statusFBig
 			}
-			promise := f.promise() // before: what fails meanwhile is in doubt
+			promise := f.writeVerifier() // read first, so that a sync failure during the write invalidates it
 			if err := f.write(data, int64(offset), stable != unstable); err != nil {
 				return err
 			}
-			c.change(f.place, f.name)
+			c.wccData(f.place, f.name)
 			c.out.u32(count)
 			if stable != unstable {
 				stable = fileSync
@@ -77,7 +77,7 @@ func write(c *call) func() error {
 }
 
 func (f *file) write(data []byte, offset int64, sync bool) error {
-	out, _, err := f.content(os.O_WRONLY)
+	out, _, err := f.openContent(os.O_WRONLY)
 	if err != nil {
 		return err
 	}
@@ -94,30 +94,30 @@ func (f *file) write(data []byte, offset int64, sync bool) error {
 func commit(c *call) func() error {
 	handle, _, _ := c.in.handle(), c.in.u64(), c.in.u32()
 	return func() error {
-		return c.on(handle, writes, func(f *file) error {
-			in, err := f.uncommitted()
+		return c.withFile(handle, writes, func(f *file) error {
+			in, err := f.openForCommit()
 			if err != nil {
 				return err
 			}
 			if err := errors.Join(f.sync(in), in.Close()); err != nil {
 				return err
 			}
-			promise := f.promise()
-			c.change(f.place, f.name)
+			promise := f.writeVerifier()
+			c.wccData(f.place, f.name)
 			c.out.b = append(c.out.b, promise[:]...)
 			return nil
 		})
 	}
 }
 
-// uncommitted is the file that was written, or the file opened anew.
-func (f *file) uncommitted() (*os.File, error) {
+// openForCommit returns the descriptor that was kept from an unstable write, or else opens the file.
+func (f *file) openForCommit() (*os.File, error) {
 	if kept := f.take(f.node); kept != nil {
 		return kept, nil
 	}
-	in, _, err := f.content(os.O_RDONLY)
+	in, _, err := f.openContent(os.O_RDONLY)
 	if errors.Is(err, os.ErrPermission) {
-		in, _, err = f.content(os.O_WRONLY)
+		in, _, err = f.openContent(os.O_WRONLY)
 	}
 	return in, err
 }

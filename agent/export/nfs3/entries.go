@@ -12,7 +12,7 @@ import (
 
 func parentOf(name string) string { return path.Dir(name) }
 
-// How CREATE treats what is there already.
+// Values of createmode3: how CREATE treats an existing file.
 const (
 	unchecked = 0
 	guarded   = 1
@@ -32,10 +32,10 @@ func create(c *call) func() error {
 		c.in.err = errArguments
 	}
 	return func() error {
-		return c.on(handle, writes, func(dir *file) error {
+		return c.withFile(handle, writes, func(dir *file) error {
 			if how == exclusive {
-				// As other servers do: the verifier is kept in the times, which the
-				// client sets when it knows that the file is its own.
+				// Like other servers, store the verifier in the file's times. The client sets the real
+				// times once it knows that it created the file.
 				atime := time.Unix(int64(binary.BigEndian.Uint32(verifier[:4])), 0)
 				mtime := time.Unix(int64(binary.BigEndian.Uint32(verifier[4:])), 0)
 				w.atime, w.mtime = &atime, &mtime
@@ -44,12 +44,13 @@ func create(c *call) func() error {
 			if err != nil {
 				return err
 			}
-			return c.made(dir, name, n)
+			return c.replyCreated(dir, name, n)
 		})
 	}
 }
 
-// create answers what it made or found.
+// create creates the regular file name in the directory f, or reuses an existing one if how allows
+// that, and returns its node.
 func (f *file) create(name string, how uint32, w wanted) (node, error) {
 	at, err := child(f.name, name)
 	if err != nil {
@@ -59,7 +60,7 @@ func (f *file) create(name string, how uint32, w wanted) (node, error) {
 	flags := os.O_CREATE | os.O_WRONLY | unix.O_NOFOLLOW | unix.O_NONBLOCK
 	out, err := f.dir.OpenFile(at, flags|os.O_EXCL, 0o600)
 	if err == nil {
-		// The mode asked for, whatever the mask of this process.
+		// Set the requested mode explicitly, so that the umask of this process does not apply.
 		mode := uint32(0o644)
 		if w.mode != nil {
 			mode = *w.mode
@@ -77,11 +78,11 @@ func (f *file) create(name string, how uint32, w wanted) (node, error) {
 		return node{}, err
 	}
 	made := &file{place: f.place, node: nodeOf(&st), name: at, st: st, who: f.who}
-	return made.node, f.synced(made.synced(made.set(w)))
+	return made.node, f.syncAfter(made.syncAfter(made.set(w)))
 }
 
-// reuse decides about a file that is there: exclusive creation is right if it was
-// this very request that made it.
+// reuse checks whether CREATE may succeed on an existing entry. It must be a regular file, and for an
+// exclusive create its times must hold the verifier of this same request.
 func (f *file) reuse(at string, how uint32, w wanted) (unix.Statx_t, error) {
 	st, err := f.stat(at)
 	switch {
@@ -99,7 +100,7 @@ func (f *file) reuse(at string, how uint32, w wanted) (unix.Statx_t, error) {
 func makeDir(c *call) func() error {
 	handle, name, w := c.in.handle(), c.in.name(), c.in.attributes()
 	return func() error {
-		return c.on(handle, writes, func(dir *file) error {
+		return c.withFile(handle, writes, func(dir *file) error {
 			at, err := child(dir.name, name)
 			if err != nil {
 				return err
@@ -119,10 +120,10 @@ func makeDir(c *call) func() error {
 				return err
 			}
 			made := &file{place: dir.place, node: nodeOf(&st), name: at, st: st, who: dir.who}
-			if err := dir.synced(made.synced(nil)); err != nil {
+			if err := dir.syncAfter(made.syncAfter(nil)); err != nil {
 				return err
 			}
-			return c.made(dir, name, made.node)
+			return c.replyCreated(dir, name, made.node)
 		})
 	}
 }
@@ -131,7 +132,7 @@ func makeLink(c *call) func() error {
 	handle, name, _ := c.in.handle(), c.in.name(), c.in.attributes()
 	target := string(c.in.bytes(maxPath))
 	return func() error {
-		return c.on(handle, writes, func(dir *file) error {
+		return c.withFile(handle, writes, func(dir *file) error {
 			at, err := child(dir.name, name)
 			if err != nil {
 				return err
@@ -140,19 +141,19 @@ func makeLink(c *call) func() error {
 				return err
 			}
 			st, err := dir.stat(at)
-			if err := dir.synced(err); err != nil {
+			if err := dir.syncAfter(err); err != nil {
 				return err
 			}
-			return c.made(dir, name, nodeOf(&st))
+			return c.replyCreated(dir, name, nodeOf(&st))
 		})
 	}
 }
 
-// makeNode refuses: a share holds files, not devices.
+// makeNode implements MKNOD by refusing it: the server does not create special files.
 func makeNode(c *call) func() error {
 	handle := c.in.handle()
 	return func() error {
-		return c.on(handle, writes, func(*file) error { return statusNotSupp })
+		return c.withFile(handle, writes, func(*file) error { return statusNotSupp })
 	}
 }
 
@@ -163,7 +164,7 @@ func removeDir(c *call) func() error { return c.removal(true) }
 func (c *call) removal(directory bool) func() error {
 	handle, name := c.in.handle(), c.in.name()
 	return func() error {
-		return c.on(handle, writes, func(dir *file) error {
+		return c.withFile(handle, writes, func(dir *file) error {
 			at, err := child(dir.name, name)
 			if err != nil {
 				return err
@@ -181,10 +182,10 @@ func (c *call) removal(directory bool) func() error {
 				return err
 			}
 			dir.forget(&st)
-			if err := dir.synced(nil); err != nil {
+			if err := dir.syncAfter(nil); err != nil {
 				return err
 			}
-			c.change(dir.place, dir.name)
+			c.wccData(dir.place, dir.name)
 			return nil
 		})
 	}
@@ -193,8 +194,8 @@ func (c *call) removal(directory bool) func() error {
 func rename(c *call) func() error {
 	fromDir, fromName, toDir, toName := c.in.handle(), c.in.name(), c.in.handle(), c.in.name()
 	return func() error {
-		return c.on(fromDir, writes, func(dir *file) error {
-			to, err := c.beside(dir, toDir)
+		return c.withFile(fromDir, writes, func(dir *file) error {
+			to, err := c.secondFile(dir, toDir)
 			if err != nil {
 				return err
 			}
@@ -206,18 +207,18 @@ func rename(c *call) func() error {
 			if err != nil {
 				return err
 			}
-			if err := to.synced(dir.synced(dir.move(oldName, newName, to.node, toName))); err != nil {
+			if err := to.syncAfter(dir.syncAfter(dir.move(oldName, newName, to.node, toName))); err != nil {
 				return err
 			}
-			c.change(dir.place, dir.name)
-			c.change(dir.place, to.name)
+			c.wccData(dir.place, dir.name)
+			c.wccData(dir.place, to.name)
 			return nil
 		})
 	}
 }
 
-// beside is the file of another handle of the same tree.
-func (c *call) beside(f *file, handle []byte) (*file, error) {
+// secondFile resolves the second handle of a request, which must belong to the same tree as f.
+func (c *call) secondFile(f *file, handle []byte) (*file, error) {
 	fsid, n, err := c.seal.open(handle)
 	switch {
 	case err != nil:
@@ -235,8 +236,8 @@ func (c *call) beside(f *file, handle []byte) (*file, error) {
 func hardLink(c *call) func() error {
 	handle, toDir, toName := c.in.handle(), c.in.handle(), c.in.name()
 	return func() error {
-		return c.on(handle, writes, func(f *file) error {
-			to, err := c.beside(f, toDir)
+		return c.withFile(handle, writes, func(f *file) error {
+			to, err := c.secondFile(f, toDir)
 			if err != nil {
 				return err
 			}
@@ -244,11 +245,11 @@ func hardLink(c *call) func() error {
 			if err != nil {
 				return err
 			}
-			if err := to.synced(f.dir.Link(f.name, at)); err != nil {
+			if err := to.syncAfter(f.dir.Link(f.name, at)); err != nil {
 				return err
 			}
-			c.after(f.place, f.name)
-			c.change(f.place, to.name)
+			c.postOpAttr(f.place, f.name)
+			c.wccData(f.place, to.name)
 			return nil
 		})
 	}

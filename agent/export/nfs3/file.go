@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// file is what a handle means during one request.
+// file is the file that a handle refers to, resolved for one request.
 type file struct {
 	*place
 	node node
@@ -20,7 +20,7 @@ type file struct {
 	readOnly bool
 }
 
-// rights that a request needs of the client's address.
+// rights is the access level that a request needs: reads or writes.
 type rights bool
 
 const (
@@ -28,9 +28,9 @@ const (
 	writes rights = true
 )
 
-// admitted checks what does not depend on files: the rules of the address, and
-// that this host may serve.
-func (t *tree) admitted(s *Server, peer netip.Addr, want rights) (Export, bool, error) {
+// checkAccess checks that the rules give the address peer the wanted rights, and that this host may
+// serve the tree. It returns the export and whether the client is read-only.
+func (t *tree) checkAccess(s *Server, peer netip.Addr, want rights) (Export, bool, error) {
 	e := t.export()
 	readOnly, ok := e.Access(peer)
 	switch {
@@ -44,10 +44,9 @@ func (t *tree) admitted(s *Server, peer netip.Addr, want rights) (Export, bool, 
 	return e, readOnly, nil
 }
 
-// on runs work on the file of a handle, as the caller. Whether this host may
-// serve is asked again before the answer goes out: what was done after a pause, or
-// to a tree that was moved away meanwhile, is not confirmed.
-func (c *call) on(handle []byte, want rights, work func(f *file) error) error {
+// withFile resolves a handle and runs work on its file with the caller's credentials, through withTree
+// and the duplicate request cache.
+func (c *call) withFile(handle []byte, want rights, work func(f *file) error) error {
 	fsid, n, err := c.seal.open(handle)
 	if err != nil {
 		return err
@@ -56,7 +55,7 @@ func (c *call) on(handle []byte, want rights, work func(f *file) error) error {
 	if t == nil {
 		return statusStale
 	}
-	return c.inside(t, want, func(p *place, e Export, readOnly bool) error {
+	return c.withTree(t, want, func(p *place, e Export, readOnly bool) error {
 		return c.once(t, func() error {
 			name, st, err := p.find(n)
 			if err != nil {
@@ -68,13 +67,15 @@ func (c *call) on(handle []byte, want rights, work func(f *file) error) error {
 	})
 }
 
-// inside runs work with the tree open, if it may be.
-func (c *call) inside(t *tree, want rights, work func(p *place, e Export, readOnly bool) error) (err error) {
+// withTree checks the client's access, opens the tree and runs work. Afterwards it checks again that
+// the tree is in place and that this host may serve it, so that work done after a pause of the
+// process, or on a tree that was moved away, is not acknowledged.
+func (c *call) withTree(t *tree, want rights, work func(p *place, e Export, readOnly bool) error) (err error) {
 	if t.closing.Load() || !t.running.TryAcquire(1) {
-		return statusJukebox // it is being taken away
+		return statusJukebox // the tree is being unexported
 	}
 	defer t.running.Release(1)
-	e, readOnly, err := t.admitted(c.Server, c.peer, want)
+	e, readOnly, err := t.checkAccess(c.Server, c.peer, want)
 	if err != nil {
 		return err
 	}
@@ -82,18 +83,18 @@ func (c *call) inside(t *tree, want rights, work func(p *place, e Export, readOn
 	if err != nil {
 		return err
 	}
-	// Whatever happens in work: a tree that is open cannot be unmounted.
+	// Close the tree even if work panics, because an open tree cannot be unmounted.
 	defer func() { err = errors.Join(err, p.dir.Close()) }()
 	p.sync = func(f *os.File) error {
 		err := c.config.sync(f)
 		if err != nil {
-			t.doubt() // nobody is told again that what is in this file is not on disk
+			t.resetVerifier() // the kernel reports a failed write-back only once
 		}
 		return err
 	}
 	err = work(p, e, readOnly)
 	if err == nil {
-		err = p.still()
+		err = p.checkUnmoved()
 	}
 	if err == nil && !c.config.Serving(e.Path, readOnly) {
 		err = statusJukebox
@@ -104,7 +105,7 @@ func (c *call) inside(t *tree, want rights, work func(p *place, e Export, readOn
 // attributes writes fattr3.
 func (c *call) attributes(p *place, st *unix.Statx_t) {
 	e := p.export()
-	c.out.u32(kind(st.Mode))
+	c.out.u32(fileType(st.Mode))
 	c.out.u32(uint32(st.Mode) & 0o7777)
 	c.out.u32(st.Nlink)
 	c.out.u32(st.Uid)
@@ -121,8 +122,8 @@ func (c *call) attributes(p *place, st *unix.Statx_t) {
 	c.out.time(instantOf(st.Ctime.Sec, st.Ctime.Nsec))
 }
 
-// kind is ftype3.
-func kind(mode uint16) uint32 {
+// fileType returns the ftype3 of a mode.
+func fileType(mode uint16) uint32 {
 	switch mode & unix.S_IFMT {
 	case unix.S_IFREG:
 		return 1
@@ -140,8 +141,8 @@ func kind(mode uint16) uint32 {
 	return 7
 }
 
-// after writes post_op_attr: what an entry looks like now, if it can be seen.
-func (c *call) after(p *place, name string) {
+// postOpAttr writes post_op_attr: the current attributes of name, if they can be read.
+func (c *call) postOpAttr(p *place, name string) {
 	st, err := p.stat(name)
 	c.out.flag(err == nil)
 	if err == nil {
@@ -149,19 +150,19 @@ func (c *call) after(p *place, name string) {
 	}
 }
 
-func (c *call) afterStat(p *place, st *unix.Statx_t) {
+func (c *call) postOpAttrOf(p *place, st *unix.Statx_t) {
 	c.out.flag(true)
 	c.attributes(p, st)
 }
 
-// change writes wcc_data, without what was before: another request may have come
-// in between.
-func (c *call) change(p *place, name string) {
+// wccData writes wcc_data. It omits the attributes from before the operation, because another request
+// may have changed the file in between.
+func (c *call) wccData(p *place, name string) {
 	c.out.flag(false)
-	c.after(p, name)
+	c.postOpAttr(p, name)
 }
 
-// entry finds what a directory has under a name, and its handle.
+// entry looks up name in dir and returns its handle and attributes.
 func (c *call) entry(dir *file, name string) ([]byte, *unix.Statx_t, error) {
 	at, err := child(dir.name, name)
 	if err != nil {
@@ -176,36 +177,37 @@ func (c *call) entry(dir *file, name string) ([]byte, *unix.Statx_t, error) {
 	return c.seal.handle(dir.export().FSID, n), &st, nil
 }
 
-// made answers for a new entry: its handle, its attributes, and the directory's.
-func (c *call) made(dir *file, name string, what node) error {
+// replyCreated writes the reply for a new entry: its handle, its attributes, and the directory's.
+func (c *call) replyCreated(dir *file, name string, what node) error {
 	handle, st, err := c.entry(dir, name)
 	if err == nil && nodeOf(st) != what {
-		err = statusStale // another one has taken its place: not what was asked for
+		err = statusStale // another file has replaced the new one
 	}
 	if err != nil {
 		return err
 	}
 	c.out.flag(true)
 	c.out.bytes(handle)
-	c.afterStat(dir.place, st)
-	c.change(dir.place, dir.name)
+	c.postOpAttrOf(dir.place, st)
+	c.wccData(dir.place, dir.name)
 	return nil
 }
 
-// directory refuses what is no directory.
-func (f *file) directory() error {
+// checkDir returns statusNotDir unless f is a directory.
+func (f *file) checkDir() error {
 	if f.st.Mode&unix.S_IFMT != unix.S_IFDIR {
 		return statusNotDir
 	}
 	return nil
 }
 
-// content opens the file's own, for those who may and always for its owner, as other servers
-// do: whoever opened it before it had this mode writes on, and no message says who has.
-func (f *file) content(flags int) (*os.File, unix.Statx_t, error) {
+// openContent opens the file for reading or writing. Like other servers, it lets the owner in
+// regardless of the mode: a process that opened the file before a chmod may keep writing, and NFSv3
+// does not tell the server about opens.
+func (f *file) openContent(flags int) (*os.File, unix.Statx_t, error) {
 	opened, st, err := f.open(f.name, f.node, flags)
 	if errors.Is(err, os.ErrPermission) && f.who.uid == f.st.Uid {
-		err = f.who.lifted(func() (err error) {
+		err = f.who.asServer(func() (err error) {
 			opened, st, err = f.open(f.name, f.node, flags)
 			return err
 		})
@@ -213,13 +215,14 @@ func (f *file) content(flags int) (*os.File, unix.Statx_t, error) {
 	return opened, st, err
 }
 
-// synced makes a change of the file's attributes, or of a directory's entries, durable, which
-// NFS version 3 promises before it answers. That its users may not read it is no obstacle.
-func (f *file) synced(err error) error {
+// syncAfter returns err if that is not nil. Otherwise it makes the file's attributes, or the
+// directory's entries, durable, as NFSv3 requires before the reply. It uses the server's credentials,
+// since the caller may lack read permission.
+func (f *file) syncAfter(err error) error {
 	if err != nil {
 		return err
 	}
-	return f.who.lifted(func() error {
+	return f.who.asServer(func() error {
 		var entry *os.File
 		err := error(os.ErrPermission)
 		switch f.st.Mode & unix.S_IFMT {
@@ -229,7 +232,7 @@ func (f *file) synced(err error) error {
 			entry, _, err = f.open(f.name, f.node, os.O_RDONLY)
 		}
 		if errors.Is(err, os.ErrPermission) {
-			return f.allSynced()
+			return f.syncFS()
 		}
 		if err != nil {
 			return err
@@ -238,19 +241,19 @@ func (f *file) synced(err error) error {
 	})
 }
 
-// allSynced is for what cannot be opened: a link, or a file that a server who is not root
-// took the right to read from itself.
-func (f *file) allSynced() error {
+// syncFS syncs the whole file system. It is the fallback for entries that cannot be opened: symbolic
+// links, and files that a server without root may not read.
+func (f *file) syncFS() error {
 	top, err := f.dir.Open(".")
 	if errors.Is(err, os.ErrPermission) {
-		return nil // nor can anything below it
+		return nil // even the root is unreadable, so nothing can be synced
 	}
 	if err != nil {
 		return err
 	}
 	err = unix.Syncfs(int(top.Fd()))
 	if err != nil {
-		f.doubt()
+		f.resetVerifier()
 	}
 	return errors.Join(err, top.Close())
 }

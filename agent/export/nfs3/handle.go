@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// node identifies a file for as long as it exists: inode numbers are used again,
-// the instant of birth tells the files apart.
+// node identifies a file for as long as it exists. Inode numbers are reused, so the birth time
+// distinguishes files with the same number.
 type node struct{ ino, born uint64 }
 
 func nodeOf(st *unix.Statx_t) node {
@@ -21,15 +21,15 @@ func nodeOf(st *unix.Statx_t) node {
 	return n
 }
 
-// generation makes up for an instant of birth that the file system does not tell: what it puts
-// into handles of its own tells files apart, too.
-func generation(fd int, st *unix.Statx_t) {
+// fillBirthTime supplies a substitute birth time if the file system reports none. It uses a hash of
+// the file system's native file handle, which also differs when an inode number is reused.
+func fillBirthTime(fd int, st *unix.Statx_t) {
 	if st.Mask&unix.STATX_BTIME != 0 {
 		return
 	}
 	own, _, err := unix.NameToHandleAt(fd, "", unix.AT_EMPTY_PATH)
 	if err != nil {
-		return // it has none
+		return // the file system has no file handles
 	}
 	h := fnv.New64a()
 	_, _ = h.Write(own.Bytes())
@@ -41,8 +41,8 @@ func generation(fd int, st *unix.Statx_t) {
 // FSID identifies a tree to clients.
 type FSID [16]byte
 
-// Handles: the tree, the node, and a code that only this host can make, so that
-// nobody walks through trees by guessing.
+// A handle consists of the FSID, the node, and a MAC that only this host can compute, so that clients
+// cannot reach files by guessing handles.
 const (
 	macBytes    = 16
 	handleBytes = 16 + 8 + 8 + macBytes
@@ -70,7 +70,7 @@ func (s sealer) open(handle []byte) (FSID, node, error) {
 	}
 	body := handle[:handleBytes-macBytes]
 	if !hmac.Equal(s.mac(body), handle[len(body):]) {
-		// Of another host, which had the share before: gone, for all that we know.
+		// The handle may come from a host that served the share before, so report it as stale.
 		return FSID{}, node{}, statusStale
 	}
 	return FSID(body[:16]), node{binary.BigEndian.Uint64(body[16:]), binary.BigEndian.Uint64(body[24:])}, nil

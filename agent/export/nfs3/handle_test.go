@@ -24,7 +24,7 @@ func TestFilesAreToldApartWithoutBirth(t *testing.T) {
 			t.Fatal(err)
 		}
 		st.Mask &^= unix.STATX_BTIME
-		generation(fd, &st)
+		fillBirthTime(fd, &st)
 		if st.Mask&unix.STATX_BTIME == 0 {
 			t.Fatal("nothing tells files apart")
 		}

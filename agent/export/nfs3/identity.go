@@ -11,16 +11,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// nobody is the user and group of those who are squashed.
-const nobody = 65534
+// anonymousID is the UID and GID of squashed users.
+const anonymousID = 65534
 
-// who is a caller as the client names it.
+// who holds the credentials that a client sends for a caller.
 type who struct {
 	uid, gid uint32
 	gids     []uint32
 }
 
-// Squash says which users of a client become nobody.
+// Squash selects the client users that are mapped to the anonymous user.
 type Squash int
 
 // The values of Squash. The zero value is SquashRoot.
@@ -32,26 +32,26 @@ const (
 
 func (s Squash) apply(w who) who {
 	if s == SquashAll || s == SquashRoot && w.uid == 0 {
-		return who{uid: nobody, gid: nobody}
+		return who{uid: anonymousID, gid: anonymousID}
 	}
 	if s == SquashRoot {
 		w.gids = slices.DeleteFunc(slices.Clone(w.gids), func(g uint32) bool { return g == 0 })
-		w.gid = cmp.Or(w.gid, nobody)
+		w.gid = cmp.Or(w.gid, anonymousID)
 	}
 	return w
 }
 
 var errIdentity = errors.New("identity of the thread could not be changed")
 
-// do runs work as w. Only root can; another agent's files are all its own, and so
-// is what its clients do.
+// do runs work with the file system credentials of w. That needs root; a server without root runs all
+// work under its own UID.
 func (w who) do(work func() error) (err error) {
 	if os.Geteuid() != 0 {
 		return work()
 	}
 	runtime.LockOSThread()
 	if err := w.assume(); err != nil {
-		// The thread ends with its goroutine: nobody else gets it.
+		// The thread stays locked, so it exits with this goroutine and is never reused.
 		return fmt.Errorf("%w: %w", errIdentity, err)
 	}
 	defer func() {
@@ -64,9 +64,9 @@ func (w who) do(work func() error) (err error) {
 	return work()
 }
 
-// lifted runs work as the server itself in the midst of do: what it owes its clients
-// whatever their rights are, and nothing else.
-func (w who) lifted(work func() error) (err error) {
+// asServer runs work with the server's credentials from within do, and then switches back to w. Use it
+// only for operations that the protocol requires regardless of the caller's permissions.
+func (w who) asServer(work func() error) (err error) {
 	if os.Geteuid() != 0 {
 		return work()
 	}
@@ -81,11 +81,11 @@ func (w who) lifted(work func() error) (err error) {
 	return work()
 }
 
-// assume changes what the kernel checks files against, for this thread only: the
-// library's own functions would change all of them.
+// assume sets the fsuid, fsgid and groups of the current thread to w. It uses raw system calls,
+// because the library's wrappers would change all threads.
 func (w who) assume() error {
 	if w.uid == 0 {
-		// Back first, or there is no right to change the groups.
+		// Become root first, because changing the groups needs that privilege.
 		if _, _, e := unix.RawSyscall(unix.SYS_SETFSUID, 0, 0, 0); e != 0 {
 			return e
 		}
@@ -97,7 +97,7 @@ func (w who) assume() error {
 	}
 	_, _, _ = unix.RawSyscall(unix.SYS_SETFSGID, uintptr(w.gid), 0, 0)
 	_, _, _ = unix.RawSyscall(unix.SYS_SETFSUID, uintptr(w.uid), 0, 0)
-	// Neither says whether it worked, but a change to nonsense says what is.
+	// Neither call reports failure, but a call with an invalid ID returns the current value.
 	uid, _, _ := unix.RawSyscall(unix.SYS_SETFSUID, ^uintptr(0), 0, 0)
 	gid, _, _ := unix.RawSyscall(unix.SYS_SETFSGID, ^uintptr(0), 0, 0)
 	if uint32(uid) != w.uid || uint32(gid) != w.gid {
@@ -106,7 +106,7 @@ func (w who) assume() error {
 	return nil
 }
 
-// may computes what the mode bits let w do with a file: read 4, write 2, execute 1.
+// may returns the permissions that the mode bits give w on a file: read 4, write 2, execute 1.
 func (w who) may(st *unix.Statx_t) uint32 {
 	if os.Geteuid() != 0 {
 		w = who{uid: uint32(os.Geteuid()), gid: uint32(os.Getegid())}

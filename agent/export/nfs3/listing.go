@@ -6,31 +6,31 @@ import (
 	"slices"
 )
 
-// entryOf is one name of a directory with its cookie. A cookie is a hash of the
-// name, so that a listing goes on at the right place whatever was made or removed
-// meanwhile. 1 and 2 are "." and "..".
-type entryOf struct {
+// dirEntry is a name in a directory with its READDIR cookie. The cookie is a hash of the name, so that
+// a listing resumes at the right place even if entries were created or removed meanwhile. Cookies 1
+// and 2 are "." and "..".
+type dirEntry struct {
 	cookie uint64
 	name   string
 }
 
-func entriesOf(names []string) []entryOf {
-	all := []entryOf{{1, "."}, {2, ".."}}
+func entriesOf(names []string) []dirEntry {
+	all := []dirEntry{{1, "."}, {2, ".."}}
 	for _, name := range names {
 		h := fnv.New64a()
 		_, _ = h.Write([]byte(name))
-		// Some clients take cookies for signed numbers.
-		all = append(all, entryOf{max(h.Sum64()&(1<<63-1), 3), name})
+		// Clear the top bit, because some clients treat cookies as signed.
+		all = append(all, dirEntry{max(h.Sum64()&(1<<63-1), 3), name})
 	}
-	slices.SortFunc(all, func(a, b entryOf) int { return cmp.Or(cmp.Compare(a.cookie, b.cookie), cmp.Compare(a.name, b.name)) })
+	slices.SortFunc(all, func(a, b dirEntry) int { return cmp.Or(cmp.Compare(a.cookie, b.cookie), cmp.Compare(a.name, b.name)) })
 	return all
 }
 
-// Sizes on the wire, from above.
+// Upper bounds of sizes on the wire.
 const (
-	listingBytes  = 4 + 84 + 8 + 8 // attributes of the directory, verifier, the two ends
-	entryBytes    = 4 + 8 + 8      // follows, file id, cookie
-	entryMoreMore = 4 + 84 + 4     // attributes, whether a handle follows
+	listingBytes   = 4 + 84 + 8 + 8 // attributes of the directory, verifier, the two ends
+	entryBytes     = 4 + 8 + 8      // follows, file id, cookie
+	entryPlusBytes = 4 + 84 + 4     // attributes, whether a handle follows
 )
 
 func readDir(c *call) func() error {
@@ -43,21 +43,21 @@ func readDirPlus(c *call) func() error {
 	return func() error { return c.listing(handle, cookie, dirCount, maxCount, true) }
 }
 
-// listing writes as many entries after cookie as fit: dirCount bounds the bytes of
-// names and numbers, maxCount all of them.
+// listing writes as many directory entries after cookie as fit. dirCount limits the bytes of names,
+// file IDs and cookies, and maxCount limits the whole reply.
 func (c *call) listing(handle []byte, cookie uint64, dirCount, maxCount uint32, plus bool) error {
-	return c.on(handle, reads, func(dir *file) error {
-		if err := dir.directory(); err != nil {
+	return c.withFile(handle, reads, func(dir *file) error {
+		if err := dir.checkDir(); err != nil {
 			return err
 		}
 		names, err := dir.names(dir.name)
 		if err != nil {
 			return err
 		}
-		c.after(dir.place, dir.name)
-		c.out.u64(0) // no verifier: cookies stay good
+		c.postOpAttr(dir.place, dir.name)
+		c.out.u64(0) // no cookie verifier, because cookies stay valid
 		entries := entriesOf(names)
-		at, _ := slices.BinarySearchFunc(entries, cookie, func(e entryOf, after uint64) int {
+		at, _ := slices.BinarySearchFunc(entries, cookie, func(e dirEntry, after uint64) int {
 			if e.cookie <= after {
 				return -1
 			}
@@ -69,7 +69,7 @@ func (c *call) listing(handle []byte, cookie uint64, dirCount, maxCount uint32, 
 			named += size
 			total += size
 			if plus {
-				total += entryMoreMore + padded(handleBytes)
+				total += entryPlusBytes + padded(handleBytes)
 			}
 			if total > int(min(maxCount, maxData)) || plus && named > int(min(dirCount, maxData)) {
 				if wrote == 0 {
@@ -79,9 +79,9 @@ func (c *call) listing(handle []byte, cookie uint64, dirCount, maxCount uint32, 
 				c.out.flag(false) // not the end
 				return nil
 			}
-			listed, err := c.listed(dir, e, plus)
+			listed, err := c.writeEntry(dir, e, plus)
 			if err != nil {
-				return err // a client would take what is not listed for removed
+				return err // skipping the entry would make it look deleted
 			}
 			if listed {
 				wrote++
@@ -93,10 +93,10 @@ func (c *call) listing(handle []byte, cookie uint64, dirCount, maxCount uint32, 
 	})
 }
 
-// listed writes one entry, unless it has gone.
-func (c *call) listed(dir *file, e entryOf, plus bool) (bool, error) {
+// writeEntry writes one entry of a listing. It returns false if the file no longer exists.
+func (c *call) writeEntry(dir *file, e dirEntry, plus bool) (bool, error) {
 	handle, st, err := c.resolve(dir, e.name)
-	if went(err) {
+	if isGone(err) {
 		return false, nil
 	}
 	if err != nil {
@@ -107,7 +107,7 @@ func (c *call) listed(dir *file, e entryOf, plus bool) (bool, error) {
 	c.out.text(e.name)
 	c.out.u64(e.cookie)
 	if plus {
-		c.afterStat(dir.place, st)
+		c.postOpAttrOf(dir.place, st)
 		c.out.flag(true)
 		c.out.bytes(handle)
 	}

@@ -23,18 +23,20 @@ const (
 	protocolTCP   = 6
 )
 
-// Locator is what clients of NFSv3 ask before an NFS server on the standard port: a port mapper
-// (RFC 1833) over TCP with fixed answers, and the MOUNT protocol if that server lacks it.
+// Locator provides the services that NFSv3 clients contact before an NFS server on the standard port:
+// a port mapper (RFC 1833) over TCP with fixed answers and, if that server lacks it, the MOUNT
+// protocol.
 type Locator struct {
-	// Handle is that of a directory, or nil if the client may not mount it. Nil: the server has MOUNT.
+	// Handle returns the file handle of a directory, or nil if the client may not mount it. Leave the
+	// field nil if the NFS server implements MOUNT itself.
 	Handle func(dir string, client netip.Addr) []byte
-	// Paths are those that a client may mount.
+	// Paths returns the paths that a client may mount.
 	Paths func(client netip.Addr) []string
 }
 
-// Serve is Server.Serve for a listener on PortMapper.
+// Serve is like Server.Serve, for a listener on the port PortMapper.
 func (l Locator) Serve(ctx context.Context, ln net.Listener) error {
-	s, err := New(Config{Key: make([]byte, 16), AnyPort: true, programs: l.programs}) // it seals nothing
+	s, err := New(Config{Key: make([]byte, 16), AnyPort: true, programs: l.programs}) // the key is never used
 	if err != nil {
 		return err
 	}
@@ -65,7 +67,8 @@ func mapping(c *call, version uint32) (program uint32, tcp bool) {
 	return program, network == "tcp" || network == "tcp6"
 }
 
-// register keeps nothing. The kernel's server does not start unless it is told yes.
+// register implements SET and UNSET without storing anything. It reports success to loopback callers,
+// because the kernel's server does not start otherwise.
 func register(version uint32) func(*call) func() error {
 	return func(c *call) func() error {
 		mapping(c, version)
@@ -113,7 +116,7 @@ func (l Locator) mount(c *call) func() error {
 		if handle == nil {
 			return statusAcces
 		}
-		c.mounted(handle)
+		c.replyMounted(handle)
 		return nil
 	}
 }

@@ -14,48 +14,48 @@ func mountTable(mount, list func(*call) func() error) []procedure {
 	return []procedure{
 		{"MOUNT NULL", 0, nothing},
 		{"MOUNT MNT", 0, mount},
-		{"MOUNT DUMP", 0, nobodyMounts},
+		{"MOUNT DUMP", 0, dumpMounts},
 		{"MOUNT UMNT", 0, unmount},
 		{"MOUNT UMNTALL", 0, nothing},
 		{"MOUNT EXPORT", 0, list},
 	}
 }
 
-// authSys is the flavour of credentials that is taken.
+// authSys is AUTH_SYS, the credential flavor that the server offers.
 const authSys = 1
 
-// mountTree answers with the handle of a tree, or of a directory in one.
+// mountTree implements MNT: it replies with the handle of a tree, or of a directory in one.
 func mountTree(c *call) func() error {
 	dir := string(c.in.bytes(1024))
 	return func() error {
 		t, rest := c.byPath(filepath.Clean(dir))
 		if t == nil {
-			// Whoever may reach nothing learns nothing about what there is.
+			// Reply as for a forbidden path, so that clients cannot probe which paths exist.
 			return statusAcces
 		}
-		return mountStatus(c.inside(t, reads, func(p *place, e Export, _ bool) error {
+		return mountStatus(c.withTree(t, reads, func(p *place, e Export, _ bool) error {
 			st, err := p.stat(path.Join(".", rest))
 			if err != nil {
 				return err
 			}
 			f := &file{place: p, name: path.Join(".", rest), st: st}
-			if err := f.directory(); err != nil {
+			if err := f.checkDir(); err != nil {
 				return err
 			}
-			c.mounted(c.seal.handle(e.FSID, nodeOf(&st)))
+			c.replyMounted(c.seal.handle(e.FSID, nodeOf(&st)))
 			return nil
 		}))
 	}
 }
 
-func (c *call) mounted(handle []byte) {
+func (c *call) replyMounted(handle []byte) {
 	c.out.bytes(handle)
 	c.out.u32(1)
 	c.out.u32(authSys)
 }
 
-// nobodyMounts: a server without state does not know who has mounted what.
-func nobodyMounts(c *call) func() error {
+// dumpMounts implements DUMP with an empty list, because the server does not track mounts.
+func dumpMounts(c *call) func() error {
 	return func() error {
 		c.out.b = c.out.b[:0]
 		c.out.flag(false)
@@ -68,7 +68,7 @@ func unmount(c *call) func() error {
 	return nil
 }
 
-// listPaths tells a client what it may reach.
+// listPaths implements EXPORT: it lists the paths that visible returns for the client.
 func listPaths(visible func(*call) []string) func(*call) func() error {
 	return func(c *call) func() error {
 		return func() error {
@@ -76,7 +76,7 @@ func listPaths(visible func(*call) []string) func(*call) func() error {
 			for _, path := range visible(c) {
 				c.out.flag(true)
 				c.out.text(path)
-				c.out.flag(false) // who else may is not its business
+				c.out.flag(false) // empty group list: other clients are not disclosed
 			}
 			c.out.flag(false)
 			return nil

@@ -399,10 +399,10 @@ func TestUsersAreWhoTheyAreUnlessSquashed(t *testing.T) {
 		owner       uint32
 	}{
 		{who{}, SquashNone, statusOK, statusOK, 0},
-		{who{}, SquashRoot, statusAcces, statusAcces, nobody},
+		{who{}, SquashRoot, statusAcces, statusAcces, anonymousID},
 		{who{uid: 1000, gid: 1000}, SquashRoot, statusAcces, statusAcces, 1000},
 		{who{uid: 1000, gid: 1000, gids: []uint32{5, 4242}}, SquashRoot, statusAcces, statusOK, 1000},
-		{who{uid: 1000, gid: 4242}, SquashAll, statusAcces, statusAcces, nobody},
+		{who{uid: 1000, gid: 4242}, SquashAll, statusAcces, statusAcces, anonymousID},
 	} {
 		if err := r.server.Export(Export{Path: dir, FSID: testFSID, Squash: c.squash, Access: anybody}); err != nil {
 			t.Fatal(err)

@@ -37,7 +37,7 @@ func nothing(*call) func() error { return nil }
 func getAttr(c *call) func() error {
 	handle := c.in.handle()
 	return func() error {
-		return c.on(handle, reads, func(f *file) error {
+		return c.withFile(handle, reads, func(f *file) error {
 			c.attributes(f.place, &f.st)
 			return nil
 		})
@@ -47,8 +47,8 @@ func getAttr(c *call) func() error {
 func lookup(c *call) func() error {
 	handle, name := c.in.handle(), c.in.name()
 	return func() error {
-		return c.on(handle, reads, func(dir *file) error {
-			if err := dir.directory(); err != nil {
+		return c.withFile(handle, reads, func(dir *file) error {
+			if err := dir.checkDir(); err != nil {
 				return err
 			}
 			found, st, err := c.resolve(dir, name)
@@ -56,15 +56,14 @@ func lookup(c *call) func() error {
 				return err
 			}
 			c.out.bytes(found)
-			c.afterStat(dir.place, st)
-			c.after(dir.place, dir.name)
+			c.postOpAttrOf(dir.place, st)
+			c.postOpAttr(dir.place, dir.name)
 			return nil
 		})
 	}
 }
 
-// resolve is entry with the two names that every directory has. Above the root
-// there is nothing but the root.
+// resolve is like entry but also handles "." and "..". The parent of the root is the root.
 func (c *call) resolve(dir *file, name string) ([]byte, *unix.Statx_t, error) {
 	switch name {
 	case ".":
@@ -92,24 +91,24 @@ const (
 func accessOf(c *call) func() error {
 	handle, asked := c.in.handle(), c.in.u32()
 	return func() error {
-		return c.on(handle, reads, func(f *file) error {
+		return c.withFile(handle, reads, func(f *file) error {
 			bits, may := uint32(0), f.who.may(&f.st)
 			if may&4 != 0 {
 				bits |= accessRead
 			}
 			if may&2 != 0 && !f.readOnly {
 				bits |= accessModify | accessExtend
-				if f.directory() == nil {
+				if f.checkDir() == nil {
 					bits |= accessDelete
 				}
 			}
 			if may&1 != 0 {
 				bits |= accessExecute
-				if f.directory() == nil {
+				if f.checkDir() == nil {
 					bits |= accessLookup
 				}
 			}
-			c.afterStat(f.place, &f.st)
+			c.postOpAttrOf(f.place, &f.st)
 			c.out.u32(bits & asked)
 			return nil
 		})
@@ -119,7 +118,7 @@ func accessOf(c *call) func() error {
 func readLink(c *call) func() error {
 	handle := c.in.handle()
 	return func() error {
-		return c.on(handle, reads, func(f *file) error {
+		return c.withFile(handle, reads, func(f *file) error {
 			if f.st.Mode&unix.S_IFMT != unix.S_IFLNK {
 				return statusInval
 			}
@@ -127,8 +126,8 @@ func readLink(c *call) func() error {
 			if err != nil {
 				return err
 			}
-			c.afterStat(f.place, &f.st)
-			c.out.text(target) // a text for the client: nothing here follows it
+			c.postOpAttrOf(f.place, &f.st)
+			c.out.text(target) // only the client follows the link
 			return nil
 		})
 	}
@@ -137,24 +136,24 @@ func readLink(c *call) func() error {
 func fsStat(c *call) func() error {
 	handle := c.in.handle()
 	return func() error {
-		return c.on(handle, reads, func(f *file) error {
+		return c.withFile(handle, reads, func(f *file) error {
 			var st unix.Statfs_t
 			if err := unix.Statfs(f.path, &st); err != nil {
 				return err
 			}
-			block := unit(&st)
-			c.afterStat(f.place, &f.st)
+			block := blockSize(&st)
+			c.postOpAttrOf(f.place, &f.st)
 			for _, v := range []uint64{st.Blocks * block, st.Bfree * block, st.Bavail * block, st.Files, st.Ffree, st.Ffree} {
 				c.out.u64(v)
 			}
-			c.out.u32(0) // it may change at any time
+			c.out.u32(0) // invarsec: the numbers may change at any time
 			return nil
 		})
 	}
 }
 
-// unit is what a file system counts its blocks in: fragments, where it has them.
-func unit(st *unix.Statfs_t) uint64 {
+// blockSize returns the unit of a file system's block counts: the fragment size, if it has one.
+func blockSize(st *unix.Statfs_t) uint64 {
 	if st.Frsize > 0 {
 		return uint64(st.Frsize)
 	}
@@ -164,8 +163,8 @@ func unit(st *unix.Statfs_t) uint64 {
 func fsInfo(c *call) func() error {
 	handle := c.in.handle()
 	return func() error {
-		return c.on(handle, reads, func(f *file) error {
-			c.afterStat(f.place, &f.st)
+		return c.withFile(handle, reads, func(f *file) error {
+			c.postOpAttrOf(f.place, &f.st)
 			const multiple, links, symlinks, homogeneous, setTime = 4096, 0x1, 0x2, 0x8, 0x10
 			for _, v := range []uint32{maxData, maxData, multiple, maxData, maxData, multiple, 64 << 10} {
 				c.out.u32(v)
@@ -181,8 +180,8 @@ func fsInfo(c *call) func() error {
 func pathConf(c *call) func() error {
 	handle := c.in.handle()
 	return func() error {
-		return c.on(handle, reads, func(f *file) error {
-			c.afterStat(f.place, &f.st)
+		return c.withFile(handle, reads, func(f *file) error {
+			c.postOpAttrOf(f.place, &f.st)
 			c.out.u32(32000)
 			c.out.u32(maxName)
 			for _, v := range []bool{true, true, false, true} { // no truncation, chown restricted, case counts and is kept

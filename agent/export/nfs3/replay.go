@@ -14,58 +14,60 @@ import (
 )
 
 const (
-	// replayFor is how long an answer is kept for a client that asks again since it has not got it.
+	// replayFor is how long a reply is cached for a client that retransmits its request.
 	replayFor = 2 * time.Minute
-	// maxReplays bounds the answers that are kept, each of some hundred bytes.
+	// maxReplays limits the number of cached replies, each of a few hundred bytes.
 	maxReplays = 16384
 )
 
-// onlyOnce are the procedures that do harm when a request that was sent again runs again: it
-// would remove a file that was made since, cut one that was written since, or be told that
-// there is nothing to rename. A write would put what was there before over what was written since.
+// onlyOnce lists the procedures that are not idempotent. Run again for a retransmission, they could
+// remove a file that was created since, truncate or overwrite newer data, or fail because the file is
+// already renamed.
 var onlyOnce = map[string]bool{
 	"SETATTR": true, "WRITE": true, "CREATE": true, "MKDIR": true, "SYMLINK": true, "REMOVE": true, "RMDIR": true, "RENAME": true, "LINK": true,
 }
 
-// maxNoted bounds what is noted of the arguments of a request: of a write its beginning.
+// maxNoted is the number of argument bytes that are hashed to recognize a retransmission. For a WRITE
+// that covers only the start of the data.
 const maxNoted = 1024
 
-// beginning passes on as much, and lets the rest go.
-type beginning struct {
+// prefixWriter passes on the first left bytes and discards the rest.
+type prefixWriter struct {
 	to   io.Writer
 	left int
 }
 
-func (b *beginning) Write(p []byte) (int, error) {
+func (b *prefixWriter) Write(p []byte) (int, error) {
 	n := min(b.left, len(p))
 	b.left -= n
 	_, err := b.to.Write(p[:n])
 	return len(p), err
 }
 
-// request is what a client sends again unchanged.
+// request identifies a call. A retransmission has the same value.
 type request struct {
 	peer      netip.AddrPort
 	xid       uint32
-	arguments [sha256.Size]byte // with the procedure and who asks
+	arguments [sha256.Size]byte // hash that also covers the procedure and the credentials
 }
 
-// replay is the answer to a request; done is closed when there is one.
+// replay is the cached reply to a request. done is closed when the request has finished.
 type replay struct {
 	request
 	done   chan struct{}
-	answer []byte // nil: there is none, it may run again
+	answer []byte // nil if the request failed and may run again
 	began  time.Time
 }
 
-// replays are the latest answers. The zero value has none.
+// replays is the duplicate request cache. The zero value is an empty cache.
 type replays struct {
 	mu    sync.Mutex
 	known map[request]*replay
 	queue []*replay // oldest first
 }
 
-// begin answers what was begun for r before, or nil and what finish wants.
+// begin returns the entry of an earlier transmission of r as before. If there is none, it returns a
+// new entry as mine, which the caller must pass to finish.
 func (s *replays) begin(r request, now time.Time) (before, mine *replay) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -87,7 +89,7 @@ func (s *replays) begin(r request, now time.Time) (before, mine *replay) {
 	return nil, mine
 }
 
-// finish keeps an answer; nil forgets the request.
+// finish stores the reply and wakes waiting retransmissions. A nil reply removes the entry.
 func (s *replays) finish(r *replay, answer []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -98,8 +100,8 @@ func (s *replays) finish(r *replay, answer []byte) {
 	close(r.done)
 }
 
-// once does the work of a request, unless it was done: then the answer is that of the first
-// time. What failed may be tried again.
+// once runs work, unless the request is a retransmission of one that succeeded; then it repeats the
+// cached reply. A request that failed runs again.
 func (c *call) once(t *tree, work func() error) error {
 	if c.request == nil {
 		return work()
@@ -127,35 +129,36 @@ func (c *call) once(t *tree, work func() error) error {
 	}
 }
 
-// known prepares once for a procedure that is to run once: what it reads is noted.
-func (c *call) known(ctx context.Context, p procedure, run func(c *call) func() error) func() error {
+// decodeCall decodes the arguments by calling run. For a procedure in onlyOnce it also hashes them and
+// sets c.request, which enables the cache in once.
+func (c *call) decodeCall(ctx context.Context, p procedure, run func(c *call) func() error) func() error {
 	xid, ok := ctx.Value(xidKey{}).(uint32)
 	if !ok || !onlyOnce[p.name] {
 		return run(c)
 	}
 	sum := sha256.New()
 	_, _ = fmt.Fprint(sum, p.name, c.who)
-	c.in.r = io.TeeReader(c.in.r, &beginning{sum, maxNoted})
+	c.in.r = io.TeeReader(c.in.r, &prefixWriter{sum, maxNoted})
 	work := run(c)
 	c.request = &request{peer: c.from, xid: xid, arguments: [sha256.Size]byte(sum.Sum(nil))}
 	return work
 }
 
-// numbers follows the bytes of a connection for the numbers of its calls, which the layer
-// below keeps to itself.
-type numbers struct {
+// xidScanner extracts the XIDs of calls from the bytes of a connection, because the RPC library does
+// not expose them.
+type xidScanner struct {
 	mu     sync.Mutex
 	xids   []uint32
-	head   []byte // marker of the fragment
-	left   uint32 // of the fragment
+	head   []byte // the fragment's record marker, as far as it was read
+	left   uint32 // bytes remaining in the fragment
 	last   bool
-	record []byte // its beginning
+	record []byte // the first recordHead bytes of the record
 }
 
-// recordHead is number, kind and version of RPC.
+// recordHead is the length of a call's XID, message type and RPC version.
 const recordHead = 12
 
-func (n *numbers) pass(p []byte) {
+func (n *xidScanner) pass(p []byte) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for len(p) > 0 {
@@ -183,8 +186,9 @@ func (n *numbers) pass(p []byte) {
 	}
 }
 
-// next is the number of the next call of version 2. Calls are asked for in their order.
-func (n *numbers) next() (uint32, bool) {
+// next returns the XID of the oldest RPC version 2 call that it has not returned yet. The library
+// handles calls in the same order.
+func (n *xidScanner) next() (uint32, bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if len(n.xids) == 0 {

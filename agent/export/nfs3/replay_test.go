@@ -123,7 +123,7 @@ func TestNumbersOfCalls(t *testing.T) {
 		stream.u32(v)
 	}
 	for _, size := range []int{1, 3, len(stream.b)} {
-		var n numbers
+		var n xidScanner
 		for rest := stream.b; len(rest) > 0; rest = rest[min(size, len(rest)):] {
 			n.pass(rest[:min(size, len(rest))])
 		}

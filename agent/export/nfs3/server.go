@@ -19,42 +19,42 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Config of a Server. Key is required.
+// Config configures a Server. Key is required.
 type Config struct {
-	// Key seals handles: 16 bytes or more, the same at every start.
+	// Key authenticates file handles. It must have 16 bytes or more, and be the same at every start.
 	Key []byte
-	// Serving tells whether this host may serve a tree at this moment, for writing
-	// if readOnly is false. It is asked before each request, and after it, before
-	// anything is answered: it must be quick. Nil always may.
+	// Serving reports whether this host may serve a tree now, for writing if readOnly is false. It is
+	// called before each request and again before the reply, so it must be fast. If it is nil, serving
+	// is always allowed.
 	Serving func(path string, readOnly bool) bool
-	// AnyPort admits clients from ports of 1024 and above, where any program of
-	// theirs may claim to be any user.
+	// AnyPort admits clients from source ports of 1024 and above. Any unprivileged program on such a
+	// client can then claim to be any user.
 	AnyPort bool
-	// MaxConnections at once, by default 512; from one address a quarter of them.
+	// MaxConnections limits concurrent connections, by default to 512. One address may use a quarter.
 	MaxConnections int
 	// IdleTimeout ends a connection on which nothing happens, by default 15 min.
 	IdleTimeout time.Duration
 	Logger      *slog.Logger
 
-	// sync puts one open file on disk; tests watch.
+	// sync flushes one open file to disk. Tests replace it.
 	sync func(*os.File) error
-	// programs that are served on a connection.
+	// programs returns the RPC programs to serve on a connection.
 	programs func(*session) map[uint32]rpcserver.Service
 }
 
 // Export is one tree and who may reach it.
 type Export struct {
-	// Path is absolute; clients mount it under Name, by default under the same name.
+	// Path is the absolute local path. Name is the path that clients mount, by default Path.
 	Path, Name string
 	FSID       FSID
 	Squash     Squash
-	// Mount says that a file system is mounted at Path: without it nothing is served.
+	// Mount means that Path is a mountpoint, and is served only while a file system is mounted there.
 	Mount bool
-	// Access tells what a client may do.
+	// Access reports whether a client may access the tree, and whether only for reading.
 	Access func(netip.Addr) (readOnly, ok bool)
 }
 
-// maxRunning bounds the requests that run at once, each with maxData at most.
+// maxRunning limits the number of concurrent requests, each of which holds up to maxData bytes.
 const maxRunning = 64
 
 // Server serves trees. Safe for concurrent use.
@@ -96,8 +96,8 @@ func New(config Config) (*Server, error) {
 	return s, nil
 }
 
-// Export serves a tree, or changes who may reach it: for the next request, on
-// connections and handles that exist too.
+// Export starts serving a tree, or replaces its rules. New rules apply from the next request on, also
+// to existing connections and handles.
 func (s *Server) Export(e Export) error {
 	if !filepath.IsAbs(e.Path) || filepath.Clean(e.Path) != e.Path || e.Access == nil {
 		return fmt.Errorf("export %q: want a clean absolute path and rules", e.Path)
@@ -117,12 +117,12 @@ func (s *Server) Export(e Export) error {
 	t.mu.Lock()
 	t.rules = e
 	t.mu.Unlock()
-	t.closing.Store(false) // it was to be taken away, in vain
+	t.closing.Store(false) // a failed Unexport may have set it
 	return nil
 }
 
-// Unexport takes a tree away. When it returns nil no request is running in the
-// tree, and nothing of it is open.
+// Unexport stops serving a tree. When it returns nil, no request is running in the tree and none of
+// its files is open.
 func (s *Server) Unexport(ctx context.Context, path string) error {
 	s.mu.Lock()
 	t := s.trees[path]
@@ -135,7 +135,7 @@ func (s *Server) Unexport(ctx context.Context, path string) error {
 		return nil
 	}
 	if err := t.drain(ctx); err != nil {
-		// Nobody new comes in, but this must be asked for again.
+		// Put the tree back with all access denied, so that the caller's retry waits for it again.
 		s.mu.Lock()
 		if s.trees[path] == nil {
 			t.mu.Lock()
@@ -150,7 +150,7 @@ func (s *Server) Unexport(ctx context.Context, path string) error {
 	return nil
 }
 
-// unlist makes a tree's handles stale. The caller has the lock.
+// unlist removes a tree from the index by FSID, which makes its handles stale. The caller holds s.mu.
 func (s *Server) unlist(t *tree) {
 	if id := t.export().FSID; s.fsids[id] == t {
 		delete(s.fsids, id)
@@ -196,7 +196,7 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 				}
 				return nil
 			}
-			if scarce(err) {
+			if isResourceError(err) {
 				s.config.Logger.Warn("NFS clients have to wait", "err", err)
 				select {
 				case <-time.After(scarcePause):
@@ -222,15 +222,16 @@ func (s *Server) Serve(ctx context.Context, ln net.Listener) error {
 	return group.Wait()
 }
 
-// scarcePause is how long nobody is accepted when the system has no room.
+// scarcePause is the delay before the next Accept after the system ran out of resources.
 const scarcePause = 100 * time.Millisecond
 
-// scarce tells whether the system had no room for one more connection, which passes.
-func scarce(err error) bool {
+// isResourceError reports whether err is a temporary shortage of file descriptors or memory.
+func isResourceError(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOBUFS) || errors.Is(err, syscall.ENOMEM)
 }
 
-// admit counts a connection, if there is room and its port is one to trust.
+// admit counts a new connection and returns its peer. It returns false if a connection limit is
+// reached or the source port is not allowed.
 func (s *Server) admit(conn net.Conn) (netip.AddrPort, bool) {
 	peer, err := netip.ParseAddrPort(conn.RemoteAddr().String())
 	if err != nil {

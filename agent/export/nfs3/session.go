@@ -30,7 +30,7 @@ type session struct {
 	conn *clientConn
 }
 
-// serve answers one client until it leaves, falls silent, or ctx ends.
+// serve handles one connection until the client closes it, the idle timeout passes, or ctx ends.
 func (s *Server) serve(ctx context.Context, conn net.Conn, peer netip.AddrPort) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -51,24 +51,25 @@ func (s *session) programs() map[uint32]rpcserver.Service {
 	return map[uint32]rpcserver.Service{programNFS: s.program(3, nfsProcedures()), programMount: s.program(3, mountProcedures())}
 }
 
-// clientConn gives a connection time as long as something happens on it. An error in
-// writing ends reading too.
+// clientConn wraps a connection with an idle timeout and with backpressure on reads. A write error
+// closes the connection, which also ends reading.
 type clientConn struct {
 	net.Conn
 	idle time.Duration
 
-	calls numbers
+	calls xidScanner
 
 	mu      sync.Mutex
-	replies int       // that the client has not taken
-	taken   sync.Cond // with mu
+	replies int       // number of replies that are being written
+	taken   sync.Cond // signaled when replies changes; uses mu
 }
 
-// maxReplies bounds what waits for one client to take it: more is not read from it.
+// maxReplies limits the unsent replies per connection. At the limit, no more requests are read.
 const maxReplies = 8
 
-// room waits until a client has taken replies. That ends: writing does.
-func (c *clientConn) room() {
+// waitForRoom blocks until fewer than maxReplies replies are unsent. It cannot block forever, because
+// writes have a deadline.
+func (c *clientConn) waitForRoom() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for c.replies >= maxReplies {
@@ -84,7 +85,7 @@ func (c *clientConn) count(change int) {
 }
 
 func (c *clientConn) Read(p []byte) (int, error) {
-	c.room()
+	c.waitForRoom()
 	if err := c.SetReadDeadline(time.Now().Add(c.idle)); err != nil {
 		return 0, err
 	}
@@ -111,13 +112,13 @@ type (
 	xidKey    struct{}
 )
 
-// authenticator takes the word of clients (AUTH_SYS) for who their users are;
-// without one they are nobody.
-type authenticator struct{ calls *numbers }
+// authenticator trusts the AUTH_SYS credentials that clients send. A call with AUTH_NONE runs as the
+// anonymous user.
+type authenticator struct{ calls *xidScanner }
 
 func (a authenticator) Authenticate(ctx context.Context, cred, _ *rpcv2.OpaqueAuth) (context.Context, rpcv2.OpaqueAuth, rpcv2.AuthStat) {
 	none := rpcv2.OpaqueAuth{Flavor: rpcv2.AUTH_NONE}
-	caller := who{uid: nobody, gid: nobody}
+	caller := who{uid: anonymousID, gid: anonymousID}
 	if xid, ok := a.calls.next(); ok {
 		ctx = context.WithValue(ctx, xidKey{}, xid)
 	}
@@ -148,21 +149,21 @@ func (a authenticator) Authenticate(ctx context.Context, cred, _ *rpcv2.OpaqueAu
 type call struct {
 	*session
 	who     who
-	request *request // that runs once, or nil
+	request *request // key in the duplicate request cache; nil for idempotent procedures
 	in      decoder
 	out     encoder
 }
 
-// procedure reads its arguments from c.in and returns what is to be done, which
-// writes its results to c.out. On an error the client gets its status, followed
-// by as many zero words as say that no attributes follow.
+// procedure is one RPC procedure. decode reads the arguments from c.in and returns a function that
+// does the work and writes the results to c.out. If that fails, the reply is the status followed by
+// absent zero words, which mark the optional attributes as missing.
 type procedure struct {
 	name   string
 	absent int
 	decode func(c *call) func() error
 }
 
-// program makes a service of a table of procedures.
+// program returns an RPC service that dispatches to a table of procedures.
 func (s *session) program(version uint32, table []procedure) rpcserver.Service {
 	return func(ctx context.Context, vers, proc uint32, parameters io.ReadCloser, result func(int) io.Writer) (rpcv2.AcceptedReplyData, error) {
 		switch {
@@ -177,14 +178,14 @@ func (s *session) program(version uint32, table []procedure) rpcserver.Service {
 		if caller, ok := ctx.Value(callerKey{}).(who); ok {
 			c.who = caller
 		} else {
-			c.who = who{uid: nobody, gid: nobody}
+			c.who = who{uid: anonymousID, gid: anonymousID}
 		}
 		p := table[proc]
-		run := c.known(ctx, p, p.decode)
+		run := c.decodeCall(ctx, p, p.decode)
 		if c.in.err != nil {
 			return &rpcv2.AcceptedReplyData_default{Stat: rpcv2.GARBAGE_ARGS}, parameters.Close()
 		}
-		s.conn.room()
+		s.conn.waitForRoom()
 		// The next request of the connection is read only when this one has its slot.
 		select {
 		case s.slots <- struct{}{}:
@@ -203,8 +204,8 @@ func (s *session) program(version uint32, table []procedure) rpcserver.Service {
 	}
 }
 
-// answer runs a procedure. A fault in it costs the client its connection, not the
-// agent its life.
+// answer runs a procedure and writes its status. It recovers from a panic, which then closes the
+// client's connection instead of crashing the agent.
 func (c *call) answer(p procedure, run func() error) (fault error) {
 	defer func() {
 		if r := recover(); r != nil {

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// wanted are the attributes that a request sets; nil is: leave it.
+// wanted holds the attributes that a request sets. A nil field stays unchanged.
 type wanted struct {
 	mode, uid, gid *uint32
 	size           *uint64
@@ -53,21 +53,21 @@ func setAttr(c *call) func() error {
 		ctime = c.in.time()
 	}
 	return func() error {
-		return c.on(handle, writes, func(f *file) error {
+		return c.withFile(handle, writes, func(f *file) error {
 			if guarded && ctime != instantOf(f.st.Ctime.Sec, f.st.Ctime.Nsec) {
 				return statusNotSync
 			}
-			if err := f.synced(f.set(w)); err != nil {
+			if err := f.syncAfter(f.set(w)); err != nil {
 				return err
 			}
-			c.change(f.place, f.name)
+			c.wccData(f.place, f.name)
 			return nil
 		})
 	}
 }
 
-// set changes what w names, which is not on disk then. The owner comes first, since a change
-// of it takes the set-user bits away, and the times last.
+// set applies the attributes in w without syncing them. It changes the owner first, because that
+// clears the setuid and setgid bits, and the times last.
 func (f *file) set(w wanted) error {
 	link := f.st.Mode&unix.S_IFMT == unix.S_IFLNK
 	if w.uid != nil || w.gid != nil {
@@ -81,7 +81,7 @@ func (f *file) set(w wanted) error {
 		}
 	}
 	if link {
-		return nil // a link has no mode of its own, and its times are of no use
+		return nil // symbolic links have no mode, and their times are ignored
 	}
 	if w.mode != nil {
 		if err := f.dir.Chmod(f.name, fileMode(*w.mode)); err != nil {
@@ -112,14 +112,14 @@ func (f *file) resize(size uint64) error {
 	if size > maxFile {
 		return statusFBig
 	}
-	out, _, err := f.content(os.O_WRONLY)
+	out, _, err := f.openContent(os.O_WRONLY)
 	if err != nil {
 		return err
 	}
 	return errors.Join(out.Truncate(int64(size)), out.Close())
 }
 
-// fileMode turns the bits of a mode into Go's.
+// fileMode converts Unix mode bits to an os.FileMode.
 func fileMode(bits uint32) os.FileMode {
 	mode := os.FileMode(bits & 0o777)
 	for bit, flag := range map[uint32]os.FileMode{unix.S_ISUID: os.ModeSetuid, unix.S_ISGID: os.ModeSetgid, unix.S_ISVTX: os.ModeSticky} {

@@ -159,7 +159,7 @@ func TestFaultLeavesNothingOpen(t *testing.T) {
 	c := &call{session: &session{Server: r.server, peer: netip.MustParseAddr("127.0.0.1")}}
 	var held *place
 	err := c.answer(procedure{name: "TEST"}, func() error {
-		return c.inside(r.server.byFSID(testFSID), reads, func(p *place, _ Export, _ bool) error {
+		return c.withTree(r.server.byFSID(testFSID), reads, func(p *place, _ Export, _ bool) error {
 			held = p
 			return who{uid: 1000, gid: 1000}.do(func() error { panic("a fault") })
 		})

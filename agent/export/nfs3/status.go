@@ -6,8 +6,8 @@ import (
 	"syscall"
 )
 
-// status is an answer of NFS version 3 (RFC 1813, 2.6). As an error it says what
-// the client is told.
+// status is an NFSv3 status code (RFC 1813, 2.6). When it is returned as an error, the client receives
+// that code.
 type status uint32
 
 const (
@@ -47,7 +47,7 @@ func itoa(v uint32) string {
 	return itoa(v/10) + string(rune('0'+v%10))
 }
 
-// errnos maps what the system says; the first that fits counts.
+// errnos maps system errors to status codes. The first match wins.
 var errnos = []struct {
 	err error
 	status
@@ -56,13 +56,13 @@ var errnos = []struct {
 	{syscall.EISDIR, statusIsDir}, {syscall.ENOSPC, statusNoSpc}, {syscall.EDQUOT, statusDQuot}, {syscall.EFBIG, statusFBig},
 	{syscall.ENAMETOOLONG, statusNameTooLong}, {syscall.ENOTEMPTY, statusNotEmpty}, {syscall.EXDEV, statusXDev},
 	{syscall.EMLINK, statusMLink}, {syscall.EINVAL, statusInval}, {syscall.ESTALE, statusStale}, {syscall.ELOOP, statusAcces},
-	// Nothing is wrong with the file: what a client has for it is not to be given up.
+	// These shortages are temporary, so the client must retry and keep its cached data.
 	{syscall.EMFILE, statusJukebox}, {syscall.ENFILE, statusJukebox}, {syscall.ENOMEM, statusJukebox},
 	{fs.ErrNotExist, statusNoEnt}, {fs.ErrExist, statusExist}, {fs.ErrPermission, statusAcces},
 }
 
-// mountStatus is what the MOUNT protocol can say of an error: it has fewer codes (RFC 1813,
-// 5.1.5), and clients take others for nonsense.
+// mountStatus converts an error into a status of the MOUNT protocol, which has fewer codes (RFC 1813,
+// 5.1.5). Clients reject any other code as malformed.
 func mountStatus(err error) error {
 	switch s := statusOf(err); s {
 	case statusOK:
@@ -73,8 +73,8 @@ func mountStatus(err error) error {
 	return statusServerFault
 }
 
-// statusOf is what a client is told about an error. What it is not to know (a
-// path that would leave the tree, a failing disk) is an I/O error.
+// statusOf returns the status code for an error. Errors whose cause clients need not learn, such as a
+// path that escapes the tree or a failing disk, become statusIO.
 func statusOf(err error) status {
 	if err == nil {
 		return statusOK

@@ -21,50 +21,51 @@ import (
 )
 
 const (
-	// maxLinks bounds what is remembered of one tree: about 100 bytes each.
+	// maxLinks limits the entries of a tree's path cache, each of about 100 bytes.
 	maxLinks = 200_000
-	// maxDepth bounds directories in each other.
+	// maxDepth limits the nesting of directories.
 	maxDepth = 1024
-	// maxWalk bounds the search for one file that is not remembered.
+	// maxWalk limits the entries that one search visits for a file that is not in the path cache.
 	maxWalk = 1_000_000
-	// missingFor is how long a file that was not found is not searched again.
+	// missingFor is how long the result of a failed search is cached.
 	missingFor = 10 * time.Second
-	// maxSearches bounds the requests that wait for a search in one tree; what they keep
-	// busy is for all trees.
+	// maxSearches limits the requests that wait for a search in one tree, because each occupies one of
+	// the slots that all trees share.
 	maxSearches = 8
 	everything  = math.MaxInt64
 )
 
-// tree is one directory that is served. If it is a mount, nothing of it is open between
+// tree is one exported directory. If it is a mountpoint, none of its files stays open between
 // requests, so that it can be unmounted.
 type tree struct {
 	path string
 
-	// running counts requests; whoever takes everything waits for them.
+	// running has one unit acquired per request. drain acquires all units, to wait for the requests.
 	running *semaphore.Weighted
 
-	// replays are answers for those who ask again.
+	// replays caches replies for retransmitted requests.
 	replays replays
-	// closing ends searches, and lets no request begin: the tree is being taken away.
+	// closing is set while the tree is being unexported. It aborts searches and rejects new requests.
 	closing atomic.Bool
 
 	mu       sync.Mutex
 	rules    Export
-	verifier [8]byte // of writes that are not yet on disk
+	verifier [8]byte // write verifier for unstable writes
 	unsynced unsynced
 	links    map[node]link
 	missing  map[node]time.Time
-	// searched is when a search has last seen everything: what is not in links since then is nowhere.
+	// searched is the start of the last search that visited the whole tree. For missingFor after it, a
+	// node that is not in links counts as deleted.
 	searched time.Time
 
 	walking  sync.Mutex
 	searches atomic.Int32
-	moving   sync.RWMutex // held while an entry moves and is remembered
-	dirMoves uint64       // of directories; guarded by mu, as is how often links were cleared
+	moving   sync.RWMutex // read-locked during a rename and its update of links
+	dirMoves uint64       // counts renames of directories, as cleared counts resets of links; both guarded by mu
 	cleared  uint64
 }
 
-// link is where a node was last seen.
+// link is an entry of the path cache: the parent and the name under which a node was last seen.
 type link struct {
 	parent node
 	name   string
@@ -75,20 +76,20 @@ func newTree(e Export) *tree {
 		path: e.Path, running: semaphore.NewWeighted(everything), rules: e,
 		links: map[node]link{}, missing: map[node]time.Time{}, unsynced: unsynced{},
 	}
-	t.doubt()
+	t.resetVerifier()
 	return t
 }
 
-// doubt makes clients write again what they were not told to be on disk. A tree that is
-// served again begins with it: another host may have had it meanwhile.
-func (t *tree) doubt() {
+// resetVerifier picks a new write verifier, which makes clients resend their uncommitted writes. A
+// newly exported tree starts with a new one, because another host may have served it meanwhile.
+func (t *tree) resetVerifier() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	_, _ = rand.Read(t.verifier[:]) // never fails
 }
 
-// promise is what an unstable write is answered with.
-func (t *tree) promise() [8]byte {
+// writeVerifier returns the verifier for replies to WRITE and COMMIT.
+func (t *tree) writeVerifier() [8]byte {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.verifier
@@ -100,23 +101,23 @@ func (t *tree) export() Export {
 	return t.rules
 }
 
-// drain waits until no request runs in the tree. After that none ever will: one may have
-// found the tree before, and not have begun.
+// drain waits until no request runs in the tree. It never releases the semaphore, which locks out
+// requests that have looked up the tree but have not started yet.
 func (t *tree) drain(ctx context.Context) error {
 	t.closing.Store(true)
 	if err := t.running.Acquire(ctx, everything); err != nil {
 		return err
 	}
-	t.letGo()
+	t.closeUnsynced()
 	return nil
 }
 
-// remember notes where a node is.
+// remember stores the location of a node in the path cache.
 func (t *tree) remember(n node, parent node, name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(t.links) >= maxLinks {
-		clear(t.links) // what is asked for again is found by walking
+		clear(t.links) // a search finds the nodes again when they are needed
 		t.searched = time.Time{}
 		t.cleared++
 	}
@@ -124,10 +125,10 @@ func (t *tree) remember(n node, parent node, name string) {
 	delete(t.missing, n)
 }
 
-// forget notes that a node is nowhere.
+// forget removes a deleted file from the path cache and closes its kept descriptor.
 func (t *tree) forget(st *unix.Statx_t) {
 	if st.Nlink > 1 && st.Mode&unix.S_IFMT != unix.S_IFDIR {
-		return // it has other names
+		return // the file has other hard links
 	}
 	if f := t.take(nodeOf(st)); f != nil {
 		_ = f.Close()
@@ -137,7 +138,7 @@ func (t *tree) forget(st *unix.Statx_t) {
 	delete(t.links, nodeOf(st))
 }
 
-// move renames within the tree, so that no search misses what moves.
+// move renames an entry and updates the path cache, so that a concurrent search does not miss it.
 func (p *place) move(from, to string, parent node, name string) error {
 	p.moving.RLock()
 	defer p.moving.RUnlock()
@@ -160,8 +161,8 @@ func (p *place) move(from, to string, parent node, name string) error {
 	return nil
 }
 
-// recall is the path of a node as far as it is remembered; root is ".".
-func (t *tree) recall(n, root node) (string, bool) {
+// cachedPath returns the path of a node according to the path cache. The root is ".".
+func (t *tree) cachedPath(n, root node) (string, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var names []string
@@ -198,15 +199,15 @@ func (t *tree) enter() (*place, error) {
 	}
 	p.root = nodeOf(&p.dev)
 	if t.export().Mount && !mounted(t.path, &p.dev) {
-		// Somebody has unmounted it: this is the directory below.
+		// The file system was unmounted, and this is the directory underneath.
 		return nil, errors.Join(statusJukebox, dir.Close())
 	}
 	return p, nil
 }
 
-// still tells whether the tree is where it was when the request began: if not, what
-// was done may have been done to a copy that nobody serves any more.
-func (p *place) still() error {
+// checkUnmoved returns statusJukebox unless the tree's path still leads to the directory that the
+// request opened. Otherwise the request may have changed a copy that is no longer served.
+func (p *place) checkUnmoved() error {
 	fd, err := unix.Open(p.path, unix.O_PATH|unix.O_NOFOLLOW|unix.O_CLOEXEC, 0)
 	if err != nil {
 		return statusJukebox
@@ -218,7 +219,8 @@ func (p *place) still() error {
 	return nil
 }
 
-// stat looks at the entry itself, never through a link, and not into other file systems.
+// stat returns the attributes of an entry without following a symbolic link. It refuses entries on
+// other file systems.
 func (p *place) stat(name string) (unix.Statx_t, error) {
 	f, err := p.dir.OpenFile(name, unix.O_PATH|unix.O_NOFOLLOW, 0)
 	if err != nil {
@@ -236,7 +238,7 @@ func (p *place) statFile(f *os.File) (unix.Statx_t, error) {
 	return st, err
 }
 
-// mounted tells whether what a path leads to is another file system than that of its parent.
+// mounted reports whether path, whose attributes are st, is on another file system than its parent.
 func mounted(path string, st *unix.Statx_t) bool {
 	var above unix.Statx_t
 	err := unix.Statx(unix.AT_FDCWD, filepath.Dir(path), 0, unix.STATX_BASIC_STATS, &above)
@@ -247,17 +249,18 @@ func statOf(fd int) (unix.Statx_t, error) {
 	var st unix.Statx_t
 	err := unix.Statx(fd, "", unix.AT_EMPTY_PATH, unix.STATX_BASIC_STATS|unix.STATX_BTIME, &st)
 	if err == nil {
-		generation(fd, &st)
+		fillBirthTime(fd, &st)
 	}
 	return st, err
 }
 
-// find is where a node is now; stale when it is nowhere.
+// find returns the current path and attributes of a node, from the path cache or by a search. It
+// returns statusStale if the node no longer exists.
 func (p *place) find(n node) (string, unix.Statx_t, error) {
 	if n == p.root {
 		return ".", p.dev, nil
 	}
-	if name, st, err := p.remembered(n); !errors.Is(err, statusStale) || p.absent(n) {
+	if name, st, err := p.findCached(n); !errors.Is(err, statusStale) || p.knownMissing(n) {
 		return name, st, err
 	}
 	defer p.searches.Add(-1)
@@ -266,14 +269,14 @@ func (p *place) find(n node) (string, unix.Statx_t, error) {
 	}
 	p.walking.Lock()
 	defer p.walking.Unlock()
-	// Who searched before us may have passed it.
-	if name, st, err := p.remembered(n); !errors.Is(err, statusStale) || p.absent(n) {
+	// A search that ran while this request waited may have cached the node.
+	if name, st, err := p.findCached(n); !errors.Is(err, statusStale) || p.knownMissing(n) {
 		return name, st, err
 	}
 	return p.search(n)
 }
 
-// search looks at everything below the tree until it finds n.
+// search walks the whole tree until it finds n, and caches a negative result.
 func (p *place) search(n node) (string, unix.Statx_t, error) {
 	began := time.Now()
 	p.mu.Lock()
@@ -284,9 +287,10 @@ func (p *place) search(n node) (string, unix.Statx_t, error) {
 	if !errors.Is(err, statusStale) {
 		return name, st, err
 	}
-	// What was moved behind our back is remembered, but for what is below a directory.
+	// The walk may have missed a file that was renamed meanwhile. move has cached such a file, but not
+	// the contents of a renamed directory, so in that case the client must retry.
 	p.moving.Lock()
-	name, st, err = p.remembered(n)
+	name, st, err = p.findCached(n)
 	p.moving.Unlock()
 	if !errors.Is(err, statusStale) {
 		return name, st, err
@@ -306,9 +310,9 @@ func (p *place) search(n node) (string, unix.Statx_t, error) {
 	return "", unix.Statx_t{}, statusStale
 }
 
-// remembered looks where a node was last seen.
-func (p *place) remembered(n node) (string, unix.Statx_t, error) {
-	name, ok := p.recall(n, p.root)
+// findCached looks for a node at its cached path, and returns statusStale if it is not there.
+func (p *place) findCached(n node) (string, unix.Statx_t, error) {
+	name, ok := p.cachedPath(n, p.root)
 	if !ok {
 		return "", unix.Statx_t{}, statusStale
 	}
@@ -316,14 +320,14 @@ func (p *place) remembered(n node) (string, unix.Statx_t, error) {
 	if err == nil && nodeOf(&st) != n {
 		err = statusStale
 	}
-	if went(err) {
+	if isGone(err) {
 		err = statusStale
 	}
 	return name, st, err
 }
 
-// absent tells whether a search has lately seen everything, but not this node.
-func (p *place) absent(n node) bool {
+// knownMissing reports whether a recent search of the whole tree did not find the node.
+func (p *place) knownMissing(n node) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	_, linked := p.links[n]
@@ -331,19 +335,19 @@ func (p *place) absent(n node) bool {
 	return missed && time.Since(at) < missingFor || !linked && time.Since(p.searched) < missingFor
 }
 
-// went tells whether an error says that something is not there, or not to be looked at. Any
-// other, such as that no more files can be opened, says nothing about it.
-func went(err error) bool {
+// isGone reports whether err means that an entry does not exist or is inaccessible. Other errors, such
+// as running out of file descriptors, say nothing about the entry.
+func isGone(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) || errors.Is(err, statusAcces) || errors.Is(err, statusStale) ||
 		errors.Is(err, unix.ENOTDIR) || errors.Is(err, unix.ELOOP) || errors.Is(err, unix.ENAMETOOLONG)
 }
 
-// walk searches below dir, depth first, and remembers what it passes.
+// walk searches below dir for wanted, depth first, and adds every entry it visits to the path cache.
 func (p *place) walk(dir string, parent, wanted node, left *int) (string, unix.Statx_t, error) {
 	names, err := p.names(dir)
 	if err != nil {
-		if went(err) {
-			err = statusStale // while we looked
+		if isGone(err) {
+			err = statusStale // the directory vanished during the walk
 		}
 		return "", unix.Statx_t{}, err
 	}
@@ -356,7 +360,7 @@ func (p *place) walk(dir string, parent, wanted node, left *int) (string, unix.S
 		}
 		name := path.Join(dir, entry)
 		st, err := p.stat(name)
-		if went(err) {
+		if isGone(err) {
 			continue
 		}
 		if err != nil {
@@ -372,7 +376,7 @@ func (p *place) walk(dir string, parent, wanted node, left *int) (string, unix.S
 		}
 		found, st, err := p.walk(name, n, wanted, left)
 		if !errors.Is(err, statusStale) {
-			p.remember(n, parent, entry) // there may have been too much to remember since
+			p.remember(n, parent, entry) // the cache may have been cleared during the descent
 			return found, st, err
 		}
 	}
@@ -392,7 +396,7 @@ func (p *place) names(dir string) ([]string, error) {
 	return names, errors.Join(err, f.Close())
 }
 
-// open opens a regular file and makes sure that it is the one meant.
+// open opens a regular file and verifies that it is still the node n.
 func (p *place) open(name string, n node, flags int) (*os.File, unix.Statx_t, error) {
 	f, err := p.dir.OpenFile(name, flags|unix.O_NOFOLLOW|unix.O_NONBLOCK, 0)
 	if err != nil {
@@ -412,7 +416,7 @@ func (p *place) open(name string, n node, flags int) (*os.File, unix.Statx_t, er
 	return f, st, nil
 }
 
-// child is the path of an entry of dir.
+// child validates name and returns its path below dir.
 func child(dir, name string) (string, error) {
 	switch {
 	case len(name) > maxName:

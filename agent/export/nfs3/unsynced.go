@@ -8,13 +8,13 @@ import (
 // maxUnsynced bounds the files that one tree keeps open.
 const maxUnsynced = 64
 
-// unsynced are files with writes that nobody has put on disk yet. The system tells a write
-// that failed later to whoever had the file open at the time, and may have forgotten it when
-// a COMMIT opens it anew. A tree that is a mount keeps none, because it has to be free to be
-// unmounted: ZFS stops a pool that does not take its writes. The tree's lock guards it.
+// unsynced holds open descriptors of files with uncommitted writes. The kernel reports a failed
+// write-back to descriptors that were open at the time, and may have forgotten it when COMMIT reopens
+// the file. A tree that is a mountpoint keeps no descriptors, because they would block an unmount; ZFS
+// suspends a pool whose writes fail instead. The map is guarded by tree.mu.
 type unsynced map[node]*os.File
 
-// keep takes an open file until it is committed; false if the caller has to close it.
+// keep holds f open until the next COMMIT. If it returns false, the caller must close f.
 func (p *place) keep(n node, f *os.File) bool {
 	p.mu.Lock()
 	if p.rules.Mount || p.unsynced[n] != nil {
@@ -32,13 +32,13 @@ func (p *place) keep(n node, f *os.File) bool {
 	p.unsynced[n] = f
 	p.mu.Unlock()
 	if oldest != nil {
-		// What goes wrong changes the verifier: its client writes again.
+		// A failed sync resets the write verifier, so the client resends its writes.
 		_ = errors.Join(p.sync(oldest), oldest.Close())
 	}
 	return true
 }
 
-// take gives back the file that was kept, nil if none was. The caller closes it.
+// take removes and returns the kept descriptor of a node, or nil. The caller closes it.
 func (t *tree) take(n node) *os.File {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -47,8 +47,8 @@ func (t *tree) take(n node) *os.File {
 	return f
 }
 
-// letGo closes what is kept. What was not committed is in doubt from then on.
-func (t *tree) letGo() {
+// closeUnsynced closes all kept descriptors without syncing them, so their writes remain uncommitted.
+func (t *tree) closeUnsynced() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for n, f := range t.unsynced {

@@ -39,7 +39,7 @@ func TestCommitHearsOfLostWrites(t *testing.T) {
 	for i := range maxUnsynced + 1 {
 		_, last = r.written(r.lookup(root, fmt.Sprint(i)), unstable)
 	}
-	if r.server.byFSID(testFSID).promise() == last {
+	if r.server.byFSID(testFSID).writeVerifier() == last {
 		t.Error("a file was given up that could not be written, and nobody hears of it")
 	}
 	broken = false
@@ -60,10 +60,10 @@ func TestCommitHearsOfLostWrites(t *testing.T) {
 // TestSpaceIsCountedInFragments: blocks are counted in those, and the block size is what is
 // best to read at once (statvfs(3)).
 func TestSpaceIsCountedInFragments(t *testing.T) {
-	if got := unit(&unix.Statfs_t{Bsize: 128 << 10, Frsize: 512}); got != 512 {
+	if got := blockSize(&unix.Statfs_t{Bsize: 128 << 10, Frsize: 512}); got != 512 {
 		t.Errorf("%d", got)
 	}
-	if got := unit(&unix.Statfs_t{Bsize: 4096}); got != 4096 {
+	if got := blockSize(&unix.Statfs_t{Bsize: 4096}); got != 4096 {
 		t.Errorf("without fragments: %d", got)
 	}
 }

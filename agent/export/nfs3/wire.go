@@ -7,15 +7,15 @@ import (
 	"math"
 )
 
-// Bounds of what a request may hold.
+// Size limits of the fields of a request.
 const (
 	maxHandle = 64
 	maxName   = 255
 	maxPath   = 4096
 	// maxData bounds one READ or WRITE, and the reply to a listing.
 	maxData = 1 << 20
-	// maxFile is the size of the largest file: no snapshot of the embedded storage, which this
-	// server is for, can hold a larger one.
+	// maxFile is the maximum file size. It is the limit of a snapshot of the embedded storage, for
+	// which this server is meant.
 	maxFile = 1 << 44
 )
 
@@ -66,7 +66,8 @@ func (d *decoder) bytes(limit uint32) []byte {
 
 func (d *decoder) handle() []byte { return d.bytes(maxHandle) }
 
-// name reads the name of a directory's entry. Longer ones are told as such.
+// name reads the name of a directory entry. It accepts more than maxName bytes, so that the procedure
+// can reply with statusNameTooLong.
 func (d *decoder) name() string { return string(d.bytes(maxPath)) }
 
 // encoder writes XDR.
@@ -94,11 +95,11 @@ func (e *encoder) bytes(v []byte) {
 
 func (e *encoder) text(v string) { e.bytes([]byte(v)) }
 
-// padded is how many bytes a counted field of n bytes takes.
+// padded returns the encoded size of a variable-length field of n bytes.
 func padded(n int) int { return 4 + (n+3)&^3 }
 
-// instant is a time as NFS has it: unsigned seconds, so that what lies outside is
-// moved to the nearest that fits.
+// instant is an nfstime3. Its seconds are unsigned 32-bit, so instantOf clamps times outside that
+// range.
 type instant struct{ sec, nsec uint32 }
 
 func instantOf(sec int64, nsec uint32) instant {
