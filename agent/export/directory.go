@@ -10,17 +10,17 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// DirectoryConfig of a Directory. Both are required.
+// DirectoryConfig configures a Directory. Both fields are required.
 type DirectoryConfig struct {
-	// File holds the table, mode 0600; its directory exists.
+	// File is the path of the export table (mode 0600). Its directory must exist.
 	File string
 	// Host is the name or address under which clients know this machine.
 	Host string
 }
 
-// Directory exports plain directories: their path on this host is the export
-// path. Who may use one is in a durable table; the directories' modes decide for
-// the users of this machine. Safe for concurrent use.
+// Directory is the exporter for hosts without an NFS server: the export path is the local path. It
+// records the access rules in a durable table but does not enforce them; the file modes decide for
+// local users. It is safe for concurrent use.
 type Directory struct {
 	config DirectoryConfig
 	table  *sharedTable
@@ -38,9 +38,9 @@ func NewDirectory(config DirectoryConfig) (*Directory, error) {
 	return &Directory{config: config, table: &sharedTable{table: table}}, nil
 }
 
-// Apply puts the whole rule set of a mountpoint in force and returns where clients
-// find it. Rules that make no sense are told one by one; the others count. It
-// writes only what changed, and reads it back.
+// Apply records the complete rule set of a mountpoint and returns its export location. Invalid rules
+// are returned as individual errors, and the others still apply. The table is written only if it
+// changed, and is read back.
 func (d *Directory) Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, nil, err
@@ -52,10 +52,10 @@ func (d *Directory) Apply(ctx context.Context, mountpoint string, want *tarnv1.E
 	if err := d.table.edit(func() error { return d.table.put(export) }, nil); err != nil {
 		return nil, nil, fmt.Errorf("export %s: %w", mountpoint, err)
 	}
-	return reported(d.config.Host, mountpoint, nil), refused, nil
+	return exportLocations(d.config.Host, mountpoint, nil), refused, nil
 }
 
-// Remove takes a mountpoint away; one that is not exported is no error.
+// Remove removes the export of a mountpoint. It is not an error if there is none.
 func (d *Directory) Remove(ctx context.Context, mountpoint string) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -69,15 +69,15 @@ func (d *Directory) Remove(ctx context.Context, mountpoint string) error {
 // List returns all exports by mountpoint.
 func (d *Directory) List(context.Context) ([]Export, error) { return d.table.exports(), nil }
 
-// Run returns when ctx ends: a table needs nobody to serve it.
+// Run blocks until ctx ends. A Directory has no server to run.
 func (d *Directory) Run(ctx context.Context) error {
 	<-ctx.Done()
 	return nil
 }
 
-// reported is host:mountpoint, an IPv6 address in brackets, with the options of a mount;
-// nil: no server serves it.
-func reported(host, mountpoint string, options *string) []*tarnv1.ReportedExport {
+// exportLocations returns the export location host:mountpoint, with an IPv6 address in brackets.
+// options are the mount options, or nil if no NFS server serves the path.
+func exportLocations(host, mountpoint string, options *string) []*tarnv1.ReportedExport {
 	if net.ParseIP(host) != nil && strings.Contains(host, ":") {
 		host = "[" + host + "]"
 	}

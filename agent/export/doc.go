@@ -1,17 +1,12 @@
 // Package export makes the mountpoints of replicas reachable for clients.
 //
-// It hides what serves them and how access rules become its configuration. An
-// exporter puts the whole rule set of one mountpoint in force, tells per rule
-// what it could not apply, and can take a mountpoint away so that no client
-// reaches it any more. Kernel speaks to the kernel's NFS server, Ganesha to an
-// NFS-Ganesha that it may run itself, Embedded is a server by itself; Directory
-// only keeps the durable table,
-// for clients that are users of this machine.
+// An exporter translates the access rules of a mountpoint into a server's configuration, reports the
+// rules that it could not apply, and can remove the export again. Kernel drives the kernel's NFS
+// server, Nfsd runs one in a network namespace, Ganesha drives NFS-Ganesha, and Embedded is an NFS
+// server itself. Directory only keeps the durable table, for local users.
 //
-// It may import the protocol messages. It promises that what it reports was read
-// back from the server, that applying twice changes nothing, that exports of
-// others stay as they are, and that rules are canonical prefixes, never text of a
-// caller's making. Of several rules that contain a client the most specific one
-// counts, with every server: Ganesha takes the first of a list, so the list is
-// sorted; exportfs keeps no order, so networks are cut up around each other.
+// Results are read back from the server, Apply is idempotent, and exports that tarn did not create
+// stay untouched. Servers receive only canonical prefixes, never a caller's text. If several rules
+// match a client, the most specific one wins with every server: Ganesha uses the first match, so its
+// list is sorted; exportfs keeps no order, so overlapping networks are split.
 package export

@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// A table is written whole. After a write it rests for restPerRow for each of its rows, up to
-// longestRest. The edits of that time share the next write, so a large table takes no more of the
-// processor than a small one. There is no rest while edits come one after the other.
+// The table is always written as a whole. After a write, new edits wait for restPerRow times the
+// number of rows, at most longestRest, and then share one write. That keeps a large table from using
+// more CPU time than a small one. Edits wait only when there are concurrent ones.
 const (
 	restPerRow  = 20 * time.Microsecond
 	longestRest = 100 * time.Millisecond
 )
 
-// sharedTable is a table for concurrent use.
+// sharedTable is a table that is safe for concurrent use and batches its writes.
 type sharedTable struct {
 	mu sync.Mutex
 	*table
@@ -31,8 +31,8 @@ type edit struct {
 	done            bool
 }
 
-// edit calls change, which changes the table. When the table is on disk it calls enforce, which may
-// be nil. Both run under the lock, in the order of the edits. A failed write undoes the change.
+// edit calls change to modify the table, writes the table to disk, and then calls enforce, which may
+// be nil. Both run under s.mu, in the order of the edits. A failed write undoes the change.
 func (s *sharedTable) edit(change, enforce func() error) error {
 	e := &edit{change: change, enforce: enforce}
 	s.queueMu.Lock()
@@ -57,7 +57,7 @@ func (s *sharedTable) takeQueue() (batch []*edit) {
 	return batch
 }
 
-// run does edits with one write. The caller has the lock.
+// run applies a batch of edits with one write. The caller holds s.mu.
 func (s *sharedTable) run(batch []*edit) {
 	before := s.rows
 	s.staging = true
@@ -66,7 +66,7 @@ func (s *sharedTable) run(batch []*edit) {
 	}
 	s.staging = false
 	err := s.flush(before, len(batch))
-	if err != nil && len(batch) > 1 { // some may need no write
+	if err != nil && len(batch) > 1 { // retry singly: an edit that needs no write must not fail
 		for alone := range slices.Chunk(batch, 1) {
 			s.run(alone)
 		}
@@ -80,7 +80,7 @@ func (s *sharedTable) run(batch []*edit) {
 	}
 }
 
-// flush writes the rows if they have changed, and goes back to those before if that fails.
+// flush writes the rows if they differ from before, and restores before if the write fails.
 func (s *sharedTable) flush(before []*row, edits int) error {
 	if slices.Equal(before, s.rows) {
 		return nil

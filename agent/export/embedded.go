@@ -21,43 +21,41 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// EmbeddedConfig of an Embedded. Table, Key and Host are
-// required, and Listen or Socket.
+// EmbeddedConfig configures an Embedded. Table, Key and Host are required, and so is either Listen or
+// Socket.
 type EmbeddedConfig struct {
-	// Table is the file of the durable table, mode 0600; its directory exists.
+	// Table is the path of the export table (mode 0600). Its directory must exist.
 	Table string
-	// Key is the file that holds what file handles are sealed with. It is made if
-	// it does not exist.
+	// Key is the path of the key that authenticates file handles. It is created if it does not exist.
 	Key string
 	// Host is the name or address under which clients know this machine.
 	Host string
-	// Listen is host:port of NFS version 3 and its MOUNT protocol, TCP.
+	// Listen is the TCP address (host:port) for NFSv3 and its MOUNT protocol.
 	Listen string
 	// Socket is used instead of opening Listen. Run closes it.
 	Socket net.Listener
-	// Namespace, if set, is where Listen is opened, and a port mapper beside it.
+	// Namespace, if set, is the network namespace in which Listen is opened, along with a port mapper.
 	Namespace netns.Namespace
-	// Serving tells whether a mountpoint may be served at this moment, for writing
-	// if readOnly is false. It is asked before and after each request, so that an
-	// agent that was stopped and goes on answers nothing that it has no lease for.
-	// Nil always may.
+	// Serving reports whether a mountpoint may be served now, for writing if readOnly is false. It is
+	// called before and after each request, so that an agent that resumes after a stop answers no
+	// request without a lease. If it is nil, serving is always allowed.
 	Serving func(mountpoint string, readOnly bool) bool
-	// AnyPort admits clients from ports of 1024 and above, where any program of
-	// theirs may claim to be any user.
+	// AnyPort admits clients from source ports of 1024 and above. Any unprivileged program on such a
+	// client can then claim to be any user.
 	AnyPort bool
 	Logger  *slog.Logger
 }
 
-// Embedded serves mountpoints by itself, over NFS version 3. Safe for concurrent use.
+// Embedded is an exporter that serves NFSv3 from within the agent. It is safe for concurrent use.
 type Embedded struct {
 	config EmbeddedConfig
 	server *nfs3.Server
-	open   chan struct{} // closed when the ports of a Namespace are
+	open   chan struct{} // closed once the listeners in Namespace are open
 	table  *sharedTable
 }
 
-// NewEmbedded reads the table, if there is one. Nothing is served before it is
-// applied again: a restart has no right to serve yet.
+// NewEmbedded returns an Embedded and loads its table, if there is one. It serves a recorded export
+// only after the next Apply, because a restarted agent has no right to serve yet.
 func NewEmbedded(config EmbeddedConfig) (*Embedded, error) {
 	if config.Table == "" || config.Key == "" || config.Host == "" || config.Listen == "" && config.Socket == nil {
 		return nil, errors.New("embedded exporter needs a table file, a key file, a host and an address")
@@ -79,7 +77,7 @@ func NewEmbedded(config EmbeddedConfig) (*Embedded, error) {
 
 const handleKeyBytes = 32
 
-// handleKey reads the key, or makes it. Another key makes all handles stale.
+// handleKey reads the key from file, creating it if needed. A new key makes all file handles stale.
 func handleKey(file string) ([]byte, error) {
 	key, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -119,8 +117,8 @@ func (e *Embedded) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// Apply puts the whole rule set of a mountpoint in force, for the next request of
-// every client, and returns where clients find it.
+// Apply enforces the complete rule set of a mountpoint, starting with the next request of every
+// client, and returns the export location.
 func (e *Embedded) Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
 	if e.config.Namespace != netns.Host {
 		select {
@@ -138,21 +136,21 @@ func (e *Embedded) Apply(ctx context.Context, mountpoint string, want *tarnv1.Ex
 	if err := e.table.edit(func() error { return e.enter(export) }, func() error { return e.serve(export) }); err != nil {
 		return nil, nil, fmt.Errorf("export %s: %w", mountpoint, err)
 	}
-	return reported(e.config.Host, export.path(), new(embeddedMount(e.port()))), refused, nil
+	return exportLocations(e.config.Host, export.path(), new(embeddedMount(e.port()))), refused, nil
 }
 
-// port is where clients find the server, which tells no port mapper.
+// port returns the server's port, which clients need because it is not registered with rpcbind.
 func (e *Embedded) port() string {
 	listen := e.config.Listen
 	if e.config.Socket != nil {
 		listen = e.config.Socket.Addr().String()
 	}
-	_, port, _ := net.SplitHostPort(listen) // opened as such by Run
+	_, port, _ := net.SplitHostPort(listen) // Run fails on a malformed address
 	return port
 }
 
 func (e *Embedded) enter(export Export) error {
-	if err := errors.Join(checkFSID(export.FSID), e.displace(export), e.table.taken(export)); err != nil {
+	if err := errors.Join(checkFSID(export.FSID), e.displace(export), e.table.checkConflict(export)); err != nil {
 		return err
 	}
 	return e.table.put(export)
@@ -168,14 +166,14 @@ func (e *Embedded) serve(export Export) error {
 	return e.server.Export(nfs3.Export{
 		Path: export.Mountpoint, Name: export.Name, FSID: nfs3.FSID(id), Squash: squash[export.Squash], Mount: below == nil,
 		Access: func(addr netip.Addr) (bool, bool) {
-			client, ok := access(export.Clients, addr)
+			client, ok := matchClient(export.Clients, addr)
 			return client.ReadOnly, ok
 		},
 	})
 }
 
-// displace forgets where an earlier life of the agent served what is now to be served
-// elsewhere: nobody serves it there, and nobody else would take it out of the table.
+// displace removes table rows with the fsid of export at another mountpoint, if a previous agent
+// process left them. They are not being served, and nothing else would remove them.
 func (e *Embedded) displace(export Export) error {
 	for _, old := range e.table.rows {
 		if old.FSID != export.FSID || old.Mountpoint == export.Mountpoint || e.table.puts[old.Mountpoint] > 0 {
@@ -188,10 +186,10 @@ func (e *Embedded) displace(export Export) error {
 	return nil
 }
 
-// Remove takes a mountpoint away from every client. When it returns nil no
-// request is running in it and no file of it is open here.
+// Remove removes the export of a mountpoint. When it returns nil, no request is running there and the
+// server has none of its files open.
 func (e *Embedded) Remove(ctx context.Context, mountpoint string) error {
-	// A request may wait for its file system, for ever: nobody else is to wait for that.
+	// A request can block in its file system forever, so Unexport runs without the table's mutex.
 	e.table.mu.Lock()
 	puts := e.table.puts[mountpoint]
 	_, recorded := e.table.at(mountpoint)

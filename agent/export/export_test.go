@@ -264,11 +264,11 @@ func TestWhatAFileHolds(t *testing.T) {
 		t.Fatal(err)
 	}
 	for want, holding := range map[string]bool{text: true, text + "x": false, text[1:]: false, text[:len(text)-1]: false, "": false} {
-		if same, err := holds(file, []byte(want)); err != nil || same != holding {
+		if same, err := hasContent(file, []byte(want)); err != nil || same != holding {
 			t.Errorf("%d bytes: %t, %v", len(want), same, err)
 		}
 	}
-	if _, err := holds(file+"x", nil); err == nil {
+	if _, err := hasContent(file+"x", nil); err == nil {
 		t.Error("a file that is not there holds something")
 	}
 }

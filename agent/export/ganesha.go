@@ -21,33 +21,34 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// GaneshaConfig of a Ganesha. Table and Host are required, and either Dir with
-// Listen or Exports.
+// GaneshaConfig configures a Ganesha. Table and Host are required, and so is either Dir with Listen,
+// or Exports.
 type GaneshaConfig struct {
-	// Table is the file of the durable table, mode 0600; its directory exists.
+	// Table is the path of the export table (mode 0600). Its directory must exist.
 	Table string
 	// Host is the name or address under which clients know this machine.
 	Host string
-	// AnyPort admits clients from ports of 1024 and above, where any program of
-	// theirs may claim to be any user.
+	// AnyPort admits clients from source ports of 1024 and above. Any unprivileged program on such a
+	// client can then claim to be any user.
 	AnyPort bool
-	// Mounts says that shares are file systems, mounted each at its mountpoint: a directory
-	// at which nothing is mounted is the one below, and is not exported.
+	// Mounts means that every share is a file system mounted at its mountpoint. A mountpoint with
+	// nothing mounted is then only the underlying directory, and is not exported.
 	Mounts bool
 
-	// Dir makes the agent run a Ganesha of its own, with everything it needs in
-	// this directory, mode 0700. Its path is short: a socket is in it.
+	// Dir makes the agent run a private Ganesha, whose files are in this directory (mode 0700). The
+	// path must be short, because the directory holds a Unix socket.
 	Dir string
-	// Listen is where that one serves NFSv4.
+	// Listen is the address at which the private Ganesha serves NFSv4.
 	Listen netip.AddrPort
-	// Namespace is where it runs; optional.
+	// Namespace, if set, is the network namespace of the private Ganesha.
 	Namespace netns.Namespace
-	// Command is ganesha.nfsd and BusCommand dbus-daemon, with their first arguments.
+	// Command and BusCommand are the commands for ganesha.nfsd and dbus-daemon, with leading
+	// arguments.
 	Command, BusCommand []string
 
-	// Exports is a directory that a Ganesha includes which somebody else runs.
+	// Exports is a directory that an externally managed Ganesha includes in its configuration.
 	Exports string
-	// Bus is the address of that one's message bus; "system" for the system's.
+	// Bus is the D-Bus address of the externally managed Ganesha, or "system" for the system bus.
 	Bus string
 
 	Logger *slog.Logger
@@ -69,27 +70,27 @@ func (c GaneshaConfig) check() error {
 	return nil
 }
 
-// Ganesha exports through NFS-Ganesha, with a file per export for its next start
-// and a message to the running one, whose answer is read back. Exports that
-// others made are never touched. Safe for concurrent use.
+// Ganesha is an exporter that uses NFS-Ganesha. It writes one file per export for the server's next
+// start, loads it into the running server over D-Bus, and reads the result back. It never touches
+// exports that tarn did not create. It is safe for concurrent use.
 type Ganesha struct {
 	config GaneshaConfig
 	where  ganeshaPlace
-	runner *ganeshaRunner // nil: somebody else runs it
+	runner *ganeshaRunner // nil for an externally managed Ganesha
 
 	mu    sync.Mutex
 	table *table
 
-	removals removals // that wait for mu
+	removals removals // waiting for mu
 }
 
-// ganeshaPlace is how a Ganesha is reached.
+// ganeshaPlace holds the paths and the D-Bus address through which any process can control a Ganesha.
 type ganeshaPlace struct {
 	// Exports holds a file per export.
 	Exports string `json:"exports"`
 	// Bus is the address of the message bus.
 	Bus string `json:"bus"`
-	// Dir is that of a Ganesha which the agent runs, "" for another.
+	// Dir is the directory of a private Ganesha, or "" for an externally managed one.
 	Dir string `json:"dir,omitempty"`
 }
 
@@ -114,9 +115,9 @@ func NewGanesha(config GaneshaConfig) (*Ganesha, error) {
 	return g, nil
 }
 
-// Run keeps the agent's own Ganesha alive until ctx ends, then stops it. One that
-// an earlier life of the agent left is taken over, clients notice nothing. Whoever runs
-// it, what it serves of directories below a mountpoint, after a boot, is taken away.
+// Run keeps a private Ganesha running until ctx ends, and then stops it. If a previous agent process
+// left one running, Run reuses it without disturbing clients. For an externally managed Ganesha too,
+// Run removes exports whose file system is not mounted, as happens after a boot.
 func (g *Ganesha) Run(ctx context.Context) error {
 	if g.runner != nil {
 		return g.runner.run(ctx)
@@ -139,9 +140,9 @@ func (g *Ganesha) Run(ctx context.Context) error {
 	}
 }
 
-// retract takes away what the table has and is not mounted: Ganesha would hand out
-// directories that are hidden as soon as something is mounted there. In a directory of
-// its own, files of exports that are not in the table go, too.
+// retract removes the recorded exports whose file system is not mounted, because Ganesha would serve
+// the directory underneath the mountpoint. For a private Ganesha it also deletes export files that are
+// not in the table.
 func (g *Ganesha) retract(ctx context.Context) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -173,8 +174,8 @@ func (g *Ganesha) retract(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// withdraw severs mountpoints together, within severPatience: others wait for the lock that
-// the caller has.
+// withdraw removes the exports of mountpoints in one batch. It is limited to severPatience because the
+// caller holds g.mu, which blocks other operations.
 func (g *Ganesha) withdraw(ctx context.Context, mountpoints []string) error {
 	if len(mountpoints) == 0 {
 		return nil
@@ -188,11 +189,11 @@ func (g *Ganesha) withdraw(ctx context.Context, mountpoints []string) error {
 	return g.table.change(nil, mountpoints)
 }
 
-// Apply puts the whole rule set of a mountpoint in force and returns where clients
-// find it, after Ganesha itself says so.
+// Apply enforces the complete rule set of a mountpoint, and returns the export location once Ganesha
+// has confirmed the rules.
 func (g *Ganesha) Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
 	export, refused, err := plan(mountpoint, want, readOnly, ganeshaPrefix)
-	if err == nil && g.config.Namespace != netns.Host { // which is started for its first export
+	if err == nil && g.config.Namespace != netns.Host { // such a server is started for its first export
 		err = g.runner.await(ctx)
 	}
 	if err != nil {
@@ -203,7 +204,7 @@ func (g *Ganesha) Apply(ctx context.Context, mountpoint string, want *tarnv1.Exp
 	if err := g.apply(ctx, export); err != nil {
 		return nil, nil, fmt.Errorf("export %s: %w", mountpoint, err)
 	}
-	return reported(g.config.Host, export.path(), new(ganeshaMount(g.config.Listen))), refused, nil
+	return exportLocations(g.config.Host, export.path(), new(ganeshaMount(g.config.Listen))), refused, nil
 }
 
 func (g *Ganesha) apply(ctx context.Context, export Export) error {
@@ -214,7 +215,7 @@ func (g *Ganesha) apply(ctx context.Context, export Export) error {
 	if export.Source, err = mountedAt(export.Mountpoint); err != nil && g.config.Mounts {
 		return err
 	}
-	if err := errors.Join(g.displace(ctx, export), g.table.taken(export)); err != nil {
+	if err := errors.Join(g.displace(ctx, export), g.table.checkConflict(export)); err != nil {
 		return err
 	}
 	b, err := dialBus(ctx, g.where.Bus)
@@ -229,7 +230,7 @@ func (g *Ganesha) apply(ctx context.Context, export Export) error {
 	if err != nil {
 		return errors.Join(err, g.outdate(export))
 	}
-	if export.ID, err = g.number(export, inUse); err != nil {
+	if export.ID, err = g.chooseID(export, inUse); err != nil {
 		return err
 	}
 	for id, path := range inUse {
@@ -240,22 +241,22 @@ func (g *Ganesha) apply(ctx context.Context, export Export) error {
 			}
 		}
 	}
-	// The record comes first: what is in force is never unknown to the dead-man.
+	// Record the export first, so that the dead-man knows every export that is in force.
 	if err := g.table.put(export); err != nil {
 		return err
 	}
 	return g.where.enforce(ctx, b, export, ganeshaClients(export, g.config.AnyPort))
 }
 
-// addNew exports what the table does not have, without the list of all exports, which costs more
-// with each. That is for the agent's own Ganesha, which serves what the table has. False: the list
-// is needed.
+// addNew is the fast path for an export that is not in the table: it avoids listing all exports, whose
+// cost grows with their number. It applies only to a private Ganesha, whose exports match the table.
+// If it returns false, the caller must take the slow path.
 func (g *Ganesha) addNew(ctx context.Context, b *bus, export Export) bool {
 	if _, known := g.table.at(export.Mountpoint); known || g.runner == nil {
 		return false
 	}
 	var err error
-	if export.ID, err = g.number(export, nil); err != nil {
+	if export.ID, err = g.chooseID(export, nil); err != nil {
 		return false
 	}
 	if _, err := b.show(ctx, export.ID); !errors.Is(err, errNoExport) {
@@ -264,8 +265,8 @@ func (g *Ganesha) addNew(ctx context.Context, b *bus, export Export) bool {
 	return g.table.put(export) == nil && g.where.enforce(ctx, b, export, ganeshaClients(export, g.config.AnyPort)) == nil
 }
 
-// outdate is for a Ganesha that cannot be told: if it starts, it is not to bring back what
-// was taken away since. It then serves the share when it is told.
+// outdate deletes the file of an export whose rules have changed while Ganesha is unreachable, so that
+// a starting server does not restore revoked access. The next Apply exports the share again.
 func (g *Ganesha) outdate(export Export) error {
 	old, _ := g.table.at(export.Mountpoint)
 	if old.FSID == export.FSID && old.ReadOnly == export.ReadOnly && old.Squash == export.Squash && slices.Equal(old.Clients, export.Clients) {
@@ -277,15 +278,15 @@ func (g *Ganesha) outdate(export Export) error {
 	return nil
 }
 
-// displace removes the export of a share from where it was mounted before, and nothing is
-// by now.
+// displace removes the export of the same share at an earlier mountpoint where nothing is mounted any
+// more.
 func (g *Ganesha) displace(ctx context.Context, export Export) error {
 	for _, old := range g.table.rows {
 		if !g.config.Mounts || old.FSID != export.FSID || old.Mountpoint == export.Mountpoint {
 			continue
 		}
 		if _, err := mountedAt(old.Mountpoint); !errors.Is(err, errNotMounted) {
-			continue // taken tells
+			continue // table.checkConflict reports this case
 		}
 		if err := g.where.sever(ctx, old.Mountpoint); err != nil {
 			return err
@@ -297,8 +298,8 @@ func (g *Ganesha) displace(ctx context.Context, export Export) error {
 	return nil
 }
 
-// number keeps the id that the export has, or finds one.
-func (g *Ganesha) number(export Export, inUse map[uint16]string) (uint16, error) {
+// chooseID returns the export's recorded Ganesha ID if that is still usable, and a free one otherwise.
+func (g *Ganesha) chooseID(export Export, inUse map[uint16]string) (uint16, error) {
 	if old, ok := g.table.at(export.Mountpoint); ok && old.ID != 0 && old.FSID == export.FSID {
 		if path, used := inUse[old.ID]; !used || path == export.Mountpoint {
 			return old.ID, nil
@@ -312,11 +313,11 @@ func (g *Ganesha) number(export Export, inUse map[uint16]string) (uint16, error)
 	})
 }
 
-// enforce makes Ganesha serve an export to clients, and to nobody else.
+// enforce makes Ganesha serve an export to exactly the given clients, and reads the result back.
 func (p ganeshaPlace) enforce(ctx context.Context, b *bus, export Export, clients []ganeshaClient) error {
 	file := p.file(export.Mountpoint)
 	text := []byte(ganeshaText(export, clients))
-	old, _ := os.ReadFile(file) // what cannot be read is written
+	old, _ := os.ReadFile(file) // an unreadable file is rewritten
 	if !bytes.Equal(old, text) {
 		if err := p.write(file, text); err != nil {
 			return err
@@ -329,7 +330,7 @@ func (p ganeshaPlace) enforce(ctx context.Context, b *bus, export Export, client
 	case err != nil:
 	case info.path != export.Mountpoint:
 		err = fmt.Errorf("export id %d is that of %s", export.ID, info.path)
-	case info.confirms(export, clients) == nil && bytes.Equal(old, text):
+	case info.verify(export, clients) == nil && bytes.Equal(old, text):
 		return nil
 	default:
 		err = b.update(ctx, file, export.ID)
@@ -340,12 +341,12 @@ func (p ganeshaPlace) enforce(ctx context.Context, b *bus, export Export, client
 	if info, err = b.show(ctx, export.ID); err != nil {
 		return fmt.Errorf("read back: %w", err)
 	}
-	return info.confirms(export, clients)
+	return info.verify(export, clients)
 }
 
-// write puts an export's file in place, at once. Its first form is in a directory, which
-// NFS-Ganesha passes over: it reads every file, and one that a crash left would bring back
-// an export, or be none and keep it from starting.
+// write replaces an export's file atomically. The temporary file is in a subdirectory, which
+// NFS-Ganesha skips. It reads every file in the directory itself, so a temporary file left there by a
+// crash could restore a removed export, or be malformed and keep the server from starting.
 func (p ganeshaPlace) write(file string, text []byte) error {
 	aside := filepath.Join(p.Exports, "tarn.new")
 	if err := os.Mkdir(aside, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -361,7 +362,7 @@ func (p ganeshaPlace) write(file string, text []byte) error {
 	return durable.SyncDir(p.Exports)
 }
 
-// clean removes first forms that a crash has left where Ganesha reads them.
+// clean removes temporary files that a crash has left in the directory that Ganesha reads.
 func (p ganeshaPlace) clean() error {
 	left, err := filepath.Glob(filepath.Join(p.Exports, ".tarn-*.conf.*"))
 	for _, file := range left {
@@ -370,9 +371,9 @@ func (p ganeshaPlace) clean() error {
 	return err
 }
 
-// confirms reports what differs from what Ganesha was told.
-func (i ganeshaExportInfo) confirms(export Export, clients []ganeshaClient) error {
-	if i.path != export.Mountpoint || i.pseudo != export.path() && i.pseudo != i.path { // 4.3 reports one of them twice
+// verify returns an error if the export that Ganesha reports differs from the requested one.
+func (i ganeshaExportInfo) verify(export Export, clients []ganeshaClient) error {
+	if i.path != export.Mountpoint || i.pseudo != export.path() && i.pseudo != i.path { // Ganesha 4.3 reports the same path in both fields
 		return fmt.Errorf("NFS-Ganesha serves %s at %s, want %s", i.path, i.pseudo, export.Mountpoint)
 	}
 	if !slices.Equal(i.clients, clients) || len(i.foreign) > 0 {
@@ -388,7 +389,7 @@ func (g *Ganesha) List(context.Context) ([]Export, error) {
 	return g.table.list(), nil
 }
 
-// file names the export's own file: nothing of it is of a caller's making.
+// file returns the path of an export's file. The name is a hash, so it contains no caller's text.
 func (p ganeshaPlace) file(mountpoint string) string {
 	sum := sha256.Sum256([]byte(mountpoint))
 	return filepath.Join(p.Exports, "tarn-"+hex.EncodeToString(sum[:8])+".conf")

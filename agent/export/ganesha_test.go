@@ -393,7 +393,7 @@ func TestGaneshaOfSomebodyElse(t *testing.T) {
 		t.Errorf("the foreign file is %q, %v", now, err)
 	}
 	// Its number is never taken from it.
-	if id, err := g.number(Export{Mountpoint: "/x", FSID: shareFSID, ID: 0}, map[uint16]string{ganeshaID(t): "/elsewhere"}); err != nil || id == ganeshaID(t) {
+	if id, err := g.chooseID(Export{Mountpoint: "/x", FSID: shareFSID, ID: 0}, map[uint16]string{ganeshaID(t): "/elsewhere"}); err != nil || id == ganeshaID(t) {
 		t.Errorf("number %d, %v", id, err)
 	}
 }

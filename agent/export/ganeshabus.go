@@ -28,12 +28,13 @@ type bus struct {
 	end  context.CancelFunc
 }
 
-// dialBus connects to the bus at address, "" or "system" for the system's. A daemon that
-// does not answer is given up with ctx, after busTimeout at the latest.
+// dialBus connects to the D-Bus daemon at address; "" and "system" mean the system bus. It fails when
+// ctx ends, or after busTimeout.
 func dialBus(ctx context.Context, address string) (*bus, error) {
 	dialing, cancel := context.WithTimeout(ctx, busTimeout)
 	defer cancel()
-	// The connection's own, which outlives the dialing: its end closes the connection.
+	// The connection needs a context that outlives the dial, because canceling it closes the
+	// connection.
 	life, end := context.WithCancel(context.WithoutCancel(ctx))
 	dialed := context.AfterFunc(dialing, end)
 	var conn *dbus.Conn
@@ -55,11 +56,11 @@ func dialBus(ctx context.Context, address string) (*bus, error) {
 }
 
 func (b *bus) close() {
-	_ = b.conn.Close() // nothing is in flight
+	_ = b.conn.Close() // no call is in flight
 	b.end()
 }
 
-// call asks the export manager; results are stored into out.
+// call calls a method of Ganesha's export manager and stores the results in out.
 func (b *bus) call(ctx context.Context, method string, out []any, args ...any) error {
 	ctx, cancel := context.WithTimeout(ctx, busTimeout)
 	defer cancel()
@@ -84,8 +85,8 @@ func (b *bus) update(ctx context.Context, file string, id uint16) error {
 	return b.load(ctx, "UpdateExport", file, id)
 }
 
-// load makes Ganesha read one export of a file. It answers with success and a
-// text of errors when it understood the file in part.
+// load makes Ganesha read one export from a file. If Ganesha can parse only part of the file, it
+// returns success with an error text, which load turns into an error.
 func (b *bus) load(ctx context.Context, method, file string, id uint16) error {
 	var said string
 	err := b.call(ctx, method, []any{&said}, file, fmt.Sprintf("EXPORT(Export_Id=%d)", id))
@@ -99,7 +100,7 @@ func (b *bus) remove(ctx context.Context, id uint16) error {
 	return b.call(ctx, "RemoveExport", nil, id)
 }
 
-// removeAll takes every export of the mountpoints away.
+// removeAll removes every export of the mountpoints and checks that it is gone.
 func (b *bus) removeAll(ctx context.Context, mountpoints []string) error {
 	inUse, err := b.ids(ctx)
 	if err != nil {
@@ -124,14 +125,14 @@ type ganeshaExportInfo struct {
 	id           uint16
 	path, pseudo string
 	clients      []ganeshaClient
-	// foreign are clients that tarn cannot have asked for: names, netgroups, "*".
+	// foreign lists clients that tarn cannot have configured: host names, netgroups and "*".
 	foreign []string
 }
 
 // errNoExport says that Ganesha has no export of this id.
 var errNoExport = errors.New("no such export")
 
-// show reads one export back; errNoExport when there is none.
+// show returns an export as Ganesha reports it, or errNoExport.
 func (b *bus) show(ctx context.Context, id uint16) (ganeshaExportInfo, error) {
 	info := ganeshaExportInfo{id: id}
 	var tag string
@@ -174,8 +175,8 @@ func (b *bus) ids(ctx context.Context) (map[uint16]string, error) {
 
 var errAnswer = errors.New("answer of NFS-Ganesha is not understood")
 
-// exportIDs reads the answer of ShowExports: a time, then a list of exports of
-// which the first two fields are id and path; what follows differs by version.
+// exportIDs parses the reply of ShowExports: a timestamp, then a list of exports whose first two
+// fields are the ID and the path. The other fields vary between versions.
 func exportIDs(body []any) (map[uint16]string, error) {
 	ids := map[uint16]string{}
 	if len(body) != 2 {

@@ -9,9 +9,9 @@ import (
 	"slices"
 )
 
-// Remove takes a mountpoint away from every client, and with it the state that
-// they have in it. One that is not exported is no error. Removals that wait for each other are
-// done together, because each reads all exports and all open files of the server.
+// Remove removes the export of a mountpoint, and with it the clients' state there. It is not an error
+// if there is no export. Concurrent removals are batched, because each one lists all exports and all
+// open files of the server.
 func (g *Ganesha) Remove(ctx context.Context, mountpoint string) error {
 	r := g.removals.add(mountpoint)
 	g.mu.Lock()
@@ -24,7 +24,7 @@ func (g *Ganesha) Remove(ctx context.Context, mountpoint string) error {
 		}
 	}
 	err := <-r.done
-	if err != nil && !slices.Equal(batch, []*removal{r}) { // the fault may be another's
+	if err != nil && !slices.Equal(batch, []*removal{r}) { // another removal in the batch may have caused it
 		err = g.remove(ctx, mountpoint)
 	}
 	if err != nil {
@@ -39,15 +39,15 @@ func (g *Ganesha) remove(ctx context.Context, mountpoints ...string) error {
 		err = g.table.remove(mountpoints...)
 	}
 	if err == nil && g.runner != nil {
-		err = g.runner.letGo(ctx, mountpoints)
+		err = g.runner.waitClosed(ctx, mountpoints)
 	}
 	return err
 }
 
-// sever is Remove without the table, of several at a time. A Ganesha of the agent's that
-// does not run serves nobody.
+// sever removes the exports of mountpoints from the server without updating the table. If a private
+// Ganesha is not running, deleting the exports' files is enough.
 func (p ganeshaPlace) sever(ctx context.Context, mountpoints ...string) error {
-	// First the files, so that no start brings the exports back.
+	// Delete the files first, so that a restart cannot bring the exports back.
 	var errs []error
 	for _, m := range mountpoints {
 		err := checkMountpoint(m)

@@ -21,11 +21,10 @@ import (
 	"tarn/internal/durable"
 )
 
-// ganeshaRunner keeps the two processes of the agent's own Ganesha alive: the
-// server, and the message bus over which it is told what to serve. A process is
-// known by its id, which is in a file, and by the configuration file in its
-// command line; so it is found again after the agent was killed, and none is
-// taken for another that got its id.
+// ganeshaRunner supervises the two processes of a private Ganesha: the server, and the D-Bus daemon
+// through which it is controlled. A process is identified by its PID file together with the
+// configuration file in its command line. So it is found again after the agent was killed, and is not
+// confused with another process that reuses the PID.
 type ganeshaRunner struct {
 	layout  ganeshaLayout
 	server  []string
@@ -35,22 +34,22 @@ type ganeshaRunner struct {
 	log     *slog.Logger
 	listen  string
 	in      netns.Namespace
-	// every is how often the server is asked whether it answers.
+	// every is the interval between health checks of the server.
 	every time.Duration
-	// retract takes away what is not to be served by now.
+	// retract removes exports that must no longer be served; see Ganesha.retract.
 	retract func(context.Context) error
 }
 
 const (
 	// ganeshaStart bounds the time from start to the first answer.
 	ganeshaStart = 20 * time.Second
-	// ganeshaStop bounds an orderly end.
+	// ganeshaStop is how long to wait for a process to exit after a signal.
 	ganeshaStop = 5 * time.Second
-	// ganeshaLook is how often it is looked whether the processes live.
-	ganeshaLook = 200 * time.Millisecond
-	// ganeshaClose is how long it may take to close what it does not export any more.
+	// ganeshaPoll is the interval between checks that the processes are alive.
+	ganeshaPoll = 200 * time.Millisecond
+	// ganeshaClose is how long the server may take to close the files of a removed export.
 	ganeshaClose = 2 * time.Second
-	// ganeshaPause is between two starts.
+	// ganeshaPause is the delay before a restart.
 	ganeshaPause = time.Second
 )
 
@@ -70,11 +69,11 @@ func newGaneshaRunner(layout ganeshaLayout, config GaneshaConfig, retract func(c
 	}
 }
 
-// run starts what does not live, and starts it again when it dies.
+// run starts the processes and restarts them after a failure, until ctx ends.
 func (r *ganeshaRunner) run(ctx context.Context) error {
 	defer r.stop()
 	for {
-		err := r.keep(ctx)
+		err := r.supervise(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -88,9 +87,10 @@ func (r *ganeshaRunner) run(ctx context.Context) error {
 	}
 }
 
-// keep returns when one of the processes has ended, does not answer or cannot be started.
-func (r *ganeshaRunner) keep(ctx context.Context) error {
-	retracted, err := r.takeUp(ctx)
+// supervise starts or reuses the processes, and returns when one of them exits, hangs or cannot be
+// started.
+func (r *ganeshaRunner) supervise(ctx context.Context) error {
+	retracted, err := r.resumeOrStart(ctx)
 	if err != nil {
 		return err
 	}
@@ -98,11 +98,11 @@ func (r *ganeshaRunner) keep(ctx context.Context) error {
 	defer cancel()
 	deaf := make(chan error, 1)
 	go func() {
-		deaf <- untilDeaf(ctx, r.every, func(ctx context.Context) error {
+		deaf <- waitUntilHung(ctx, r.every, func(ctx context.Context) error {
 			return r.in.Do(func() error { return Ask(ctx, r.listen, 4) })
 		})
 	}()
-	ticker := time.Tick(ganeshaLook)
+	ticker := time.Tick(ganeshaPoll)
 	for {
 		select {
 		case <-ctx.Done():
@@ -122,18 +122,19 @@ func (r *ganeshaRunner) keep(ctx context.Context) error {
 	}
 }
 
-// takeUp goes on with the processes of an earlier run, or starts them. retracted is why not
-// all that is not to be served was taken away yet.
-func (r *ganeshaRunner) takeUp(ctx context.Context) (retracted, err error) {
-	if busAlive(r.layout) && ganeshaAlive(r.layout) && r.written() {
+// resumeOrStart reuses the processes of an earlier run if it can, and starts new ones otherwise.
+// retracted is the error of retract on reused processes; the caller retries that.
+func (r *ganeshaRunner) resumeOrStart(ctx context.Context) (retracted, err error) {
+	if busAlive(r.layout) && ganeshaAlive(r.layout) && r.configCurrent() {
 		r.log.Info("NFS-Ganesha of an earlier run goes on")
 		if retracted = r.retract(ctx); retracted != nil {
 			r.log.Error("NFS-Ganesha may serve what is not mounted; this is tried again", "err", retracted)
 		}
 		return retracted, nil
 	}
-	// One without the other is of no use: Ganesha joins its bus once, at its start. Nor is one
-	// that was started with another configuration: the files always say what runs.
+	// Restart both processes: Ganesha connects to its bus only at startup, so one is useless without
+	// the other. A changed configuration needs a restart too, so that the files always match the
+	// running server.
 	r.stop()
 	if err := r.write(); err != nil {
 		return nil, err
@@ -144,8 +145,8 @@ func (r *ganeshaRunner) takeUp(ctx context.Context) (retracted, err error) {
 	return nil, r.start(ctx)
 }
 
-// written reports that the configuration is as it is to be.
-func (r *ganeshaRunner) written() bool {
+// configCurrent reports whether the configuration files on disk have the wanted content.
+func (r *ganeshaRunner) configCurrent() bool {
 	config, err := os.ReadFile(r.layout.config())
 	bus, busErr := os.ReadFile(r.layout.busConfig())
 	return err == nil && busErr == nil && string(config) == r.config && string(bus) == r.busConf
@@ -176,7 +177,7 @@ func (r *ganeshaRunner) start(ctx context.Context) error {
 	if err := r.spawn(r.bus, nil, r.layout.busPID()); err != nil {
 		return err
 	}
-	if err := r.until(ctx, func(ctx context.Context) error { return r.busAnswers(ctx) }); err != nil {
+	if err := r.until(ctx, func(ctx context.Context) error { return r.pingBus(ctx) }); err != nil {
 		return err
 	}
 	if err := r.spawn(r.server, []string{"DBUS_SYSTEM_BUS_ADDRESS=" + r.layout.busAddress()}, r.layout.pid()); err != nil {
@@ -189,13 +190,13 @@ func (r *ganeshaRunner) start(ctx context.Context) error {
 	return nil
 }
 
-// gate waits for a line, and becomes the command that its arguments are, under the same
-// process id; without one it ends. Nothing of the arguments is read by the shell.
+// gate is a shell script that waits for a line on standard input and then executes its arguments under
+// the same PID. Without a line it exits. The shell does not interpret the arguments.
 const gate = `read -r go && exec "$@" </dev/null`
 
-// spawn starts a process in a session of its own, so that neither the agent's
-// death nor its terminal's signals reach it, and reaps it when it ends. Its id is written
-// down before it begins: whoever takes an export away finds it, however early it is.
+// spawn starts a process in a separate Unix session, so that neither the agent's death nor signals
+// from its terminal affect it, and reaps it when it exits. The PID file is written before the program
+// begins (see gate), so that a process that removes an export always finds the server.
 func (r *ganeshaRunner) spawn(command, env []string, pidFile string) error {
 	program, err := exec.LookPath(command[0])
 	if err != nil {
@@ -222,17 +223,18 @@ func (r *ganeshaRunner) spawn(command, env []string, pidFile string) error {
 		_, err = begin.Write([]byte("go\n"))
 	}
 	if err = errors.Join(err, begin.Close()); err != nil {
-		err = errors.Join(err, cmd.Process.Kill()) // nobody would find it again
+		err = errors.Join(err, cmd.Process.Kill()) // without a PID file it could never be found
 	}
-	go func() { _ = cmd.Wait() }() // that it ended is seen by looking
+	go func() { _ = cmd.Wait() }() // supervise detects the exit by polling
 	return err
 }
 
-// ganeshaFiles is how many files the server may have open: one for each export while it starts,
-// and those of its clients. The usual limit of a process is 1,024.
+// ganeshaFiles is the server's limit on open files. It needs one per export during startup, plus the
+// files of its clients. The usual limit of a process is 1,024.
 const ganeshaFiles = 1 << 20
 
-// allowFiles raises the limit of a process that has not begun, as far as this one may.
+// allowFiles raises the open-file limit of a process that still waits at the gate, as far as the
+// privileges of this process permit.
 func (r *ganeshaRunner) allowFiles(pid int) {
 	var have unix.Rlimit
 	err := unix.Prlimit(pid, unix.RLIMIT_NOFILE, nil, &have)
@@ -247,16 +249,16 @@ func (r *ganeshaRunner) allowFiles(pid int) {
 	}
 }
 
-// await returns when the server takes exports.
+// await blocks until the server answers on D-Bus, for at most ganeshaStart.
 func (r *ganeshaRunner) await(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, ganeshaStart)
 	defer cancel()
 	return r.until(ctx, r.answers)
 }
 
-// until asks again and again, until it gets nil or ctx ends.
+// until retries ask until it succeeds or ctx ends.
 func (r *ganeshaRunner) until(ctx context.Context, ask func(context.Context) error) error {
-	ticker := time.Tick(ganeshaLook / 4)
+	ticker := time.Tick(ganeshaPoll / 4)
 	for {
 		err := ask(ctx)
 		if err == nil {
@@ -270,7 +272,7 @@ func (r *ganeshaRunner) until(ctx context.Context, ask func(context.Context) err
 	}
 }
 
-func (r *ganeshaRunner) busAnswers(ctx context.Context) error {
+func (r *ganeshaRunner) pingBus(ctx context.Context) error {
 	b, err := dialBus(ctx, r.layout.busAddress())
 	if err != nil {
 		return err
@@ -289,10 +291,10 @@ func (r *ganeshaRunner) answers(ctx context.Context) error {
 	return err
 }
 
-// stop ends the server, then its bus, in order if they let it.
+// stop stops the server and then its bus, gracefully unless they run in a network namespace.
 func (r *ganeshaRunner) stop() {
-	finish := end
-	if r.in != netns.Host { // its clients wait for the next host
+	finish := terminate
+	if r.in != netns.Host { // its clients must keep waiting for the next host
 		finish = kill
 	}
 	for _, alive := range []func() int{
@@ -304,15 +306,16 @@ func (r *ganeshaRunner) stop() {
 	}
 }
 
-// end stops the process that pid answers: in order, or at once if it takes its time.
-func end(pid func() int) error {
+// terminate sends SIGTERM to the process whose ID pid returns, and kills it if it does not exit in
+// time.
+func terminate(pid func() int) error {
 	if ended, err := signal(pid, syscall.SIGTERM); ended || err != nil {
 		return err
 	}
 	return kill(pid)
 }
 
-// kill ends the process that pid answers at once.
+// kill sends SIGKILL to the process whose ID pid returns, and waits for it to exit.
 func kill(pid func() int) error {
 	ended, err := signal(pid, syscall.SIGKILL)
 	if err == nil && !ended {
@@ -321,8 +324,8 @@ func kill(pid func() int) error {
 	return err
 }
 
-// signal sends one to the process that pid answers, and waits until it answers 0, for
-// ganeshaStop at most. It is no error that the process has ended by itself.
+// signal sends sig to the process whose ID pid returns, and waits up to ganeshaStop for pid to return
+// 0. A process that has already exited is not an error.
 func signal(pid func() int, sig syscall.Signal) (ended bool, err error) {
 	id := pid()
 	if id == 0 {
@@ -333,7 +336,7 @@ func signal(pid func() int, sig syscall.Signal) (ended bool, err error) {
 	} else if err != nil {
 		return false, fmt.Errorf("end process %d: %w", id, err)
 	}
-	deadline, ticker := time.After(ganeshaStop), time.Tick(ganeshaLook/10)
+	deadline, ticker := time.After(ganeshaStop), time.Tick(ganeshaPoll/10)
 	for {
 		select {
 		case <-deadline:
@@ -346,13 +349,14 @@ func signal(pid func() int, sig syscall.Signal) (ended bool, err error) {
 	}
 }
 
-// letGo ends the server when it keeps files below a mountpoint open that it does not export any
-// more, as it does for clients that are gone: nobody could unmount that. It is started again,
-// and its other clients go on after a moment.
-func (r *ganeshaRunner) letGo(ctx context.Context, mountpoints []string) error {
+// waitClosed waits for the server to close its files below mountpoints that are no longer exported.
+// Ganesha keeps them open for clients that have vanished, which blocks the unmount, so after
+// ganeshaClose the server is terminated. It is then restarted, and its other clients continue after a
+// short pause.
+func (r *ganeshaRunner) waitClosed(ctx context.Context, mountpoints []string) error {
 	patient, cancel := context.WithTimeout(ctx, ganeshaClose)
 	defer cancel()
-	ticker := time.Tick(ganeshaLook / 4)
+	ticker := time.Tick(ganeshaPoll / 4)
 	for hasOpen(ganeshaPID(r.layout), mountpoints...) {
 		select {
 		case <-ticker:
@@ -361,7 +365,7 @@ func (r *ganeshaRunner) letGo(ctx context.Context, mountpoints []string) error {
 				return ctx.Err()
 			}
 			r.log.Warn("NFS-Ganesha keeps files open of what it does not export any more, and is started again", "mountpoints", mountpoints)
-			return end(func() int { return ganeshaPID(r.layout) })
+			return terminate(func() int { return ganeshaPID(r.layout) })
 		}
 	}
 	return nil
@@ -370,7 +374,7 @@ func (r *ganeshaRunner) letGo(ctx context.Context, mountpoints []string) error {
 // hasOpen reports that a process has a file at or below one of the paths open.
 func hasOpen(pid int, paths ...string) bool {
 	dir := filepath.Join("/proc", strconv.Itoa(pid), "fd")
-	names, _ := os.ReadDir(dir) // of a process that has ended there is none
+	names, _ := os.ReadDir(dir) // a process that has exited has no such directory
 	return slices.ContainsFunc(names, func(n os.DirEntry) bool {
 		target, err := os.Readlink(filepath.Join(dir, n.Name()))
 		return err == nil && slices.ContainsFunc(paths, func(path string) bool {
@@ -388,8 +392,8 @@ func ganeshaPID(l ganeshaLayout) int { return processOf(l.pid(), l.config()) }
 
 func busPID(l ganeshaLayout) int { return processOf(l.busPID(), "--config-file="+l.busConfig()) }
 
-// processOf returns the id in a file if a process of this id has the argument in
-// its command line, else 0. A process that has ended and waits to be reaped has none.
+// processOf returns the PID stored in file if that process has argument in its command line, and 0
+// otherwise. A zombie has no command line, so it counts as gone.
 func processOf(file, argument string) int {
 	data, err := os.ReadFile(file)
 	if err != nil {

@@ -23,25 +23,25 @@ const (
 	ganeshaRead       = 0x20 | 0x80
 	ganeshaWrite      = 0x40 | 0x100
 	ganeshaPrivileged = 0x200
-	// ganeshaBits are those that this package decides.
+	// ganeshaBits is the mask of the options that this package sets.
 	ganeshaBits = 0x1 | ganeshaRootSquash | ganeshaAllSquash | ganeshaRead | ganeshaWrite | ganeshaPrivileged
 )
 
-// ganeshaNobody is who squashed users become. Ganesha's own choice, -2, is no user
-// that every file system takes.
+// ganeshaNobody is the UID and GID of squashed users. Not every file system accepts Ganesha's default,
+// -2.
 const ganeshaNobody = 65534
 
-// ganeshaClient is one client of an export, as Ganesha is told and as it answers.
+// ganeshaClient is one client entry of an export, both as configured and as Ganesha reports it.
 type ganeshaClient struct {
 	Prefix   netip.Prefix
 	Bits     uint32
-	UID, GID uint32 // of nobody
+	UID, GID uint32 // of squashed users
 }
 
-// errPrefix is Ganesha's own limit: its reader takes a prefix length of two digits.
+// errPrefix reports a limit of Ganesha, whose parser accepts only two digits as a prefix length.
 var errPrefix = errors.New("NFS-Ganesha cannot be told an IPv6 prefix of /100 to /127: use /99 or shorter, or single addresses")
 
-// ganeshaPrefix tells whether Ganesha can be told a prefix.
+// ganeshaPrefix returns errPrefix if Ganesha cannot parse p.
 func ganeshaPrefix(p netip.Prefix) error {
 	if p.Bits() > 99 && !p.IsSingleIP() {
 		return errPrefix
@@ -49,8 +49,8 @@ func ganeshaPrefix(p netip.Prefix) error {
 	return nil
 }
 
-// ganeshaClients are the clients of an export in the order in which Ganesha tries
-// them: the first that contains an address counts, hence the most specific first.
+// ganeshaClients returns the client entries of an export, most specific first, because Ganesha uses
+// the first entry that matches an address.
 func ganeshaClients(export Export, anyPort bool) []ganeshaClient {
 	var out []ganeshaClient
 	for _, c := range export.Clients {
@@ -75,7 +75,7 @@ func ganeshaClients(export Export, anyPort bool) []ganeshaClient {
 	return out
 }
 
-// ganeshaText is the export's own file. A client that no block names has no access.
+// ganeshaText returns the content of an export's file. A client that matches no block has no access.
 func ganeshaText(export Export, clients []ganeshaClient) string {
 	var b strings.Builder
 	major, minor := fsidNumbers(export.FSID)
@@ -84,7 +84,7 @@ func ganeshaText(export Export, clients []ganeshaClient) string {
 		"\tAccess_Type = None;\n\tProtocols = 4;\n\tTransports = TCP;\n\tSecType = sys;\n\tFSAL { Name = VFS; }\n",
 		export.ID, export.Mountpoint, export.path(), major, minor)
 	if export.Twice {
-		b.WriteString("\tAttr_Expiration_Time = 0;\n") // its cache would hide what the other server writes
+		b.WriteString("\tAttr_Expiration_Time = 0;\n") // cached attributes would hide writes through the other server
 	}
 	for _, c := range clients {
 		fmt.Fprintf(&b, "\tCLIENT { Clients = %s; Access_Type = %s; Squash = %s; Anonymous_Uid = %d; Anonymous_Gid = %d; PrivilegedPort = %t; Protocols = 4; }\n",
@@ -111,17 +111,18 @@ func ganeshaSquash(bits uint32) string {
 	return "no_root_squash"
 }
 
-// fsidNumbers are the two halves that Ganesha wants of a UUID.
+// fsidNumbers splits a UUID into the two 64-bit numbers of Ganesha's Filesystem_Id.
 func fsidNumbers(fsid string) (major, minor uint64) {
 	id, err := uuid.Parse(fsid)
 	if err != nil {
-		return 0, 0 // checkFSID was asked before
+		return 0, 0 // the caller has run checkFSID
 	}
 	return binary.BigEndian.Uint64(id[:8]), binary.BigEndian.Uint64(id[8:])
 }
 
-// exportID derives Ganesha's number of an export from the fsid: so it is the same
-// at every start, unless another export has it. It is part of file handles. 0 is the pseudo file system's, and small ones are an administrator's.
+// exportID derives Ganesha's export ID from the fsid. The ID is part of file handles, so it must be
+// the same at every start; it differs only if another export has taken it. ID 0 belongs to the pseudo
+// file system, and IDs below 1024 are left to the administrator.
 func exportID(fsid string, taken func(uint16) bool) (uint16, error) {
 	const first, last = 1024, 65535
 	h := fnv.New32a()
@@ -136,7 +137,7 @@ func exportID(fsid string, taken func(uint16) bool) (uint16, error) {
 	return 0, errors.New("all export ids of NFS-Ganesha are taken")
 }
 
-// ganeshaLayout are the files of a Ganesha that the agent runs.
+// ganeshaLayout provides the paths of the files of a private Ganesha.
 type ganeshaLayout struct{ dir string }
 
 func (l ganeshaLayout) config() string    { return filepath.Join(l.dir, "ganesha.conf") }
@@ -152,12 +153,13 @@ func (l ganeshaLayout) busAddress() string {
 	return "unix:path=" + l.busSocket()
 }
 
-// ganeshaConfig is the main configuration of a Ganesha that the agent runs:
-// NFSv4 on one port, no rpcbind, nothing exported but the files of exports.d.
+// ganeshaConfig returns the main configuration of a private Ganesha: NFSv4 on one port, no rpcbind,
+// and only the exports in exports.d.
 func ganeshaConfig(l ganeshaLayout, c GaneshaConfig) string {
 	bind, owner := "\tBind_addr = "+c.Listen.Addr().String()+";\n", ""
 	if c.Namespace != netns.Host {
-		// Ganesha reads no Bind_addr where there is no address yet. For its name see Nfsd.start.
+		// Ganesha cannot use Bind_addr while the namespace has no address yet. Nfsd.start explains the
+		// server's name.
 		bind, owner = "", fmt.Sprintf("\tServer_Owner = %q;\n\tServer_Scope = %[1]q;\n", serverName(c.Host))
 	}
 	return "# Written by the tarn agent, which owns this file: changes are lost.\n" +
@@ -171,8 +173,8 @@ func ganeshaConfig(l ganeshaLayout, c GaneshaConfig) string {
 		"%dir \"" + l.exports() + "\"\n"
 }
 
-// ganeshaBus is the configuration of the private message bus over which the agent
-// and its dead-man talk to their Ganesha: nobody but this user may connect.
+// ganeshaBus returns the configuration of the private D-Bus daemon through which the agent and its
+// dead-man control Ganesha. Only the user uid may connect.
 func ganeshaBus(l ganeshaLayout, uid int) string {
 	return "<!DOCTYPE busconfig PUBLIC \"-//freedesktop//DTD D-Bus Bus Configuration 1.0//EN\"\n" +
 		" \"http://www.freedesktop.org/standards/dbus/1.0/busconfig.dtd\">\n" +

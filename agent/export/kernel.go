@@ -22,9 +22,9 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// KernelConfig of a Kernel. Table and Host are required.
+// KernelConfig configures a Kernel. Table and Host are required.
 type KernelConfig struct {
-	// Table is the file of the durable table, mode 0600; its directory exists.
+	// Table is the path of the export table (mode 0600). Its directory must exist.
 	Table string
 	// Host is the name or address under which clients know this machine.
 	Host string
@@ -32,15 +32,15 @@ type KernelConfig struct {
 	Dir string
 	// Command is exportfs and its first arguments. Default exportfs.
 	Command []string
-	// Etab is where exportfs keeps what is in force. Default /var/lib/nfs/etab.
+	// Etab is the file in which exportfs keeps the active exports. Default /var/lib/nfs/etab.
 	Etab string
 	// Proc is the server's control file system. Default /proc/fs/nfsd.
 	Proc string
-	// Caches are the server's, in the proc file system. Default /proc/thread-self/net/rpc:
-	// the first thread's network need not be everybody's.
+	// Caches is the directory of the server's RPC caches. Default /proc/thread-self/net/rpc, because
+	// the main thread, which /proc/net shows, may be in another network namespace.
 	Caches string
-	// AnyPort admits clients from ports of 1024 and above, where any program of
-	// theirs may claim to be any user.
+	// AnyPort admits clients from source ports of 1024 and above. Any unprivileged program on such a
+	// client can then claim to be any user.
 	AnyPort bool
 }
 
@@ -55,22 +55,23 @@ func (c KernelConfig) defaults() KernelConfig {
 	return c
 }
 
-// commandTimeout bounds one exportfs, which waits for a lock of others.
+// commandTimeout is the timeout of one run of exportfs, which may wait for a lock that another run
+// holds.
 const commandTimeout = 10 * time.Second
 
-// commandGrace is how long one that was killed may take to end.
+// commandGrace is how long a killed exportfs may take to exit.
 const commandGrace = time.Second
 
-// Kernel exports through the Linux kernel's NFS server. A mountpoint is all
-// tarn's: whatever clients it is exported to are those of its rules. What is
-// exported elsewhere is never touched. Safe for concurrent use.
+// Kernel is an exporter that uses the Linux kernel's NFS server. It has full control of its
+// mountpoints, and unexports them from every client that the rules do not name. It never touches the
+// exports of other paths. It is safe for concurrent use.
 type Kernel struct {
 	config KernelConfig
 
 	mu    sync.Mutex
 	table *table
 
-	removals removals // that wait for mu
+	removals removals // waiting for mu
 }
 
 // NewKernel reads the table, if there is one. It changes nothing.
@@ -86,8 +87,8 @@ func NewKernel(config KernelConfig) (*Kernel, error) {
 	return &Kernel{config: config, table: table}, nil
 }
 
-// Apply puts the whole rule set of a mountpoint in force and returns where clients
-// find it, after the server's own table says so. The mountpoint must be mounted.
+// Apply enforces the complete rule set of a mountpoint, and returns the export location once etab
+// confirms the rules. The mountpoint must be mounted.
 func (k *Kernel) Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
 	export, refused, err := plan(mountpoint, want, readOnly, anyPrefix)
 	if err != nil {
@@ -97,7 +98,7 @@ func (k *Kernel) Apply(ctx context.Context, mountpoint string, want *tarnv1.Expo
 		return nil, nil, fmt.Errorf("export %s: %w", mountpoint, err)
 	}
 	k.releaseSnapshots(ctx, mountedSnapshots(mountpoint, want.GetExpiredSnapshots()))
-	return reported(k.config.Host, mountpoint, new("")), refused, nil
+	return exportLocations(k.config.Host, mountpoint, new("")), refused, nil
 }
 
 func (k *Kernel) apply(ctx context.Context, export Export) error {
@@ -109,15 +110,15 @@ func (k *Kernel) apply(ctx context.Context, export Export) error {
 	if err := mounted(export.Mountpoint); err != nil {
 		return err
 	}
-	export.Source, _ = mountedAt(export.Mountpoint) // something is, as was just seen
-	if err := errors.Join(k.displace(ctx, export), k.table.taken(export)); err != nil {
+	export.Source, _ = mountedAt(export.Mountpoint) // just verified to be mounted
+	if err := errors.Join(k.displace(ctx, export), k.table.checkConflict(export)); err != nil {
 		return err
 	}
 	entries, err := kernelEntries(export, k.config.AnyPort)
 	if err != nil {
 		return err
 	}
-	// The record comes first: what is in force is never unknown to the dead-man.
+	// Record the export first, so that the dead-man knows every export that is in force.
 	if err := k.table.put(export); err != nil {
 		return err
 	}
@@ -127,8 +128,8 @@ func (k *Kernel) apply(ctx context.Context, export Export) error {
 	return errors.Join(err, k.offer(ctx, export, entries))
 }
 
-// displace removes the export of a share from where it was mounted before: nothing is
-// there any more, and nobody else would take it away.
+// displace removes the export of the same share at an earlier mountpoint where nothing is mounted any
+// more. Nothing else would remove that export.
 func (k *Kernel) displace(ctx context.Context, export Export) error {
 	for _, old := range k.table.rows {
 		at := old.Mountpoint
@@ -152,7 +153,7 @@ func (k *Kernel) List(context.Context) ([]Export, error) {
 	return k.table.list(), nil
 }
 
-// enforce makes the server's table say entries of mountpoint, and nothing else.
+// enforce runs exportfs until etab has exactly the given entries for mountpoint, and verifies that.
 func (k *Kernel) enforce(ctx context.Context, mountpoint string, entries []kernelEntry) error {
 	table, err := k.etab()
 	if err != nil {
@@ -165,10 +166,10 @@ func (k *Kernel) enforce(ctx context.Context, mountpoint string, entries []kerne
 			gone = append(gone, exportArgument(client, mountpoint))
 		}
 	}
-	// What is taken away goes first, also while nobody serves: the server's start would
-	// bring it back. What is given comes after.
+	// Revoke access before granting any. Do so even while the server is down, because its start would
+	// restore the old entries.
 	slices.Sort(gone)
-	if err := errors.Join(k.exportfsEach(ctx, []string{"-u"}, gone), table.crossed(mountpoint), k.serving()); err != nil {
+	if err := errors.Join(k.exportfsEach(ctx, []string{"-u"}, gone), table.checkCrossmnt(mountpoint), k.checkRunning()); err != nil {
 		return err
 	}
 	byOptions := map[string][]string{}
@@ -192,7 +193,7 @@ func (k *Kernel) enforce(ctx context.Context, mountpoint string, entries []kerne
 }
 
 func (k *Kernel) verify(table etab, mountpoint string, entries []kernelEntry) error {
-	if err := table.crossed(mountpoint); err != nil {
+	if err := table.checkCrossmnt(mountpoint); err != nil {
 		return err
 	}
 	have := table.at(mountpoint)
@@ -207,17 +208,18 @@ func (k *Kernel) verify(table etab, mountpoint string, entries []kernelEntry) er
 	return nil
 }
 
-// KernelObstacle tells of an export of others that would keep the kernel's server from serving a
-// mountpoint by a share's rules. With own, the exports of the mountpoint itself do not count.
+// KernelObstacle returns an error if an export that tarn did not create would keep the kernel's server
+// from enforcing a share's rules at mountpoint. If own is true, exports of the mountpoint itself are
+// ignored.
 func KernelObstacle(config KernelConfig, mountpoint string, own bool) error {
-	table, _ := (&Kernel{config: config.defaults()}).etab() // what cannot be read is found when it is exported
+	table, _ := (&Kernel{config: config.defaults()}).etab() // Apply reports an unreadable etab
 	if len(table.at(mountpoint)) > 0 && !own {
 		return fmt.Errorf("%s is exported: take it out of /etc/exports, then run `exportfs -ra`", mountpoint)
 	}
-	return table.crossed(mountpoint)
+	return table.checkCrossmnt(mountpoint)
 }
 
-// etab reads what the server was told.
+// etab reads and parses the list of active exports.
 func (k *Kernel) etab() (etab, error) {
 	data, err := os.ReadFile(k.config.Etab)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -233,7 +235,7 @@ func (k *Kernel) etab() (etab, error) {
 	return all, nil
 }
 
-// file names the export's own file: nothing of it is of a caller's making.
+// file returns the path of an export's file. The name is a hash, so it contains no caller's text.
 func (k *Kernel) file(mountpoint string) string {
 	sum := sha256.Sum256([]byte(mountpoint))
 	return filepath.Join(k.config.Dir, "tarn-"+hex.EncodeToString(sum[:8])+".exports")
@@ -250,8 +252,8 @@ func (k *Kernel) writeFile(mountpoint string, entries, snapshots []kernelEntry) 
 	return durable.Replace(file, text)
 }
 
-// serving tells whether the kernel has threads to serve with.
-func (k *Kernel) serving() error {
+// checkRunning returns an error unless the kernel's NFS server has running threads.
+func (k *Kernel) checkRunning() error {
 	data, err := os.ReadFile(filepath.Join(k.config.Proc, "threads"))
 	if err != nil || strings.TrimSpace(string(data)) == "0" {
 		return errors.New("the kernel's NFS server does not run: start it (systemctl start nfs-server)")
@@ -264,7 +266,7 @@ func (k *Kernel) exportfs(ctx context.Context, args []string) error {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, k.config.Command[0], append(slices.Clone(k.config.Command[1:]), args...)...)
 	cmd.Env = append(os.Environ(), "LC_ALL=C")
-	cmd.WaitDelay = commandGrace // for what it started and what keeps its output open
+	cmd.WaitDelay = commandGrace // its children may keep the output pipe open
 	var out []byte
 	ended := make(chan error, 1)
 	go func() {
@@ -278,7 +280,7 @@ func (k *Kernel) exportfs(ctx context.Context, args []string) error {
 	case <-ctx.Done():
 		select {
 		case err = <-ended:
-		case <-time.After(2 * commandGrace): // the kernel keeps it: nobody else is to wait for that
+		case <-time.After(2 * commandGrace): // stuck in the kernel; do not block other callers
 			return fmt.Errorf("%s %s: it does not end: %w", k.config.Command[0], args[0], ctx.Err())
 		}
 	}

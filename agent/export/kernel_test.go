@@ -251,7 +251,7 @@ func TestCutNetworksMeanTheSame(t *testing.T) {
 		}
 		for range 200 {
 			addr := netip.AddrFrom4([4]byte{10, byte(rand.IntN(4)), byte(rand.IntN(2) * 77), byte(rand.IntN(256))})
-			want, ok := access(clients, addr)
+			want, ok := matchClient(clients, addr)
 			// As the kernel: a host first, then networks in any order.
 			var found []Client
 			for _, c := range cut {
@@ -281,7 +281,7 @@ func TestHolesInIPv6(t *testing.T) {
 		t.Errorf("cut into %d, %v", len(cut), err)
 	}
 	for addr, readOnly := range map[string]bool{"2001:db8::1": true, "2001:db9::1": false, "::1": false, "ff02::1": false} {
-		if c, ok := access(cut, netip.MustParseAddr(addr)); !ok || c.ReadOnly != readOnly {
+		if c, ok := matchClient(cut, netip.MustParseAddr(addr)); !ok || c.ReadOnly != readOnly {
 			t.Errorf("%s: %v %v", addr, c, ok)
 		}
 	}

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// KernelServes tells whether the kernel's server is there, and whether it can take a share from
-// clients that have files of it open: Linux 5.3 is the first. Any user may ask.
+// KernelServes reports whether the kernel's NFS server is available, and whether it can expire clients
+// that have files of a share open, which needs Linux 5.3. It needs no privileges.
 func KernelServes(config KernelConfig) (serves, endsClients bool) {
 	there := func(name string) bool {
 		_, err := os.Stat(filepath.Join(config.defaults().Proc, name))
@@ -26,12 +26,12 @@ func KernelServes(config KernelConfig) (serves, endsClients bool) {
 
 // holder is an NFSv4 client with files of a file system open.
 type holder struct {
-	dir   string // the client's own, in the server's control file system
+	dir   string // the client's directory below /proc/fs/nfsd/clients
 	files []string
 }
 
-// holders finds those of the file system that path is on. Linux lists clients since 5.3, and
-// to root alone.
+// holders returns the NFSv4 clients that have open files on the file system of path. It needs root and
+// Linux 5.3.
 func (c KernelConfig) holders(path string) (all []holder, err error) {
 	var st syscall.Stat_t
 	if err := syscall.Stat(path, &st); err != nil {
@@ -48,7 +48,8 @@ func (c KernelConfig) holders(path string) (all []holder, err error) {
 	return all, err
 }
 
-// unlessGone is the error of reading or writing a client's file, none if the client has gone.
+// unlessGone returns err, or nil if err means that the file, or the client that it describes, no
+// longer exists.
 func unlessGone(err error) error {
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENXIO) {
 		return nil
@@ -56,12 +57,12 @@ func unlessGone(err error) error {
 	return err
 }
 
-// openOn reads a client's states and gives the names of the files that are open on a device.
-// A state names its file system and its file where it has one open:
+// openOn parses a client's states file and returns the names of the files that are open on a device.
+// The state of an open file names the superblock and the file:
 //
 //   - 0x0000000143: { type: open, access: rw, deny: --, superblock: "00:1e:3", filename: "dir/f", owner: "open id:" }
 //
-// The name is the client's to choose and stands there as it is, with quotes and ends of lines.
+// The client chooses the file name, and the kernel prints it unescaped, including quotes and newlines.
 func openOn(device uint64, states string) (files []string) {
 	here := fmt.Sprintf("superblock: \"%02x:%02x:", unix.Major(device), unix.Minor(device))
 	for state := range strings.SplitSeq("\n"+states, "\n- 0x") {
@@ -73,14 +74,14 @@ func openOn(device uint64, states string) (files []string) {
 		name, _, _ = strings.Cut(name, `", owner: "`)
 		files = append(files, strings.TrimSuffix(name, `" }`)) // delegations have no owner
 	}
-	slices.Sort(files) // one that is locked, or open twice, has several states
+	slices.Sort(files) // a file that is locked or open twice has several states
 	return slices.Compact(files)
 }
 
-// expire ends the NFSv4 clients that have files of a file system open after unlock: before
-// Linux 6.9 that ends NFSv3's locks alone, and a file that is open keeps the file system from
-// being unmounted, for a day when its client is gone. A client that is there begins anew within
-// a second and opens again what it has of other shares; those without a file here notice nothing.
+// expire expires the NFSv4 clients that still have files open on a file system after a write to
+// unlock_filesystem. Before Linux 6.9 that write releases only NFSv3 locks, and an open file blocks
+// the unmount, for a day if its client has vanished. A live client recovers within a second and
+// reopens its files on other shares. Clients without open files here are not affected.
 func (k *Kernel) expire(mountpoint string) error {
 	clients, err := k.config.holders(mountpoint)
 	for _, client := range clients {
@@ -92,11 +93,11 @@ func (k *Kernel) expire(mountpoint string) error {
 	return nil
 }
 
-// maxNamed is how many clients are named.
+// maxNamed is the largest number of clients that KernelClients lists individually.
 const maxNamed = 10
 
-// KernelClients names the clients of the kernel's server that have files open of what is mounted
-// at mountpoint, as: the NFS client 192.0.2.7 ("dir/f"). It takes root.
+// KernelClients describes the clients of the kernel's server that have files open on the file system
+// at mountpoint, in the form: the NFS client 192.0.2.7 ("dir/f"). It needs root.
 func KernelClients(config KernelConfig, mountpoint string) ([]string, error) {
 	if mounted(mountpoint) != nil {
 		return nil, nil
@@ -110,7 +111,7 @@ func KernelClients(config KernelConfig, mountpoint string) ([]string, error) {
 		}
 		info, unread := os.ReadFile(filepath.Join(client.dir, "info"))
 		err = errors.Join(err, unlessGone(unread))
-		names = append(names, fmt.Sprintf("the NFS client %s (%s)", address(string(info)), files))
+		names = append(names, fmt.Sprintf("the NFS client %s (%s)", clientAddress(string(info)), files))
 	}
 	if more := len(clients) - maxNamed; more > 0 {
 		names = append(names, fmt.Sprintf("%d more NFS clients", more))
@@ -118,8 +119,9 @@ func KernelClients(config KernelConfig, mountpoint string) ([]string, error) {
 	return names, err
 }
 
-// address reads it out of a client's info: address: "[2001:db8::7]:705".
-func address(info string) string {
+// clientAddress extracts the IP address from a client's info file, which has a line like: address:
+// "[2001:db8::7]:705".
+func clientAddress(info string) string {
 	for line := range strings.Lines(info) {
 		if quoted, ok := strings.CutPrefix(line, "address: "); ok {
 			if at, err := netip.ParseAddrPort(strings.Trim(quoted, "\"\n")); err == nil {

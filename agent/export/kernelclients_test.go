@@ -79,7 +79,7 @@ func TestOpenFilesOfAClient(t *testing.T) {
 		if got := openOn(c.device, read("states")); !slices.Equal(got, c.files) {
 			t.Errorf("%s has %q open on %x, want %q", c.told, got, c.device, c.files)
 		}
-		if got := address(read("info")); got != c.addr {
+		if got := clientAddress(read("info")); got != c.addr {
 			t.Errorf("%s is at %s, want %s", c.told, got, c.addr)
 		}
 	}

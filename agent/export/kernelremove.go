@@ -16,14 +16,13 @@ import (
 	"tarn/internal/mounts"
 )
 
-// Remove takes a mountpoint away from every client and ends the state that NFSv4
-// clients have in it, so that it can be unmounted. One that is not exported is no
-// error. Removals that wait for each other are done together: each flush of the
-// kernel's caches puts off the next, see settle.
+// Remove removes the export of a mountpoint and ends the state that NFSv4 clients have there, so that
+// it can be unmounted. It is not an error if there is no export. Concurrent removals are batched,
+// because each flush of the kernel's caches delays the next; see settle.
 func (k *Kernel) Remove(ctx context.Context, mountpoint string) error {
 	puts, err := k.remove(ctx, mountpoint)
 	if err == nil {
-		// It may wait for the file system, for ever: nobody else is to wait for that.
+		// unlock can block in the file system forever, so it runs without k.mu.
 		err = k.unlock(mountpoint)
 	}
 	if err == nil {
@@ -55,14 +54,15 @@ func (k *Kernel) removeAll(ctx context.Context) {
 	}
 }
 
-// forget takes a mountpoint out of the table.
+// forget removes a mountpoint from the table, unless it was exported again; see table.removeSince.
 func (k *Kernel) forget(mountpoint string, puts uint64) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.table.removeSince(mountpoint, puts)
 }
 
-// sever is Remove without the table. It returns what could not be taken away.
+// sever unexports mountpoints and ends the clients' state, without updating the table. It returns the
+// errors by mountpoint.
 func (k *Kernel) sever(ctx context.Context, mountpoints ...string) map[string]error {
 	failed := k.withdraw(ctx, mountpoints...)
 	for _, m := range mountpoints {
@@ -73,22 +73,22 @@ func (k *Kernel) sever(ctx context.Context, mountpoints ...string) map[string]er
 	return failed
 }
 
-// withdraw takes mountpoints away from clients, and leaves the state that they have there. It
-// waits for no file system, and calls exportfs once, however many they are: each call waits
-// for those before it. It returns what could not be taken away.
+// withdraw unexports mountpoints but leaves the clients' state in place, so it never blocks on a file
+// system. It runs exportfs once for all of them, because runs of exportfs serialize. It returns the
+// errors by mountpoint.
 func (k *Kernel) withdraw(ctx context.Context, mountpoints ...string) map[string]error {
 	failed := map[string]error{}
 	before, err := k.etab()
 	var gone, clear []string
 	for _, m := range mountpoints {
 		if failed[m] = errors.Join(err, k.dropFile(m)); failed[m] == nil {
-			gone, clear = append(gone, before.of(m)...), append(clear, m)
+			gone, clear = append(gone, before.shareClients(m)...), append(clear, m)
 		}
 	}
 	slices.Sort(gone)
 	err = k.exportfsEach(ctx, []string{"-u"}, gone)
 	if err != nil && ctx.Err() == nil {
-		k.oneByOne(ctx, clear, failed)
+		k.withdrawEach(ctx, clear, failed)
 		return failed
 	}
 	after, unread := k.etab()
@@ -100,12 +100,13 @@ func (k *Kernel) withdraw(ctx context.Context, mountpoints ...string) map[string
 	return failed
 }
 
-// oneByOne is for mountpoints of which exportfs did not like one: the others do not wait for
-// that one. Whether it flushed at its end is not known, so it does at the end of this.
-func (k *Kernel) oneByOne(ctx context.Context, mountpoints []string, failed map[string]error) {
+// withdrawEach unexports mountpoints one at a time after exportfs has failed on the batch, so that one
+// bad mountpoint does not block the others. It ends with a flush, because a failed exportfs may have
+// skipped its own.
+func (k *Kernel) withdrawEach(ctx context.Context, mountpoints []string, failed map[string]error) {
 	left, err := k.etab()
 	for _, m := range mountpoints {
-		if clients := left.of(m); err == nil && len(clients) > 0 {
+		if clients := left.shareClients(m); err == nil && len(clients) > 0 {
 			failed[m] = k.exportfsEach(ctx, []string{"-u"}, clients)
 		}
 	}
@@ -128,11 +129,11 @@ func (k *Kernel) dropFile(mountpoint string) error {
 	return nil
 }
 
-// argumentBytes bounds what one exportfs is told: the kernel gives a command line a quarter
-// of the stack, 2 MiB, less the environment.
+// argumentBytes limits the size of the arguments of one exportfs. The kernel allows a command line a
+// quarter of the stack (2 MiB), minus the environment.
 const argumentBytes = 512 << 10
 
-// exportfsEach calls exportfs with flags and as many of args at a time as it can be told.
+// exportfsEach runs exportfs with flags on all args, split into runs of at most argumentBytes.
 func (k *Kernel) exportfsEach(ctx context.Context, flags, args []string) error {
 	var errs []error
 	for len(args) > 0 {
@@ -158,8 +159,8 @@ func (k *Kernel) unlock(mountpoint string) error {
 // unlockOne ends the locks and the NFSv4 state of a file system. The kernel acts on
 // the whole of it, hence only on one that is mounted at mountpoint itself.
 func (k *Kernel) unlockOne(mountpoint string) error {
-	if mounted(mountpoint) != nil || k.serving() != nil {
-		return nil // nobody has anything there
+	if mounted(mountpoint) != nil || k.checkRunning() != nil {
+		return nil // no client can have state there
 	}
 	f, err := os.OpenFile(filepath.Join(k.config.Proc, "unlock_filesystem"), os.O_WRONLY, 0)
 	if err != nil {
@@ -172,33 +173,32 @@ func (k *Kernel) unlockOne(mountpoint string) error {
 	return k.expire(mountpoint)
 }
 
-// How long Remove waits for the kernel after its backlog, how much backlog counts at most, and how
-// often it looks.
+// Remove waits for the kernel's caches for settlePatience plus the flush backlog, of which at most
+// longestBacklog counts. It polls every settlePoll.
 const (
 	settlePatience = 10 * time.Second
 	longestBacklog = 30 * time.Second
-	settleLook     = 50 * time.Millisecond
+	settlePoll     = 50 * time.Millisecond
 )
 
-// settle sees to it that the kernel's caches forget a mountpoint, which they keep
-// from being unmounted. exportfs flushes them at its end, but the kernel counts
-// flushes in seconds: the second one of a second is dated a second later, and
-// until then nothing is let go. So after a burst of changes (zfs mount and zfs
-// unmount call exportfs too, the latter twice when it fails) it is better to wait
-// than to try. Clients are refused all the same.
+// settle waits until the kernel's caches have dropped a mountpoint, because a cache entry blocks the
+// unmount. exportfs flushes the caches, but the kernel timestamps flushes in whole seconds: a second
+// flush within one second is dated a second later, and releases nothing until then. So after a burst
+// of changes, waiting is better than trying to unmount (zfs mount and zfs unmount run exportfs too,
+// the latter twice when it fails). Clients are already refused during the wait.
 func (k *Kernel) settle(ctx context.Context, patience time.Duration, mountpoint string) {
 	k.settleEach(ctx, patience, []string{mountpoint}, func(string) {})
 }
 
-// settleEach is settle for several mountpoints; free is called for each as soon as the
-// kernel has forgotten it, or the time is over.
+// settleEach is like settle for several mountpoints. It calls free for each one as soon as the caches
+// have dropped it, or at the timeout.
 func (k *Kernel) settleEach(ctx context.Context, patience time.Duration, mountpoints []string, free func(mountpoint string)) {
 	over, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	ticker := time.Tick(settleLook)
+	ticker := time.Tick(settlePoll)
 	left := slices.Clone(mountpoints)
 	look := func() bool {
-		known := k.cached()
+		known := k.cachedPaths()
 		left = slices.DeleteFunc(left, func(m string) bool {
 			if !known[m] {
 				free(m)
@@ -208,12 +208,12 @@ func (k *Kernel) settleEach(ctx context.Context, patience time.Duration, mountpo
 		return len(left) == 0
 	}
 	for !look() {
-		// What fails is tried again: the caller finds out by unmounting.
+		// A failed flush is retried. If all fail, the caller notices when it unmounts.
 		if k.flushable() && k.exportfs(ctx, []string{"-f"}) == nil && look() {
 			return
 		}
 		select {
-		case <-over.Done(): // what has begun by then may end
+		case <-over.Done(): // a flush in progress uses ctx, so the timeout does not abort it
 			for _, m := range left {
 				free(m)
 			}
@@ -223,8 +223,9 @@ func (k *Kernel) settleEach(ctx context.Context, patience time.Duration, mountpo
 	}
 }
 
-// cached are the paths that the kernel still knows, and the shares of the snapshots among them.
-func (k *Kernel) cached() map[string]bool {
+// cachedPaths returns the paths in the kernel's export caches. For a path of a snapshot it also
+// includes the share's mountpoint.
+func (k *Kernel) cachedPaths() map[string]bool {
 	known := map[string]bool{}
 	for _, cache := range []string{"nfsd.fh", "nfsd.export"} {
 		data, err := os.ReadFile(filepath.Join(k.config.Caches, cache, "content"))
@@ -243,14 +244,15 @@ func (k *Kernel) cached() map[string]bool {
 	return known
 }
 
-// flushable tells whether the last flush is in the past, so that another one works
-// at once.
+// flushable reports whether the last flush is dated in the past, so that a new one takes effect at
+// once.
 func (k *Kernel) flushable() bool {
 	at, known := k.lastFlush()
 	return known && at.Unix() < time.Now().Unix()
 }
 
-// flushBacklog is how far ahead the last flush is dated. The kernel lets nothing go before then.
+// flushBacklog returns how far in the future the last flush is dated. The kernel releases no cache
+// entry before then.
 func (k *Kernel) flushBacklog() time.Duration {
 	at, _ := k.lastFlush()
 	return min(max(time.Until(at), 0), longestBacklog)
@@ -265,7 +267,7 @@ func (k *Kernel) lastFlush() (at time.Time, known bool) {
 	return time.Unix(seconds, 0), err == nil
 }
 
-// Run returns when ctx ends: the kernel serves by itself.
+// Run blocks until ctx ends. The kernel's server needs no supervision.
 func (k *Kernel) Run(ctx context.Context) error {
 	<-ctx.Done()
 	return nil

@@ -12,13 +12,13 @@ import (
 	"tarn/internal/mounts"
 )
 
-// kernelEntry is one client of one mountpoint, in the words of exports(5).
+// kernelEntry is one client of one mountpoint, in the syntax of exports(5).
 type kernelEntry struct {
-	// client is an address, or a prefix with its length: the kernel takes a single
-	// host before any network, whatever their order.
+	// client is a plain address or a prefix. The kernel prefers a single host to any network,
+	// regardless of their order.
 	client  string
 	options string
-	// want must be among the options in force, deny not.
+	// The active options must include all of want and none of deny.
 	want, deny []string
 }
 
@@ -31,14 +31,13 @@ func (e kernelEntry) inForce(options []string) bool {
 	return !slices.ContainsFunc(options, func(o string) bool { return slices.Contains(e.deny, o) })
 }
 
-// maxKernelEntries bounds what one rule set may become when its networks overlap.
+// maxKernelEntries limits the number of entries into which overlapping networks are split.
 const maxKernelEntries = 4096
 
 var errOverlap = errors.New("access rules overlap in too many ways for the kernel's server: make them fewer or wider")
 
-// kernelEntries are the clients of an export. They do not depend on their order,
-// which exportfs does not keep: networks that overlap with another level are cut
-// up around each other.
+// kernelEntries returns the client entries of an export. exportfs does not preserve their order, so
+// overlapping networks with different access levels are split into disjoint ones.
 func kernelEntries(export Export, anyPort bool) ([]kernelEntry, error) {
 	clients, err := disjoint(export.Clients)
 	if err != nil {
@@ -71,8 +70,8 @@ func clientName(p netip.Prefix) string {
 	return p.String()
 }
 
-// disjoint cuts each network around the more specific ones of another level. It
-// expects the order of Clients, most specific first, and keeps it.
+// disjoint subtracts from each network the more specific networks that have another access level.
+// clients must be sorted most specific first, and the result keeps that order.
 func disjoint(clients []Client) ([]Client, error) {
 	var out []Client
 	for i, c := range clients {
@@ -118,16 +117,16 @@ func without(p, hole netip.Prefix) []netip.Prefix {
 func flip(a netip.Addr, bit int) netip.Addr {
 	raw := a.AsSlice()
 	raw[bit/8] ^= 0x80 >> (bit % 8)
-	out, _ := netip.AddrFromSlice(raw) // as long as a was
+	out, _ := netip.AddrFromSlice(raw) // raw has a valid length
 	return out
 }
 
-// kernelText is the export's own file, in the format of exports(5).
+// kernelText returns the content of an export's file, in the format of exports(5).
 func kernelText(mountpoint string, entries []kernelEntry) []byte {
 	return []byte("# Written by the tarn agent, which owns this file: changes are lost.\n" + exportLine(mountpoint, entries))
 }
 
-// exportLine exports one directory; it is empty without clients.
+// exportLine returns the exports(5) line for one directory, or "" if there are no entries.
 func exportLine(dir string, entries []kernelEntry) string {
 	if len(entries) == 0 {
 		return ""
@@ -140,10 +139,10 @@ func exportLine(dir string, entries []kernelEntry) string {
 	return b.String() + "\n"
 }
 
-// escapeSpaces makes one word of a path, as exports(5) and the kernel's control files read it.
+// escapeSpaces escapes the spaces in a path for exports(5) and the kernel's control files.
 func escapeSpaces(dir string) string { return strings.ReplaceAll(dir, " ", `\040`) }
 
-// exportArgument is client:path, an IPv6 address in brackets.
+// exportArgument returns the client:path argument for exportfs, with an IPv6 address in brackets.
 func exportArgument(client, mountpoint string) string {
 	if strings.Contains(client, ":") {
 		addr, bits, cut := strings.Cut(client, "/")
@@ -164,7 +163,7 @@ type etabLine struct {
 // etab is the table of exportfs, read once.
 type etab []etabLine
 
-// at gives the options of mountpoint by client.
+// at returns the export options of mountpoint, by client.
 func (t etab) at(mountpoint string) map[string][]string {
 	have := map[string][]string{}
 	for _, line := range t {
@@ -175,8 +174,9 @@ func (t etab) at(mountpoint string) map[string][]string {
 	return have
 }
 
-// crossed tells of an export of a directory above that reaches mountpoint.
-func (t etab) crossed(mountpoint string) error {
+// checkCrossmnt returns an error if a parent directory is exported with crossmnt, which exposes
+// mountpoint to that export's clients.
+func (t etab) checkCrossmnt(mountpoint string) error {
 	for _, line := range t {
 		above := strings.TrimSuffix(line.path, "/")
 		if len(above) < len(mountpoint) && mountpoint[len(above)] == '/' && mountpoint[:len(above)] == above && slices.Contains(line.options, "crossmnt") {
@@ -186,8 +186,8 @@ func (t etab) crossed(mountpoint string) error {
 	return nil
 }
 
-// of lists the clients of a share and of its snapshots, as arguments of exportfs.
-func (t etab) of(mountpoint string) []string {
+// shareClients returns the clients of a share and of its snapshots, as arguments for exportfs.
+func (t etab) shareClients(mountpoint string) []string {
 	return append(t.clientsOf(mountpoint), t.clientsOf(mountpoint+controlDir)...)
 }
 

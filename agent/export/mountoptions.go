@@ -5,16 +5,17 @@ import (
 	"net/netip"
 )
 
-// What a client has to be told with mount -o, because it would not find it out.
+// standardPort is the NFS port that clients use unless a mount option names another.
 
 const standardPort = 2049
 
-// embeddedMount is for a server of NFSv3 without locks and without a port mapper.
+// embeddedMount returns the mount options for an NFSv3 server without locks and without a port mapper.
 func embeddedMount(port string) string {
 	return fmt.Sprintf("vers=3,tcp,mountproto=tcp,nolock,port=%s,mountport=%s", port, port)
 }
 
-// ganeshaMount is for one of NFSv4; the zero address is that of a machine's own server.
+// ganeshaMount returns the mount options for Ganesha. There are none for the standard port, or for the
+// zero address, which stands for an externally managed server.
 func ganeshaMount(listen netip.AddrPort) string {
 	if !listen.IsValid() || listen.Port() == standardPort {
 		return ""

@@ -8,10 +8,11 @@ import (
 	"tarn/internal/mounts"
 )
 
-// errNotMounted says that a path is a directory of the file system above, if anything.
+// errNotMounted means that no file system is mounted at a path.
 var errNotMounted = errors.New("nothing is mounted")
 
-// mountedAt finds what is mounted at a path, in the kernel's words: of ZFS a dataset's name.
+// mountedAt returns the source of the mount at path, as the kernel's mount table gives it. For ZFS
+// that is the dataset's name.
 func mountedAt(path string) (source string, err error) {
 	table, err := mounts.Current()
 	if err != nil {

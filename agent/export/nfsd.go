@@ -19,30 +19,33 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// NfsdConfig of an Nfsd. All but Grace and AnyPort are required.
+// NfsdConfig configures an Nfsd. All fields except Grace and AnyPort are required.
 type NfsdConfig struct {
-	// Table is the file of the table, and Dir a directory for its mounts. Neither has links in its path.
+	// Table is the path of the export table, and Dir is the directory for the server's mounts. Neither
+	// path may contain symbolic links.
 	Table, Dir string
 	Namespace  netns.Namespace
 	// Host is the address under which clients know this server.
 	Host    string
 	Threads int
-	// Grace is how long after its start any client may reclaim locks, and none can open a file.
+	// Grace is the NFSv4 grace period: for so long after the start, any client may reclaim locks and
+	// none can open a file.
 	Grace   time.Duration
 	AnyPort bool
 	Logger  *slog.Logger
 }
 
-// Nfsd runs the kernel's NFS server in a network namespace, with a root directory of its own. It
-// does the work of rpcbind, rpc.mountd and nfsdcld, which know one server on a machine. While Run
-// does not run, the kernel goes on serving the clients that it knows. Safe for concurrent use.
+// Nfsd is an exporter that runs the kernel's NFS server in a network namespace, with a separate root
+// directory. It replaces rpcbind, rpc.mountd and nfsdcld, which support only one server per machine.
+// While Run is not running, the kernel keeps serving the clients in its caches. Nfsd is safe for
+// concurrent use.
 type Nfsd struct {
 	config   NfsdConfig
 	where    nfsdPlace
-	ready    chan struct{} // closed when the kernel's questions are answered
-	starting chan struct{} // the kernel is about to make its pipe
+	ready    chan struct{} // closed once the kernel's upcalls are being answered
+	starting chan struct{} // signals that the kernel is about to create its cld pipe
 
-	changing sync.Mutex // starts and stops
+	changing sync.Mutex // serializes starting and stopping the server
 	mu       sync.Mutex
 	table    *table
 }
@@ -56,7 +59,7 @@ func NewNfsd(config NfsdConfig) (*Nfsd, error) {
 	}, err
 }
 
-// Run answers the kernel and clients that mount, until ctx ends.
+// Run answers the kernel's upcalls and the clients' mount requests until ctx ends.
 func (n *Nfsd) Run(ctx context.Context) error {
 	if err := n.where.mount(); err != nil {
 		return err
@@ -75,7 +78,7 @@ func (n *Nfsd) Run(ctx context.Context) error {
 func listen(in netns.Namespace, address string) (ln net.Listener, err error) {
 	network := "tcp"
 	if in != netns.Host && strings.HasPrefix(address, "0.0.0.0:") {
-		network = "tcp4" // connections are looked for in the family of the address
+		network = "tcp4" // connections are later looked up by the address's family
 	}
 	err = in.Do(func() (err error) {
 		ln, err = net.Listen(network, address)
@@ -84,7 +87,7 @@ func listen(in netns.Namespace, address string) (ln net.Listener, err error) {
 	return ln, err
 }
 
-// Apply puts the whole rule set of a mountpoint in force, under the path of want's service.
+// Apply enforces the complete rule set of a mountpoint, which it exports under the path in want.
 func (n *Nfsd) Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error) {
 	export, refused, err := plan(mountpoint, want, readOnly, anyPrefix)
 	if err != nil {
@@ -100,7 +103,7 @@ func (n *Nfsd) Apply(ctx context.Context, mountpoint string, want *tarnv1.Export
 		return nil, nil, fmt.Errorf("export %s: %w", mountpoint, err)
 	}
 	n.where.releaseSnapshots(ctx, export, want.GetExpiredSnapshots())
-	return reported(n.config.Host, export.path(), new("")), refused, nil
+	return exportLocations(n.config.Host, export.path(), new("")), refused, nil
 }
 
 func (n *Nfsd) apply(export Export) (err error) {
@@ -115,10 +118,10 @@ func (n *Nfsd) apply(export Export) (err error) {
 	if err := n.where.offer(export); err != nil {
 		return err
 	}
-	if n.where.kernel().serving() != nil {
+	if n.where.kernel().checkRunning() != nil {
 		return n.start()
 	}
-	n.mu.Lock() // no answer by the former rules is on its way
+	n.mu.Lock() // wait for any upcall answer that is based on the old rules
 	defer n.mu.Unlock()
 	return n.where.flush()
 }
@@ -126,14 +129,15 @@ func (n *Nfsd) apply(export Export) (err error) {
 func (n *Nfsd) put(export Export) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if err := errors.Join(checkFSID(export.FSID), n.table.taken(export)); err != nil {
+	if err := errors.Join(checkFSID(export.FSID), n.table.checkConflict(export)); err != nil {
 		return err
 	}
 	return n.table.put(export)
 }
 
-// start names the server after its address. Clients of NFSv4.1 take servers of one name for one
-// server: on another host that is right, and for another address it is not.
+// start starts the kernel's server, with a name derived from its address. NFSv4.1 clients treat
+// servers with the same name as one server. That is correct when the address moves to another host,
+// and would be wrong for two addresses on one host.
 func (n *Nfsd) start() error {
 	settings := [][2]string{{"portlist", "tcp " + strconv.Itoa(nfs3.PortNFS)}, {"threads", strconv.Itoa(n.config.Threads)}}
 	if seconds := strconv.Itoa(int(n.config.Grace.Seconds())); n.config.Grace > 0 {
@@ -146,13 +150,13 @@ func (n *Nfsd) start() error {
 	if err := n.where.control(serverName(n.config.Host), settings...); err != nil {
 		return errors.Join(fmt.Errorf("start the kernel's NFS server: %w", err), n.where.stop())
 	}
-	// lockd has a grace period of its own, in which NFSv4 gives no locks either.
+	// End lockd's separate grace period, during which NFSv4 grants no locks either.
 	return n.config.Namespace.Do(func() error { return os.WriteFile("/proc/fs/lockd/nlm_end_grace", []byte("Y"), 0) })
 }
 
 func serverName(host string) string { return "tarn-" + host }
 
-// Remove takes a mountpoint away from every client. The server stops with its last export.
+// Remove removes the export of a mountpoint. It stops the server if that was the last export.
 func (n *Nfsd) Remove(ctx context.Context, mountpoint string) error {
 	n.mu.Lock()
 	export, ok := n.table.at(mountpoint)

@@ -17,9 +17,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The kernel asks who may reach what through these caches: see nfsd(7). An answer repeats the
-// question and adds when it expires and, unless it is a refusal, what was asked for. The name of
-// a client is its address.
+// The kernel makes upcalls through these caches to learn a client's access; see nfsd(7). An answer
+// repeats the question and adds an expiry time and, unless it is a refusal, the requested value. A
+// client's address serves as its name.
 const (
 	cacheClients = "auth.unix.ip" // nfsd ADDRESS: the client's name
 	cacheHandles = "nfsd.fh"      // CLIENT TYPE FSID: the path
@@ -41,12 +41,13 @@ const (
 // fsidUUID is the type of an fsid that is 16 bytes of UUID.
 const fsidUUID = 6
 
-// grantLife is long, so that clients are served while nobody answers. Each change flushes.
+// Lifetimes of cache entries. grantLife is long, so that clients are still served while no process
+// answers upcalls. Every change of the rules flushes the caches.
 const grantLife, refusalLife = 30 * 24 * time.Hour, time.Minute
 
 func cacheFile(cache, name string) string { return "/proc/thread-self/net/rpc/" + cache + "/" + name }
 
-// answerCaches adds a reader of each cache to the group.
+// answerCaches starts one goroutine per cache in group to answer its upcalls.
 func (n *Nfsd) answerCaches(ctx context.Context, group *errgroup.Group) error {
 	return n.config.Namespace.Do(func() error {
 		for _, cache := range []string{cacheClients, cacheHandles, cacheExports} {
@@ -69,15 +70,15 @@ func (n *Nfsd) answerCaches(ctx context.Context, group *errgroup.Group) error {
 	})
 }
 
-// eachUpcall reads the kernel's messages until ctx ends, and closes the file. After a silence it
-// reads again, because the removal of a pipe does not wake its reader.
+// eachUpcall calls handle for each message from the kernel until ctx ends, and then closes file. It
+// retries the read after the duration silence, because removing a pipe does not wake its reader.
 func eachUpcall(ctx context.Context, file *os.File, silence time.Duration, handle func([]byte)) error {
 	defer file.Close()
 	defer context.AfterFunc(ctx, func() { _ = file.Close() })()
 	raw, err := file.SyscallConn()
 	for message := make([]byte, 4096); err == nil; {
 		var n int
-		_ = file.SetReadDeadline(time.Now().Add(silence)) // if it is closed, Read says so
+		_ = file.SetReadDeadline(time.Now().Add(silence)) // Read reports a closed file
 		switch ended := raw.Read(func(fd uintptr) bool { n, err = unix.Read(int(fd), message); return n != 0 }); {
 		case errors.Is(ended, os.ErrDeadlineExceeded):
 		case ended != nil:
@@ -109,11 +110,11 @@ func (n *Nfsd) answer(cache, question string, now time.Time) string {
 	return fmt.Sprintf("%s %d %s\n", strings.Join(words, " "), now.Add(life).Unix(), found)
 }
 
-// reachedBy returns the exports that admit a client, with ReadOnly as it is for that client.
+// reachedBy returns the exports that admit a client, with ReadOnly set to that client's access level.
 func (n *Nfsd) reachedBy(client string) (all []Export) {
 	address, _ := netip.ParseAddr(client)
 	for _, e := range n.table.list() {
-		if rule, ok := access(e.Clients, address); ok && n.where.offered(e) {
+		if rule, ok := matchClient(e.Clients, address); ok && n.where.offered(e) {
 			e.ReadOnly = rule.ReadOnly
 			all = append(all, e)
 		}
@@ -138,15 +139,15 @@ func (n *Nfsd) pathOf(client, fsid string) string {
 	return ""
 }
 
-// snapshotFSID is the fsid of a share's snapshot, in hex: half of it names the share, and half the
-// snapshot. It is the same on every host.
+// snapshotFSID returns the fsid of a share's snapshot in hex. Its first half identifies the share and
+// its second half the snapshot. It is the same on every host.
 func snapshotFSID(e Export, name string) string {
 	share, snapshot := sha256.Sum256([]byte(e.FSID)), sha256.Sum256([]byte(name))
 	return hex.EncodeToString(share[:8]) + hex.EncodeToString(snapshot[:8])
 }
 
-// snapshotOf returns the path of a share's snapshot as the kernel reads it, and has ZFS mount the
-// snapshot. It returns "" if the share has none with that fsid.
+// snapshotOf returns the escaped path of the share's snapshot with the given fsid, and triggers ZFS to
+// mount it. It returns "" if there is no such snapshot.
 func (n *Nfsd) snapshotOf(e Export, fsid string) string {
 	dir := n.where.root() + e.Name + snapshotDir
 	if !hasSnapshotDir(e.Mountpoint) {
@@ -165,7 +166,7 @@ func (n *Nfsd) snapshotOf(e Export, fsid string) string {
 }
 
 func (n *Nfsd) optionsOf(client, path string) string {
-	const format = "%d 65534 65534 0 secinfo 1 1 %[1]d" // who nobody is; AUTH_SYS alone
+	const format = "%d 65534 65534 0 secinfo 1 1 %[1]d" // anonymous UID and GID; AUTH_SYS only
 	options := optionNoSubtree
 	if n.config.AnyPort {
 		options |= optionAnyPort
@@ -190,7 +191,7 @@ func (n *Nfsd) optionsOf(client, path string) string {
 	return ""
 }
 
-// mountable is reachedBy for the MOUNT protocol.
+// mountable is like reachedBy but locks n.mu, for use by the MOUNT protocol.
 func (n *Nfsd) mountable(client netip.Addr) []Export {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -204,7 +205,8 @@ func (n *Nfsd) paths(client netip.Addr) (all []string) {
 	return all
 }
 
-// handle is the kernel's for a share or a directory in it, as fs/nfsd/nfsfh.h lays it out.
+// handle returns the kernel's file handle for a share or a directory in it, in the layout of
+// fs/nfsd/nfsfh.h. It returns nil if the client may not mount dir.
 func (n *Nfsd) handle(dir string, client netip.Addr) []byte {
 	for _, e := range n.mountable(client) {
 		fsid, _ := hex.DecodeString(fsidHex(e)) // checked when it was exported
@@ -220,7 +222,7 @@ func (n *Nfsd) handle(dir string, client netip.Addr) []byte {
 }
 
 func withDirectory(handle []byte, root, below string) []byte {
-	dir, err := os.OpenInRoot(root, below+"/.") // nothing else is opened
+	dir, err := os.OpenInRoot(root, below+"/.") // the suffix restricts this to directories
 	if err != nil {
 		return nil
 	}

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Commands and places in struct cld_msg of linux/nfsd/cld.h, with which the kernel asks which
+// Commands and field offsets of struct cld_msg in linux/nfsd/cld.h, with which the kernel asks which
 // clients may reclaim their state.
 const (
 	cldGraceStart = 4
@@ -18,16 +18,16 @@ const (
 	cldCommand, cldStatus, cldVersion = 1, 2, 8
 )
 
-// trackClients answers on a pipe that the kernel makes anew at each start. It waits there for a
-// reader, for a second.
+// trackClients answers the upcalls that nfsdcld would. The kernel recreates their pipe at each start
+// of the server and waits only a second for a reader, so trackClients polls for it.
 func (n *Nfsd) trackClients(ctx context.Context) error {
 	for expected := time.Now(); ; {
 		if pipe, err := os.OpenFile(n.where.Dir+"/rpc_pipefs/nfsd/cld", os.O_RDWR, 0); err == nil {
-			// Both end with an error when the server stops.
+			// The read and the write fail when the server stops, which is expected.
 			_ = eachUpcall(ctx, pipe, time.Second/2, func(message []byte) { _, _ = pipe.Write(cldAnswer(message, n.config.Grace > 0)) })
 		}
 		pause := 40 * time.Millisecond
-		if time.Since(expected) > 5*time.Minute { // servers start one after the other
+		if time.Since(expected) > 5*time.Minute { // a start can take long, because servers start one at a time
 			pause = time.Minute
 		}
 		select {
@@ -40,8 +40,9 @@ func (n *Nfsd) trackClients(ctx context.Context) error {
 	}
 }
 
-// cldAnswer agrees to everything. The list of former clients is empty, so the kernel skips its
-// grace period. With grace there is no list: the kernel then asks about each client that comes.
+// cldAnswer returns a successful reply to a cld message. The list of former clients is empty, so the
+// kernel skips its grace period. If grace is true, the request for the list is refused instead, and
+// the kernel then asks about each client that connects.
 func cldAnswer(message []byte, grace bool) []byte {
 	switch {
 	case len(message) <= cldVersion:

@@ -14,7 +14,8 @@ import (
 	"tarn/agent/netns"
 )
 
-// nfsdPlace is how any process reaches an Nfsd. Dir has:
+// nfsdPlace holds the directory and the namespace through which any process can control an Nfsd. Dir
+// contains:
 //
 //	nfsd, rpc_pipefs   the kernel's control file systems for the namespace
 //	tmpfs/NAME         the server's root, with a bind mount of each share
@@ -24,13 +25,13 @@ type nfsdPlace struct {
 	Namespace netns.Namespace `json:"namespace"`
 }
 
-// nfsdMounts are types of file systems, and their options.
+// nfsdMounts maps the types of the file systems that are mounted below Dir to their mount options.
 var nfsdMounts = map[string]string{"nfsd": "", "rpc_pipefs": "", "tmpfs": "mode=0755,size=64k"}
 
 func (p nfsdPlace) root() string           { return p.Dir + "/tmpfs" }
 func (p nfsdPlace) marker(e Export) string { return p.Dir + "/offered" + e.Name }
 
-// kernel is for what works as with the machine's own server.
+// kernel returns a Kernel that uses this server's control file system, to reuse Kernel's methods.
 func (p nfsdPlace) kernel() *Kernel {
 	return &Kernel{config: KernelConfig{Proc: p.Dir + "/nfsd"}.defaults()}
 }
@@ -59,7 +60,7 @@ func mountOnce(source, at, kind string, flags uintptr, options string) error {
 	return nil
 }
 
-// unmount also removes the directory, which proves that nothing is mounted there.
+// unmount unmounts a directory and removes it. The removal proves that nothing is mounted there.
 func unmount(at string, flags int) error {
 	if err := unix.Unmount(at, flags); err != nil && err != unix.EINVAL && err != unix.ENOENT {
 		return fmt.Errorf("unmount %s: %w", at, err)
@@ -76,8 +77,9 @@ func (p nfsdPlace) dismantle() error {
 	return err
 }
 
-// control writes to the server's files from a root directory without the socket of the machine's
-// rpcbind. The kernel would use that, and remove the entries of the machine's own server.
+// control writes settings to the server's control files, with the given host name. It does so in a
+// chroot that hides the socket of the machine's rpcbind; the kernel would otherwise use that socket
+// and unregister the machine's main NFS server.
 func (p nfsdPlace) control(hostname string, settings ...[2]string) error {
 	return p.Namespace.Do(func() error {
 		if err := unix.Unshare(unix.CLONE_FS | unix.CLONE_NEWUTS); err != nil {
@@ -93,12 +95,12 @@ func (p nfsdPlace) control(hostname string, settings ...[2]string) error {
 	})
 }
 
-// stop ends threads, connections and the state of all clients.
+// stop stops the server's threads, which also drops all connections and client state.
 func (p nfsdPlace) stop() error {
 	return p.Namespace.Do(func() error { return os.WriteFile(p.Dir+"/nfsd/threads", []byte("0\n"), 0) })
 }
 
-// flush makes the kernel ask again who may reach what.
+// flush empties the kernel's caches, so that it repeats its upcalls.
 func (p nfsdPlace) flush() error {
 	return p.Namespace.Do(func() (err error) {
 		for _, cache := range []string{cacheClients, cacheHandles, cacheExports} {
@@ -108,8 +110,9 @@ func (p nfsdPlace) flush() error {
 	})
 }
 
-// offer binds a share into the server's root. The two mounts are peers: ZFS mounts a snapshot at
-// either of them, by its version, and it has to appear at both.
+// offer bind-mounts a share into the server's root and creates its marker file. The two mounts are
+// made propagation peers: ZFS mounts a snapshot below one or the other, depending on its version, and
+// the snapshot must appear below both.
 func (p nfsdPlace) offer(e Export) error {
 	if hasSnapshotDir(e.Mountpoint) {
 		if err := unix.Mount("", e.Mountpoint, "", unix.MS_SHARED, ""); err != nil {
@@ -125,13 +128,13 @@ func (p nfsdPlace) offer(e Export) error {
 	return os.WriteFile(p.marker(e), nil, 0o600)
 }
 
-// mountFlags are those of statfs(2) that each mount has for itself, and their names in mount(2).
+// mountFlags maps the per-mount flags of statfs(2) to those of mount(2).
 var mountFlags = map[int64]uintptr{
 	unix.ST_RDONLY: unix.MS_RDONLY, unix.ST_NOSUID: unix.MS_NOSUID, unix.ST_NODEV: unix.MS_NODEV, unix.ST_NOEXEC: unix.MS_NOEXEC,
 }
 
-// copyFlags gives a bind mount the flags that its source has now. It keeps those of its first
-// moment otherwise, such as read-only from before a promotion.
+// copyFlags gives a bind mount the current flags of its source. It would otherwise keep the flags from
+// its creation, such as read-only from before a promotion.
 func copyFlags(source, bind string) error {
 	var want, have unix.Statfs_t
 	if err := errors.Join(unix.Statfs(source, &want), unix.Statfs(bind, &have)); err != nil {
@@ -155,28 +158,30 @@ func (p nfsdPlace) offered(e Export) bool {
 	return err == nil
 }
 
-// withdraw takes exports from all clients.
+// withdraw denies all clients access to the exports, by removing their markers and flushing the
+// caches.
 func (p nfsdPlace) withdraw(exports ...Export) error {
 	for _, e := range exports {
 		if err := unlessGone(os.Remove(p.marker(e))); err != nil {
 			return err
 		}
 	}
-	return unlessGone(p.flush()) // the namespace may be
+	return unlessGone(p.flush()) // the namespace may be gone already
 }
 
-// stopIfIdle stops a server that offers nothing.
+// stopIfIdle stops the server if it has no exports left.
 func (p nfsdPlace) stopIfIdle() error {
-	if others, _ := os.ReadDir(p.marker(Export{})); len(others) > 0 || p.kernel().serving() != nil {
+	if others, _ := os.ReadDir(p.marker(Export{})); len(others) > 0 || p.kernel().checkRunning() != nil {
 		return nil
 	}
 	return p.stop()
 }
 
-// release unmounts what was withdrawn, as soon as the kernel lets go of it: see Kernel.settle.
+// release unmounts the bind mount of a withdrawn export as soon as the kernel's caches drop it; see
+// Kernel.settle.
 func (p nfsdPlace) release(ctx context.Context, e Export) error {
 	at := p.root() + e.Name
-	// From here on an unmount below the bind mount leaves the share's own mounts alone.
+	// Stop propagation, so that unmounts below the bind mount do not affect the share's real mounts.
 	_ = unix.Mount("", at, "", unix.MS_REC|unix.MS_PRIVATE, "") // it may be gone
 	err := p.whileBusy(ctx, settlePatience, func() error {
 		unlocked := p.kernel().unlock(at)
@@ -201,7 +206,7 @@ func (p nfsdPlace) releaseSnapshots(ctx context.Context, e Export, names []strin
 func (p nfsdPlace) whileBusy(ctx context.Context, patience time.Duration, try func() error) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	for ticker := time.Tick(settleLook / 2); ; {
+	for ticker := time.Tick(settlePoll / 2); ; {
 		err := try()
 		if !errors.Is(err, unix.EBUSY) || ctx.Err() != nil {
 			return err
@@ -216,8 +221,9 @@ func (p nfsdPlace) whileBusy(ctx context.Context, patience time.Duration, try fu
 	}
 }
 
-// sever is Nfsd.Remove for another process. It leaves the server running, and returns with ctx: to
-// stop, or to end a client, the kernel waits for answers of Nfsd.Run.
+// sever is like Nfsd.Remove, for use by another process. It leaves the server running and returns when
+// ctx ends at the latest, because stopping the server or expiring a client makes the kernel wait for
+// answers from Nfsd.Run.
 func (p nfsdPlace) sever(ctx context.Context, exports []Export) error {
 	err := p.withdraw(exports...)
 	released := make(chan error, len(exports))

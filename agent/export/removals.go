@@ -2,14 +2,15 @@ package export
 
 import "sync"
 
-// removal is one mountpoint that waits to be taken away.
+// removal is a pending request to remove the export of one mountpoint.
 type removal struct {
 	mountpoint string
-	puts       uint64 // into the table, before
+	puts       uint64 // table.puts at the time of the removal; see table.removeSince
 	done       chan error
 }
 
-// removals wait for a server's lock. The next caller that has it does them all.
+// removals is a queue of removals that wait for an exporter's mutex. The next caller that acquires the
+// mutex performs all of them.
 type removals struct {
 	mu      sync.Mutex
 	waiting []*removal

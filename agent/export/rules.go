@@ -16,11 +16,10 @@ type Client struct {
 	ReadOnly bool         `json:"read_only"`
 }
 
-// clientsOf translates rules. With readOnly every one is, whatever its level. A rule that
-// is no address or prefix, has no level, or has a prefix that the server does not accept
-// becomes an error of its own and lets the others pass. The result has one entry per prefix
-// (of two rules for one prefix the wider access counts), the most specific first: of several
-// prefixes that contain a client, the first one counts, with every server.
+// clientsOf translates access rules into clients; with readOnly, all clients are read-only. A rule
+// with an invalid address, without a level, or with a prefix that accepts rejects is returned as a
+// RuleError and does not affect the others. The result has one entry per prefix, with the wider access
+// if two rules name it. It is sorted most specific first, so the first match is the one that applies.
 func clientsOf(rules []*tarnv1.ExportRule, readOnly bool, accepts func(netip.Prefix) error) ([]Client, []*tarnv1.RuleError) {
 	widest := map[netip.Prefix]bool{}
 	var refused []*tarnv1.RuleError
@@ -47,8 +46,8 @@ func clientsOf(rules []*tarnv1.ExportRule, readOnly bool, accepts func(netip.Pre
 	return clients, refused
 }
 
-// access finds what the rules say of one address; false when none contains it.
-func access(clients []Client, addr netip.Addr) (client Client, ok bool) {
+// matchClient returns the first client whose prefix contains addr, or false if there is none.
+func matchClient(clients []Client, addr netip.Addr) (client Client, ok bool) {
 	addr = addr.Unmap().WithZone("")
 	for _, c := range clients {
 		if c.Prefix.Contains(addr) {
@@ -58,8 +57,8 @@ func access(clients []Client, addr netip.Addr) (client Client, ok bool) {
 	return Client{}, false
 }
 
-// halves splits the prefixes of all addresses, which servers' own readers get
-// wrong: exportfs shifts its mask by 32 bits, and Ganesha takes /0 for a path.
+// halves splits a /0 prefix into two /1 prefixes, and returns any other unchanged. Servers misparse
+// /0: exportfs shifts its mask by 32 bits, and Ganesha takes it for a path.
 func halves(p netip.Prefix) []netip.Prefix {
 	if p.Bits() > 0 {
 		return []netip.Prefix{p}
@@ -85,10 +84,9 @@ func translate(rule *tarnv1.ExportRule, readOnly bool) (Client, error) {
 	return Client{}, fmt.Errorf("access level %q is neither rw nor ro", rule.GetAccessLevel())
 }
 
-// ParsePrefix reads an IPv4 or IPv6 address or prefix. An address is the prefix
-// of itself alone; bits beyond the mask are an error, since the rule would not
-// mean what it says. So are zones, which mean nothing to a server, and IPv4 in
-// the clothes of IPv6.
+// ParsePrefix parses an IPv4 or IPv6 prefix, or an address as a prefix of full length. It rejects bits
+// beyond the mask, because such a rule is misleading. It also rejects zones, which mean nothing to a
+// server, and IPv4-mapped IPv6 addresses.
 func ParsePrefix(text string) (netip.Prefix, error) {
 	prefix, err := netip.ParsePrefix(text)
 	if err != nil {
@@ -107,5 +105,5 @@ func ParsePrefix(text string) (netip.Prefix, error) {
 	return prefix, nil
 }
 
-// anyPrefix is for servers that can be told every prefix.
+// anyPrefix accepts every prefix. It is the check for servers without restrictions.
 func anyPrefix(netip.Prefix) error { return nil }

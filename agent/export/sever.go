@@ -15,8 +15,8 @@ import (
 	"tarn/internal/durable"
 )
 
-// record is what a process that is not the agent needs to take a mountpoint away
-// from clients: which server serves them and how it is told.
+// record describes the agent's NFS server and how to control it, so that another process, such as the
+// dead-man, can remove exports.
 type record struct {
 	Server  string        `json:"server"`
 	Table   string        `json:"table"`
@@ -57,7 +57,7 @@ func (n *Nfsd) record() record {
 
 const recordFile = "exporter.json"
 
-// Remember writes into dir, the agent's data directory, what Sever needs.
+// Remember writes the record of e into dir, the agent's data directory, where Sever reads it.
 func Remember(dir string, e Recorder) error {
 	data, err := json.Marshal(e.record())
 	if err != nil {
@@ -69,9 +69,9 @@ func Remember(dir string, e Recorder) error {
 	return nil
 }
 
-// Succeed makes e the agent's exporter: what another kind served for it before, in
-// an earlier life with another configuration, is taken away from clients first. It
-// is for the agent alone, before anything is applied.
+// Succeed records e as the agent's exporter. If an earlier configuration used another kind of server
+// or another table, it first removes all of those exports. Only the agent calls it, before its first
+// Apply.
 func Succeed(ctx context.Context, dir string, e Recorder) error {
 	old, err := readRecord(dir)
 	if err != nil {
@@ -94,7 +94,7 @@ func Retire(ctx context.Context, dir string) error {
 	return r.retire(ctx, dir)
 }
 
-// retire takes everything away that a record's table has, and the table.
+// retire removes all exports in the record's table, stops a private server, and deletes the table.
 func (r record) retire(ctx context.Context, dir string) error {
 	t, err := openTable(r.Table)
 	if err != nil {
@@ -106,7 +106,7 @@ func (r record) retire(ctx context.Context, dir string) error {
 	}
 	if r.Ganesha != nil && r.Ganesha.Dir != "" {
 		layout := ganeshaLayout{r.Ganesha.Dir}
-		problems = append(problems, end(func() int { return ganeshaPID(layout) }), end(func() int { return busPID(layout) }))
+		problems = append(problems, terminate(func() int { return ganeshaPID(layout) }), terminate(func() int { return busPID(layout) }))
 	}
 	if r.Nfsd != nil && errors.Join(problems...) == nil {
 		problems = append(problems, r.Nfsd.dismantle())
@@ -120,23 +120,21 @@ func (r record) retire(ctx context.Context, dir string) error {
 	return nil
 }
 
-// severPatience is how long a server may take to let go of one mountpoint. An
-// NFS-Ganesha of the agent's then has to let go of all.
+// severPatience is how long a server may take to release a mountpoint. After that, Sever kills a
+// private Ganesha.
 const severPatience = 2 * time.Second
 
-// Sever makes a mountpoint unreachable for every client, at once and with nothing
-// but what Remember left in dir: the agent may be stopped or dead. It is
-// idempotent, changes nothing that the agent keeps for itself, and does for each
-// server what it can:
+// Sever makes a mountpoint unreachable for every client at once. It uses only the record that Remember
+// left in dir, so it works while the agent is stopped or dead. It is idempotent and does not modify
+// the agent's table. The effect depends on the server:
 //
-//   - kernel: the export's file and its clients go, the kernel forgets them, and
-//     the locks and the NFSv4 state in the file system end;
-//   - NFS-Ganesha: the export's file and the export go. One that the agent runs and
-//     that does not obey within two seconds is killed, with everything it serves;
-//   - the embedded server lives in the agent, which serves nothing while it is
-//     stopped and asks for its lease before and after each request when it goes on,
-//     so there is nothing to do;
-//   - without a server, or before the first Remember, neither.
+//   - The kernel's server: Sever deletes the export's file, unexports it, flushes the caches, and
+//     ends the locks and the NFSv4 state in the file system.
+//   - NFS-Ganesha: Sever deletes the export's file and removes the export. A private Ganesha that
+//     does not comply within two seconds is killed, which ends all its exports.
+//   - The embedded server: nothing is needed. It runs inside the agent, so it serves nothing while
+//     the agent is stopped, and it checks the lease before and after each request.
+//   - No server, or no record yet: nothing is needed.
 func Sever(ctx context.Context, dir, mountpoint string) error {
 	r, err := readRecord(dir)
 	if err == nil {
@@ -202,7 +200,8 @@ func decodeRecord(data []byte) (record, error) {
 	return r, nil
 }
 
-// severOrKill ends the whole server where it does not let go of the mountpoints.
+// severOrKill removes the exports of mountpoints, and kills a private Ganesha if that fails or times
+// out.
 func (p ganeshaPlace) severOrKill(ctx context.Context, mountpoints ...string) error {
 	patient, cancel := context.WithTimeout(ctx, severPatience)
 	defer cancel()

@@ -10,10 +10,10 @@ import (
 )
 
 const (
-	// severGather is how long others are waited for who want the same: the leases of a host
-	// end together.
+	// severGather is how long to collect requests for one batch. Requests come in bursts, because all
+	// leases of a host end together.
 	severGather = 10 * time.Millisecond
-	// severRoom is what of a caller's time has to be left to begin with a server.
+	// severRoom is the least time that must remain until a caller's deadline for its request to start.
 	severRoom = severPatience / 2
 )
 
@@ -22,34 +22,34 @@ var (
 	errUnlocking  = errors.New("the kernel has not ended the state of clients there since the last attempt")
 )
 
-// Severer is Sever for many at a time: what is wanted together is told the server together,
-// since its calls wait for each other. Whoever wants it waits for that, and for no file
-// system, as long as his context lasts; when he has given up, nothing is begun for him any
-// more. Safe for concurrent use.
+// Severer batches concurrent calls of Sever, because the server handles commands one at a time. A
+// caller waits for the batch's command, but never for the file system of another caller, and only
+// until its context ends. No work is started for a caller whose deadline has passed. Severer is safe
+// for concurrent use.
 type Severer struct {
 	dir string
 
 	mu        sync.Mutex
 	waiting   []*severance
 	going     bool
-	unlocking map[string]bool // mountpoints that the kernel is asked about, maybe for ever
+	unlocking map[string]bool // mountpoints with an unlock in progress, which may never return
 }
 
-// severance is one wish.
+// severance is one pending call of Severer.Sever.
 type severance struct {
 	ctx         context.Context
 	wanted      func(Export) bool
-	mountpoints []string   // of which wanted said so
-	done        chan error // has room for the answer
+	mountpoints []string   // of the exports that wanted selected
+	done        chan error // buffered, so that the sender never blocks
 }
 
-// NewSeverer prepares severing with what Remember left in dir. It starts nothing.
+// NewSeverer returns a Severer that uses the record that Remember left in dir. It starts nothing.
 func NewSeverer(dir string) *Severer {
 	return &Severer{dir: dir, unlocking: map[string]bool{}}
 }
 
-// Sever makes every mountpoint unreachable of whose record wanted says so, as the function
-// Sever does. It returns with ctx at the latest.
+// Sever makes every recorded export for which wanted returns true unreachable, like the function
+// Sever. It returns when ctx ends at the latest.
 func (s *Severer) Sever(ctx context.Context, wanted func(Export) bool) error {
 	wish := &severance{ctx: ctx, wanted: wanted, done: make(chan error, 1)}
 	s.mu.Lock()
@@ -67,7 +67,7 @@ func (s *Severer) Sever(ctx context.Context, wanted func(Export) bool) error {
 	}
 }
 
-// serve does what is waited for, as much as there is at a time, until nobody waits.
+// serve processes the pending requests in batches until none is left.
 func (s *Severer) serve() {
 	for {
 		<-time.After(severGather)
@@ -79,13 +79,14 @@ func (s *Severer) serve() {
 		if len(batch) == 0 {
 			return
 		}
-		s.together(batch)
+		s.runBatch(batch)
 	}
 }
 
-// together severs for those who have time left, within the shortest time that one has.
-func (s *Severer) together(batch []*severance) {
-	r, exports, err := s.known()
+// runBatch severs the exports of all requests that have enough time left, within the earliest of their
+// deadlines. The other requests fail with errServerBusy.
+func (s *Severer) runBatch(batch []*severance) {
+	r, exports, err := s.loadExports()
 	until := time.Now().Add(severPatience)
 	var all []string
 	var begun []*severance
@@ -119,7 +120,7 @@ func (s *Severer) together(batch []*severance) {
 	}
 }
 
-func (s *Severer) known() (record, []Export, error) {
+func (s *Severer) loadExports() (record, []Export, error) {
 	r, err := readRecord(s.dir)
 	if err != nil {
 		return r, nil, err
@@ -128,8 +129,8 @@ func (s *Severer) known() (record, []Export, error) {
 	return r, exports, err
 }
 
-// begin tells the server. What it returns waits for what is left to do for one mountpoint,
-// which may be for ever, and says how it all went.
+// begin tells the server to remove the exports. The returned function finishes the work for one
+// mountpoint and returns its result; it may block forever.
 func (s *Severer) begin(ctx context.Context, cancel func(), r record, mountpoints []string) (end func(mountpoint string) error) {
 	if r.Server != serverKernel || len(mountpoints) == 0 {
 		defer cancel()
@@ -162,7 +163,7 @@ func (s *Severer) begin(ctx context.Context, cancel func(), r record, mountpoint
 	}
 }
 
-// unlock asks the kernel once at a time.
+// unlock calls Kernel.unlock, unless an earlier call for the same mountpoint is still blocked.
 func (s *Severer) unlock(k *Kernel, mountpoint string) error {
 	s.mu.Lock()
 	asked := s.unlocking[mountpoint]

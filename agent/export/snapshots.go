@@ -23,12 +23,13 @@ const (
 	snapshotDir = controlDir + "/snapshot/"
 )
 
-// maxBrowsable is the number of exports up to which the machine's own server offers snapshots.
-// rpc.mountd reads the table of mounts once for each export with crossmnt, whenever the kernel
-// asks it about a file handle.
+// maxBrowsable is the largest number of exports with which Kernel also exports snapshots. The limit
+// exists because rpc.mountd reads the mount table once per export with crossmnt, on every upcall for a
+// file handle.
 const maxBrowsable = 100
 
-// hasSnapshotDir reports whether the kernel's ZFS is mounted at mountpoint, with its snapshots in reach.
+// hasSnapshotDir reports whether a file system of the kernel's ZFS is mounted at mountpoint and has an
+// accessible .zfs directory.
 func hasSnapshotDir(mountpoint string) bool {
 	table, _ := mounts.Current()
 	if !slices.ContainsFunc(table, func(m mounts.Mount) bool { return m.Dir == mountpoint && m.Type == "zfs" }) {
@@ -59,17 +60,18 @@ func mountedSnapshots(mountpoint string, names []string) []string {
 	})
 }
 
-// unmountEach ignores failures: a mount that stays keeps its snapshot or share busy, which is reported.
+// unmountEach unmounts dirs and ignores failures: a remaining mount keeps its snapshot or share busy,
+// which is reported later.
 func unmountEach(dirs []string) {
 	for _, dir := range dirs {
 		_ = unix.Unmount(dir, unix.UMOUNT_NOFOLLOW)
 	}
 }
 
-// snapshotEntries are the clients of the export of a share's control directory. crossmnt there
-// exports the snapshots and no other mount, and nohide lets NFSv3 clients enter them. The share's own
-// export cannot have crossmnt: rpc.mountd finds no file handle below an export whose fsid is a UUID.
-// exportfs demands an fsid of the directory, so it gets a large number.
+// snapshotEntries returns the client entries for the export of a share's .zfs directory. crossmnt on
+// that directory exports the snapshots and no other mount, and nohide lets NFSv3 clients enter them.
+// The share's own export cannot have crossmnt, because rpc.mountd resolves no file handle below an
+// export whose fsid is a UUID. exportfs requires an fsid for the directory, so it gets a large number.
 func snapshotEntries(fsid string, share []kernelEntry) []kernelEntry {
 	number := crc32.ChecksumIEEE([]byte(fsid))>>2 | 1<<30
 	entries := make([]kernelEntry, len(share))
@@ -118,16 +120,16 @@ func (k *Kernel) withdrawSnapshots(ctx context.Context) error {
 	return errors.Join(err, k.exportfsEach(ctx, []string{"-u"}, gone))
 }
 
-// releaseSnapshots ends the open files of clients in mounted snapshots, and unmounts them as soon as
-// the kernel lets go: see settle. One that stays keeps its snapshot and its share busy, which the
-// caller finds out.
+// releaseSnapshots ends the clients' open files in the snapshots mounted at dirs, and unmounts them as
+// soon as the kernel's caches drop them; see settle. A snapshot that stays mounted keeps itself and
+// its share busy, which the caller notices later.
 func (k *Kernel) releaseSnapshots(ctx context.Context, dirs []string) {
 	if len(dirs) == 0 {
 		return
 	}
 	over, cancel := context.WithTimeout(ctx, settlePatience+k.flushBacklog())
 	defer cancel()
-	for ticker := time.Tick(settleLook); over.Err() == nil; <-ticker {
+	for ticker := time.Tick(settlePoll); over.Err() == nil; <-ticker {
 		dirs = slices.DeleteFunc(dirs, func(dir string) bool {
 			_ = k.unlockOne(dir)
 			return !errors.Is(unix.Unmount(dir, unix.UMOUNT_NOFOLLOW), unix.EBUSY)

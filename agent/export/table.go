@@ -23,25 +23,26 @@ import (
 // Export is one mountpoint that clients may reach.
 type Export struct {
 	Mountpoint string `json:"mountpoint"`
-	// Revision of the share's access rules that Clients are of.
+	// Revision is the revision of the share's access rules from which Clients was derived.
 	Revision uint64 `json:"revision"`
 	// FSID identifies the file system to clients; the same wherever the share is served.
 	FSID string `json:"fsid"`
 	// ReadOnly holds for every client.
 	ReadOnly bool `json:"read_only"`
-	// Squash says which users of a client become nobody.
+	// Squash selects the client users that are mapped to the anonymous user.
 	Squash  Squash   `json:"squash"`
 	Clients []Client `json:"clients"`
-	// ID is what NFS-Ganesha calls the export; 0 with the other servers.
+	// ID is NFS-Ganesha's Export_Id, or 0 with the other servers.
 	ID uint16 `json:"id,omitempty"`
-	// Source is what was mounted there when it was exported, of ZFS a dataset's name; "" if
-	// nothing was, or nobody looked.
+	// Source is the source of the mount at the time of the export; for ZFS, the dataset's name. It is
+	// "" if nothing was mounted or the exporter does not check.
 	Source string `json:"source,omitempty"`
 	// Name is the path that clients mount, if that is not Mountpoint.
 	Name string `json:"name,omitempty"`
 	// Twice says that another server exports it, too.
 	Twice bool `json:"twice,omitempty"`
-	// Replica is set in the lists of endpoints, which have nothing but this and Mountpoint.
+	// Replica is set only in the lists that endpoints return, whose entries have just this field and
+	// Mountpoint.
 	Replica string `json:"replica,omitempty"`
 }
 
@@ -49,7 +50,7 @@ func (e Export) path() string { return cmp.Or(e.Name, e.Mountpoint) }
 
 var namePattern = regexp.MustCompile(`^(/\w[\w.-]{0,63})?$`)
 
-// Squash says which users of a client become nobody.
+// Squash selects the client users that are mapped to the anonymous user.
 type Squash string
 
 // The values of tarn:squash.
@@ -71,8 +72,8 @@ func squashOf(s tarnv1.Squash) (Squash, error) {
 	return "", fmt.Errorf("squash %v is not one that this agent knows: upgrade it", s)
 }
 
-// plan translates what is wanted of a mountpoint into what a server can be told
-// that accepts such prefixes.
+// plan validates the wanted exports of a mountpoint and translates them into an Export, plus the
+// errors of rejected rules. accepts checks each prefix against the server's limits.
 func plan(mountpoint string, want *tarnv1.Exports, readOnly bool, accepts func(netip.Prefix) error) (Export, []*tarnv1.RuleError, error) {
 	if err := checkMountpoint(mountpoint); err != nil {
 		return Export{}, nil, err
@@ -98,8 +99,8 @@ func checkMountpoint(path string) error {
 	return nil
 }
 
-// checkConfigPath is for paths that a server reads from its configuration: what
-// could mean something there has no business in it.
+// checkConfigPath validates a path that goes into a server's configuration file. It rejects every
+// character that could have a special meaning there.
 func checkConfigPath(path string) error {
 	if err := checkMountpoint(path); err != nil {
 		return err
@@ -112,25 +113,24 @@ func checkConfigPath(path string) error {
 	return nil
 }
 
-// table is the durable record of what is exported. The caller serialises.
+// table is the durable list of exports. It is not safe for concurrent use.
 type table struct {
 	file string
-	rows []*row            // by mountpoint
-	text []byte            // what was last written, for the next one to write into
-	puts map[string]uint64 // how often a mountpoint was put, see removeSince
-	// staging says that changes stay in memory, since a sharedTable writes many at once.
+	rows []*row            // sorted by mountpoint
+	text []byte            // buffer of the last write, reused by the next
+	puts map[string]uint64 // number of calls of put per mountpoint; see removeSince
+	// While staging is set, changes stay in memory, so that a sharedTable can write them together.
 	staging bool
 }
 
-// row is an export and its text in the file: a change writes the others' again and
-// encodes its own alone.
+// row is an export together with its cached JSON, so that a change encodes only its own row.
 type row struct {
 	Export
 	text []byte
 }
 
-// openTable reads the table, if there is one. A table that cannot be read is an
-// error: forgetting who may reach what is not safe.
+// openTable loads the table from file, if that exists. An unreadable table is an error, because it is
+// not safe to lose track of exports that may be in force.
 func openTable(file string) (*table, error) {
 	exports, err := readTable(file)
 	if err != nil {
@@ -141,7 +141,7 @@ func openTable(file string) (*table, error) {
 	return t, err
 }
 
-// at returns what is recorded of a mountpoint.
+// at returns the recorded export of a mountpoint.
 func (t *table) at(mountpoint string) (Export, bool) {
 	if i, ok := find(t.rows, mountpoint); ok {
 		return t.rows[i].Export, true
@@ -153,7 +153,7 @@ func find(rows []*row, mountpoint string) (int, bool) {
 	return slices.BinarySearchFunc(rows, mountpoint, func(r *row, m string) int { return strings.Compare(r.Mountpoint, m) })
 }
 
-// put writes e if it is not what is recorded.
+// put records e, and writes the table if that changes it.
 func (t *table) put(e Export) error {
 	t.puts[e.Mountpoint]++
 	if old, ok := t.at(e.Mountpoint); ok && reflect.DeepEqual(old, e) {
@@ -162,7 +162,7 @@ func (t *table) put(e Export) error {
 	return t.change([]Export{e}, nil)
 }
 
-// remove forgets mountpoints; one that is not there is no error.
+// remove deletes the rows of mountpoints, ignoring those that have none.
 func (t *table) remove(mountpoints ...string) error {
 	for _, m := range mountpoints {
 		if _, ok := t.at(m); ok {
@@ -172,7 +172,8 @@ func (t *table) remove(mountpoints ...string) error {
 	return nil
 }
 
-// removeSince is remove, unless the mountpoint was put again since puts had the value.
+// removeSince is like remove, but does nothing if the mountpoint was put again since the caller read
+// the counter puts.
 func (t *table) removeSince(mountpoint string, puts uint64) error {
 	if t.puts[mountpoint] != puts {
 		return nil
@@ -180,9 +181,9 @@ func (t *table) removeSince(mountpoint string, puts uint64) error {
 	return t.remove(mountpoint)
 }
 
-// taken tells which other mountpoint is exported under the same fsid, which no
-// server can tell apart.
-func (t *table) taken(e Export) error {
+// checkConflict returns an error if another mountpoint is exported under the same path or fsid as e,
+// since no server could tell the two apart.
+func (t *table) checkConflict(e Export) error {
 	for _, other := range t.rows {
 		if e.Name != "" && other.Name == e.Name && other.Mountpoint != e.Mountpoint {
 			return fmt.Errorf("path %s is already that of %s", e.Name, other.Mountpoint)
@@ -194,7 +195,8 @@ func (t *table) taken(e Export) error {
 	return nil
 }
 
-// change writes a changed copy, reads it back, and only then believes it.
+// change adds the exports in put and removes the mountpoints in gone. Unless staging is set, it
+// updates the rows in memory only after it has written the new table and read it back.
 func (t *table) change(put []Export, gone []string) error {
 	next, err := t.with(put, gone)
 	if err == nil && !t.staging {
@@ -207,7 +209,7 @@ func (t *table) change(put []Export, gone []string) error {
 	return nil
 }
 
-// with is a copy of the rows that has those of put and none of gone.
+// with returns a copy of the rows with the exports in put added and the mountpoints in gone removed.
 func (t *table) with(put []Export, gone []string) ([]*row, error) {
 	rows := slices.Clone(t.rows)
 	for _, m := range gone {
@@ -229,7 +231,7 @@ func (t *table) with(put []Export, gone []string) ([]*row, error) {
 	return rows, nil
 }
 
-// list has the exports by mountpoint.
+// list returns the exports, sorted by mountpoint.
 func (t *table) list() []Export {
 	all := make([]Export, 0, len(t.rows))
 	for _, r := range t.rows {
@@ -273,7 +275,7 @@ func decodeTable(data []byte) ([]Export, error) {
 		if e.Clients == nil {
 			e.Clients = []Client{}
 		}
-		e.Squash = cmp.Or(e.Squash, SquashRoot) // written before there was a choice
+		e.Squash = cmp.Or(e.Squash, SquashRoot) // older tables lack the field
 	}
 	return content.Exports, nil
 }
@@ -283,7 +285,7 @@ func (t *table) write(rows []*row) error {
 	if err := durable.Replace(t.file, t.text); err != nil {
 		return fmt.Errorf("write export table: %w", err)
 	}
-	same, err := holds(t.file, t.text)
+	same, err := hasContent(t.file, t.text)
 	if err != nil {
 		return fmt.Errorf("read back export table: %w", err)
 	}
@@ -293,8 +295,8 @@ func (t *table) write(rows []*row) error {
 	return nil
 }
 
-// holds reports that a file has these bytes and no others.
-func holds(file string, want []byte) (bool, error) {
+// hasContent reports whether a file contains exactly the bytes want.
+func hasContent(file string, want []byte) (bool, error) {
 	f, err := os.Open(file)
 	if err != nil {
 		return false, err
@@ -312,7 +314,7 @@ func holds(file string, want []byte) (bool, error) {
 	}
 }
 
-// appendTable appends a tableFile, put together from rows that are encoded already.
+// appendTable appends the JSON of a tableFile to text, using the cached encodings of the rows.
 func appendTable(text []byte, rows []*row) []byte {
 	text = fmt.Appendf(text, "{\n \"version\": %d,\n \"exports\": [", tableVersion)
 	for i, r := range rows {

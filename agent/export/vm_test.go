@@ -48,7 +48,7 @@ func newGuest(t *testing.T) *guest {
 	}
 	g.Kernel, g.disk = k, newDisk(g)
 	runExporter(t, k)
-	if k.serving() != nil {
+	if k.checkRunning() != nil {
 		g.run("nfs-up", "4")
 	}
 	return g

@@ -12,41 +12,42 @@ import (
 )
 
 const (
-	// askEvery is how often an NFS server is asked whether it answers.
+	// askEvery is the interval between health checks of an NFS server.
 	askEvery = 5 * time.Second
-	// askPatience is how long it may take: it has nothing to look up for it.
+	// askPatience is the timeout of one health check, which needs no disk access.
 	askPatience = 10 * time.Second
-	// askTries is how often in a row it may fail: a busy server is no hung one.
+	// askTries is the number of consecutive failures after which a server counts as hung, not just
+	// busy.
 	askTries = 3
 )
 
-// errDeaf says that a server does not answer what any client asks first.
+// errDeaf means that a server does not answer the NULL procedure.
 var errDeaf = errors.New("the NFS server does not answer")
 
-// Ask has an NFS server of a version answer the procedure that does nothing, as every mount
-// does first: over the network, through the threads that serve clients.
+// Ask checks an NFS server's health by calling the NULL procedure of the given NFS version, as a
+// mounting client does. The call goes over the network and through the threads that serve clients.
 func Ask(ctx context.Context, address string, version uint32) error {
 	ctx, cancel := context.WithTimeout(ctx, askPatience)
 	defer cancel()
 	var dialer net.Dialer
-	conn, err := dialer.DialContext(ctx, "tcp", reachable(address))
+	conn, err := dialer.DialContext(ctx, "tcp", dialAddress(address))
 	if err != nil {
 		return fmt.Errorf("%w: %w", errDeaf, err)
 	}
-	defer func() { _ = conn.Close() }() // nothing is lost with it
+	defer func() { _ = conn.Close() }() // there is no data to lose
 	late, _ := ctx.Deadline()
-	_ = conn.SetDeadline(late) // of an open connection: never fails
+	_ = conn.SetDeadline(late) // cannot fail on an open connection
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	defer stop()
-	// A server that hangs up is there: it turns away clients from ports of 1024 and above.
+	// A server that closes the connection is alive: it rejects clients from ports of 1024 and above.
 	if err := null(conn, version); err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE) {
 		return fmt.Errorf("%w: %w", errDeaf, err)
 	}
 	return nil
 }
 
-// reachable is the address at which this machine reaches what listens at one.
-func reachable(address string) string {
+// dialAddress returns the address to dial for a local listener: a wildcard host becomes loopback.
+func dialAddress(address string) string {
 	host, port, err := net.SplitHostPort(address)
 	if ip := net.ParseIP(host); err == nil && (host == "" || ip != nil && ip.IsUnspecified()) {
 		host = "127.0.0.1"
@@ -68,7 +69,7 @@ func null(conn io.ReadWriter, version uint32) error {
 	if _, err := conn.Write(call); err != nil {
 		return err
 	}
-	answer := make([]byte, 12) // the record's length, the number of the call, and that it is an answer
+	answer := make([]byte, 12) // record length, XID, message type
 	if _, err := io.ReadFull(conn, answer); err != nil {
 		return err
 	}
@@ -78,9 +79,9 @@ func null(conn io.ReadWriter, version uint32) error {
 	return nil
 }
 
-// untilDeaf asks again and again, and returns when ask has failed askTries times in a row, or
-// nil with ctx.
-func untilDeaf(ctx context.Context, every time.Duration, ask func(context.Context) error) error {
+// waitUntilHung calls ask at the interval every. It returns the last error when ask has failed
+// askTries times in a row, or nil when ctx ends.
+func waitUntilHung(ctx context.Context, every time.Duration, ask func(context.Context) error) error {
 	ticker := time.Tick(every)
 	for failed := 0; ; {
 		select {
