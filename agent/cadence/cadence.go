@@ -16,7 +16,7 @@ import (
 	"tarn/zfs"
 )
 
-// Engine is the storage as the cadence needs it.
+// Engine is the part of the storage engine that a Cadence uses.
 type Engine interface {
 	Datasets(ctx context.Context, root string) ([]zfs.Dataset, error)
 	Versions(ctx context.Context, dataset string) ([]zfs.Version, error)
@@ -25,70 +25,72 @@ type Engine interface {
 	Snapshot(ctx context.Context, names ...string) error
 }
 
-// Config of a Cadence. All fields but Sync and CheapCalls are required.
+// Config configures a Cadence. All fields except Sync and CheapCalls are required.
 type Config struct {
 	Engine Engine
 	// Root is the dataset above all replicas of the pool: pool/base.
 	Root string
-	// Sync makes a listing show what was written before the call. Nil: listings always do.
+	// Sync makes later listings account for all data written before the call. It is nil if the
+	// engine's listings always do.
 	Sync func(ctx context.Context) error
-	// CheapCalls says that a call to Engine starts no process. Then only the datasets that matter are
-	// looked at, each by itself.
+	// CheapCalls means that a call to Engine starts no process. The Cadence then queries only the
+	// datasets that it needs, one at a time, instead of listing the pool.
 	CheapCalls bool
-	// Board receives every new head.
+	// Board receives every new head, which is a replica's newest snapshot.
 	Board  *stream.Board
 	Logger *slog.Logger
 }
 
-// Tracked is an active replica that wants snapshots.
+// Tracked describes an active replica and the snapshots that it needs.
 type Tracked struct {
 	Share   string
 	Replica string
 	Dataset string
 	Epoch   uint64
-	// Catalog has the dataset's versions, and gets what the cadence lists and takes. Nil: nobody
-	// else asks for them.
+	// Catalog caches the dataset's versions. The Cadence adds those that it lists or creates. It may
+	// be nil if the caller does not need them.
 	Catalog *catalog.Catalog
-	// Every is the interval between snapshots; 0: 15 s. Due times are its multiples on the
-	// calendar, so that shares of equal intervals are due together.
+	// Every is the interval between snapshots, by default 15 s. Snapshots are due at its multiples on
+	// the wall clock, so that shares with equal intervals are due together.
 	Every time.Duration
-	// Peers are the ids of the hosts that follow. Without any, and without History, only wanted snapshots
-	// are taken.
+	// Peers are the IDs of the hosts with secondaries. If there are none and History is false, only
+	// the snapshots in Wanted are taken.
 	Peers []string
-	// History says that a retention policy keeps the share's past.
+	// History means that a retention policy keeps past states of the share.
 	History bool
-	// Renewals counts the times that a snapshot was needed although nothing was written.
+	// Renewals is a counter that the caller increments to force a snapshot although nothing was
+	// written.
 	Renewals uint64
 	// Wanted are the names of users' snapshots that have to exist. A missing one is taken at once.
 	Wanted []string
-	// Resyncs are the generations of the resyncs that followers were asked for, by replica.
-	// When one changes, a snapshot of what is written by then is taken at once. Nobody
-	// changes the map.
+	// Resyncs holds the generation of the resync requested for each secondary, by replica. When one
+	// changes, the data written so far is snapshotted at once. The map must not be modified.
 	Resyncs map[string]uint64
 	// Notify is called after a snapshot was taken or failed, and when the dataset is found
 	// unmounted or idle. It must neither block nor call back.
 	Notify func()
 }
 
-// Tracking is what the cadence last saw of a replica.
+// Tracking is the last observed state of a tracked replica.
 type Tracking struct {
 	Head  zfs.Version // newest snapshot; zero if there is none yet
 	AsOf  time.Time   // when the live data were last known equal to Head; zero: never
-	Dirty int64       // bytes written since; -1 unknown
-	Idle  bool        // nobody had written since Head when this was seen last
+	Dirty int64       // bytes written since Head; -1 if unknown
+	Idle  bool        // the last check found no writes since Head
 	Used  int64       // bytes
 	// SnapshotsUsed is the part of Used that only snapshots use.
 	SnapshotsUsed int64
 	Mounted       bool
-	Below         string // a dataset below this one, which no snapshot of it holds; "" for none
-	// Listed is when this was seen; zero: not yet.
+	Below         string // a child dataset, whose data the snapshots do not include; "" if none
+	// Listed is the time of this observation, or zero before the first.
 	Listed time.Time
 	// Taken counts snapshots taken since the replica is tracked.
 	Taken uint64
-	// Resynced are the resyncs whose data are all in Head.
+	// Resynced holds the resync generations for which Head contains all data written before the
+	// request.
 	Resynced map[string]uint64
-	// Err is the last failure to take one, nil after a success; Failing is when
-	// the first of the row was.
+	// Err is the error of the last attempt to take a snapshot, or nil after a success. Failing is the
+	// time of the first failure in the current series.
 	Err     error
 	Failing time.Time
 }
@@ -100,10 +102,10 @@ type Cadence struct {
 	wake chan struct{}
 
 	batch sync.Mutex // held while a batch runs
-	quiet bool       // the last batch found something unchanged; guarded by batch
+	quiet bool       // the last batch found an unchanged dataset; guarded by batch
 	mu    sync.Mutex
 	all   map[string]*entry // by replica
-	// restUntil is when the bytes written are counted again; guarded by mu.
+	// restUntil is the earliest time for the next poll of the bytes written; guarded by mu.
 	restUntil time.Time
 }
 
@@ -112,24 +114,24 @@ type entry struct {
 	seen Tracking
 	// listedAt is when the cadence listed the versions; the zero time asks for a new listing.
 	listedAt time.Time
-	// changed is when a snapshot was taken or destroyed last before that, if that tells
-	// whether one was since; zero: it does not.
+	// changed is the dataset's SnapshotsChanged at the last listing of its versions. It is zero if
+	// that value cannot be used to detect later changes.
 	changed time.Time
-	// froze is how many bytes the head took in since previous; -1 unknown.
+	// froze is the number of bytes written between the snapshot previous and the head; -1 if unknown.
 	froze    int64
 	previous zfs.GUID
 	seq      uint64 // last number used in this epoch
 	due      time.Time
 	// renewed is Renewals as of the newest snapshot, renewing as of the one that is being taken.
 	renewed, renewing uint64
-	// serving are the resyncs that the running round began with.
+	// serving holds Resyncs as of the start of the current round.
 	serving map[string]uint64
 }
 
 const (
 	defaultEvery = 15 * time.Second
-	// relist is how old a listing may be that a snapshot is taken on: what others did
-	// to the snapshots meanwhile shows when they are listed, or when a stream needs one.
+	// relist is the maximum age of the cached list of a dataset's snapshots. Changes by other tools
+	// are noticed at the next listing, or when a stream needs an affected snapshot.
 	relist = 5 * time.Minute
 )
 
@@ -142,7 +144,7 @@ func New(cfg Config) (*Cadence, error) {
 	return &Cadence{cfg: cfg, wake: make(chan struct{}, 1), all: map[string]*entry{}, quiet: true}, nil
 }
 
-// Set begins to track a replica, or changes what it wants.
+// Set starts tracking a replica, or updates its settings.
 func (c *Cadence) Set(t Tracked) {
 	if t.Every <= 0 {
 		t.Every = defaultEvery
@@ -158,12 +160,12 @@ func (c *Cadence) Set(t Tracked) {
 			return
 		}
 		if !slices.Equal(e.Wanted, t.Wanted) {
-			e.listedAt = time.Time{} // one may be wanted again that is gone by now
+			e.listedAt = time.Time{} // a newly wanted snapshot may be in the cached list but destroyed since
 		}
 		if t.Every < e.Every {
-			e.seen.Idle = false // so that the next look tells
+			e.seen.Idle = false // so that the next round calls Notify
 		}
-		// What names the dataset stays as it is: a running batch reads it.
+		// Leave the fields that identify the dataset alone, because a running batch reads them.
 		e.Every, e.Peers, e.Wanted, e.Resyncs, e.Notify = t.Every, t.Peers, t.Wanted, t.Resyncs, t.Notify
 		e.History, e.Renewals = t.History, t.Renewals
 	} else {
@@ -175,8 +177,8 @@ func (c *Cadence) Set(t Tracked) {
 	c.poke()
 }
 
-// Remove stops tracking a replica, and withdraws it from the board. After it returned no
-// snapshot of the replica is taken any more. It waits for one that is being taken.
+// Remove stops tracking a replica and withdraws it from the board. It waits for a snapshot in
+// progress, so that none is taken after it returns.
 func (c *Cadence) Remove(replicaID string) {
 	c.mu.Lock()
 	_, ok := c.all[replicaID]
@@ -190,7 +192,7 @@ func (c *Cadence) Remove(replicaID string) {
 	c.cfg.Board.Withdraw(replicaID)
 }
 
-// Tracking returns what was last seen of a replica. ok is false if it is not tracked.
+// Tracking returns the last observed state of a replica. ok is false if it is not tracked.
 func (c *Cadence) Tracking(replicaID string) (t Tracking, ok bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -242,14 +244,14 @@ func (c *Cadence) Run(ctx context.Context) error {
 		if err := errors.Join(c.tick(ctx), c.watch(ctx)); err != nil && ctx.Err() == nil {
 			c.cfg.Logger.Warn("snapshot round failed", "root", c.cfg.Root, "err", err)
 		}
-		timer.Reset(c.next(time.Now()))
+		timer.Reset(c.untilNext(time.Now()))
 	}
 }
 
-// next is how long until the first replica is due; never longer than its own
-// cadence, whatever the calendar does meanwhile.
-func (c *Cadence) next(now time.Time) time.Duration {
-	wait := c.untilLook(now)
+// untilNext returns the time until the next snapshot or poll is due. It never exceeds the shortest
+// snapshot interval, even if the wall clock jumps.
+func (c *Cadence) untilNext(now time.Time) time.Duration {
+	wait := c.untilPoll(now)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, e := range c.all {
@@ -258,13 +260,14 @@ func (c *Cadence) next(now time.Time) time.Duration {
 	return wait
 }
 
-// dueEntries claims what is due and sets its next time on the calendar.
+// dueEntries returns the entries that are due, and advances their due times.
 func (c *Cadence) dueEntries(now time.Time) []*entry {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var list []*entry
 	for _, e := range c.all {
-		// A calendar that jumped back must not silence anybody.
+		// A due time more than one interval ahead means that the wall clock jumped back; it counts as
+		// due.
 		if e.due.After(now) && e.due.Sub(now) <= e.Every {
 			continue
 		}

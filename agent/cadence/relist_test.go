@@ -97,7 +97,7 @@ func TestIdleCostsNoList(t *testing.T) {
 		tick("a change of this second", 1)
 		take()
 		tick("another in the same", 1)
-		time.Sleep(tellable)
+		time.Sleep(changeResolution)
 		tick("now it can be told", 1)
 		for range 3 {
 			time.Sleep(15 * time.Second)

@@ -20,14 +20,14 @@ type pending struct {
 	name string
 }
 
-func (p pending) full() string { return p.e.Dataset + "@" + p.name }
+func (p pending) fullName() string { return p.e.Dataset + "@" + p.name }
 
-// take makes the snapshots of a batch: all at one instant, or, if that fails,
-// one by one, so that one bad dataset cannot stop the others.
+// take creates the snapshots of a batch in one atomic call. If that fails, it creates them one by one,
+// so that one bad dataset cannot block the others.
 func (c *Cadence) take(ctx context.Context, batch []pending) error {
 	names := make([]string, len(batch))
 	for i, p := range batch {
-		names[i] = p.full()
+		names[i] = p.fullName()
 	}
 	begun := time.Now()
 	err := c.cfg.Engine.Snapshot(ctx, names...)
@@ -37,18 +37,18 @@ func (c *Cadence) take(ctx context.Context, batch []pending) error {
 	return c.takeEach(ctx, batch)
 }
 
-// snapshotsAtOnce is for engines that take one snapshot a call.
+// snapshotsAtOnce is the number of concurrent calls in takeEach.
 const snapshotsAtOnce = 4
 
-// takeEach makes the snapshots one by one and reads back those that went well
-// together, as of the instant before the first.
+// takeEach creates each snapshot in a separate call, and then reads back the successful ones together.
+// They all count as taken at the time before the first call.
 func (c *Cadence) takeEach(ctx context.Context, batch []pending) error {
 	begun, failed := time.Now(), make([]error, len(batch))
 	var g errgroup.Group
 	g.SetLimit(snapshotsAtOnce)
 	for i, p := range batch {
 		g.Go(func() error {
-			failed[i] = c.cfg.Engine.Snapshot(ctx, p.full())
+			failed[i] = c.cfg.Engine.Snapshot(ctx, p.fullName())
 			return nil
 		})
 	}
@@ -68,8 +68,8 @@ func (c *Cadence) takeEach(ctx context.Context, batch []pending) error {
 	return errors.Join(errs...)
 }
 
-// settle reads back what a call took. The live data were equal to the new head at
-// some instant after begun.
+// settle reads back the snapshots of a batch and records the result in their entries. The live data
+// equaled each new head at some time after begun.
 func (c *Cadence) settle(ctx context.Context, batch []pending, begun time.Time, failed error) error {
 	entries, heads := make([]*entry, len(batch)), make([]zfs.GUID, len(batch))
 	c.mu.Lock()
@@ -82,7 +82,7 @@ func (c *Cadence) settle(ctx context.Context, batch []pending, begun time.Time, 
 	defer c.mu.Unlock()
 	for i, p := range batch {
 		defer p.e.Notify()
-		p.e.note(failed, begun)
+		p.e.recordResult(failed, begun)
 		if failed != nil || listed != nil || p.e.seen.Head.Name != p.name {
 			p.e.hurry(begun)
 			continue
@@ -90,7 +90,7 @@ func (c *Cadence) settle(ctx context.Context, batch []pending, begun time.Time, 
 		p.e.froze, p.e.previous = p.e.seen.Dirty, heads[i]
 		p.e.seen.AsOf, p.e.seen.Dirty, p.e.seen.Idle, p.e.seen.Resynced = begun, 0, false, p.e.serving
 		p.e.seen.Taken, p.e.renewed = p.e.seen.Taken+1, p.e.renewing
-		if _, more := p.e.wants(true); more {
+		if _, more := p.e.nextSnapshot(true); more {
 			p.e.due = time.Time{}
 			c.poke()
 		}
@@ -98,15 +98,16 @@ func (c *Cadence) settle(ctx context.Context, batch []pending, begun time.Time, 
 	return listed
 }
 
-// readBack learns what a call took: each snapshot by its name, which is cheap however
-// many there are. What failed, or is not there any more, is listed.
+// readBack adds the new snapshots to their catalogs. It looks them up by name, whose cost does not
+// depend on the number of snapshots. After a failure, or if a snapshot is already gone, it lists the
+// dataset's versions instead.
 func (c *Cadence) readBack(ctx context.Context, batch []pending, entries []*entry, failed error) error {
 	if failed != nil {
 		return c.list(ctx, entries)
 	}
 	names := make([]string, len(batch))
 	for i, p := range batch {
-		names[i] = p.full()
+		names[i] = p.fullName()
 	}
 	asked := catalog.Now()
 	found, err := c.cfg.Engine.Named(ctx, names...)
@@ -119,21 +120,21 @@ func (c *Cadence) readBack(ctx context.Context, batch []pending, entries []*entr
 			gone = append(gone, entries[i])
 			continue
 		}
-		c.gain(entries[i], asked, v)
+		c.addHead(entries[i], asked, v)
 	}
 	return c.list(ctx, gone)
 }
 
-// gain adds a snapshot that was taken to what is known.
-func (c *Cadence) gain(e *entry, asked catalog.Moment, v zfs.Version) {
+// addHead records a new snapshot in the entry's catalog and as its head.
+func (c *Cadence) addHead(e *entry, asked catalog.Moment, v zfs.Version) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e.Catalog.Add(asked, v)
 	e.seen.Head, e.seen.AsOf = v, time.Time{}
 }
 
-// note remembers how taking a snapshot went. The caller has the lock.
-func (e *entry) note(err error, at time.Time) {
+// recordResult records the outcome of an attempt to take a snapshot. The caller holds Cadence.mu.
+func (e *entry) recordResult(err error, at time.Time) {
 	switch {
 	case err == nil:
 		e.seen.Failing = time.Time{}
@@ -143,18 +144,18 @@ func (e *entry) note(err error, at time.Time) {
 	e.seen.Err = err
 }
 
-// hurryAfter is when a snapshot that somebody waits for is tried again.
+// hurryAfter is the retry delay for a failed snapshot that a resync is waiting for.
 const hurryAfter = 5 * time.Second
 
-// hurry makes a replica due early whose snapshot failed while somebody waits for it. The
-// caller has the lock.
+// hurry schedules an early retry of a failed snapshot if a resync is waiting for it. The caller holds
+// Cadence.mu.
 func (e *entry) hurry(begun time.Time) {
 	if again := begun.Add(hurryAfter); !maps.Equal(e.serving, e.seen.Resynced) && again.Before(e.due) {
 		e.due = again
 	}
 }
 
-// publish tells followers about heads and how current they are.
+// publish puts the heads of the due entries on the board, with the times up to which they are current.
 func (c *Cadence) publish(due []*entry) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

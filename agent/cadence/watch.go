@@ -11,27 +11,26 @@ import (
 	"tarn/zfs"
 )
 
-// lookEvery is how old the count of the bytes written to a share may be that has copies:
-// what is in no snapshot yet is what they lack.
-const lookEvery = 5 * time.Second
+// pollEvery is the interval at which the bytes written to a share with secondaries are measured. Data
+// that is in no snapshot yet counts as their lag.
+const pollEvery = 5 * time.Second
 
-// lookShare bounds what looking costs where a listing takes long: one part in so many of
-// the time.
-const lookShare = 20
+// pollShare limits polling to 1/pollShare of the time when listings are slow.
+const pollShare = 20
 
-// watch counts the bytes written to shares whose next snapshot is not due yet.
+// watch measures the bytes written to shares between their snapshots, if a poll is due.
 func (c *Cadence) watch(ctx context.Context) error {
 	c.batch.Lock()
 	defer c.batch.Unlock()
 	begun := time.Now()
-	if c.untilLook(begun) > 0 {
+	if c.untilPoll(begun) > 0 {
 		return nil
 	}
 	there, err := c.watchedDatasets(ctx)
 	if err != nil {
 		there, err = nil, fmt.Errorf("count bytes written: %w", err)
 	}
-	c.count(there, begun)
+	c.recordWritten(there, begun)
 	return err
 }
 
@@ -43,11 +42,11 @@ func (c *Cadence) watchedDatasets(ctx context.Context) (map[string]*zfs.Dataset,
 	c.mu.Lock()
 	watched := slices.DeleteFunc(slices.Collect(maps.Values(c.all)), func(e *entry) bool { return !e.watched() })
 	c.mu.Unlock()
-	return c.each(ctx, watched)
+	return c.listEach(ctx, watched)
 }
 
-// untilLook is how long nobody has to look, an hour where there is nobody to look at.
-func (c *Cadence) untilLook(now time.Time) time.Duration {
+// untilPoll returns the time until the next poll, or an hour if no replica needs polling.
+func (c *Cadence) untilPoll(now time.Time) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, e := range c.all {
@@ -58,13 +57,14 @@ func (c *Cadence) untilLook(now time.Time) time.Duration {
 	return time.Hour
 }
 
-// count takes in what a listing that was begun at a moment says of the bytes written.
-func (c *Cadence) count(there map[string]*zfs.Dataset, begun time.Time) {
+// recordWritten updates the entries from a listing of datasets that started at begun, and schedules
+// the next poll.
+func (c *Cadence) recordWritten(there map[string]*zfs.Dataset, begun time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	below := naming.Children(there, c.cfg.Root)
 	now := time.Now()
-	c.restUntil = now.Add(max(lookEvery, lookShare*now.Sub(begun)))
+	c.restUntil = now.Add(max(pollEvery, pollShare*now.Sub(begun)))
 	for _, e := range c.all {
 		if there[e.Dataset] != nil && e.seen.Below != below[e.Dataset] {
 			e.seen.Below = below[e.Dataset]
@@ -76,7 +76,8 @@ func (c *Cadence) count(there map[string]*zfs.Dataset, begun time.Time) {
 	}
 }
 
-// watched reports a replica with copies whose snapshots are further apart than the looks.
+// watched reports whether a replica needs polling: it has secondaries and a head, and its snapshot
+// interval is longer than pollEvery.
 func (e *entry) watched() bool {
-	return len(e.Peers) > 0 && e.Every > lookEvery && e.seen.Head.GUID != 0
+	return len(e.Peers) > 0 && e.Every > pollEvery && e.seen.Head.GUID != 0
 }

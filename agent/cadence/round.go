@@ -14,16 +14,16 @@ import (
 	"tarn/zfs"
 )
 
-// listTogether is from how many datasets on one listing of the pool is cheaper
-// than one listing each.
+// listTogether is the number of datasets from which one listing of the pool is cheaper than one
+// listing per dataset.
 const listTogether = 8
 
-// listShare is the part of a pool's replicas, one in so many, up to which a look at each is
-// cheaper than one at all.
+// listShare raises that threshold in large pools: separate listings are cheaper for up to 1/listShare
+// of the replicas.
 const listShare = 20
 
-// tick does one round: look at what is due, take what is dirty in one call, tell
-// followers.
+// tick runs one round: it inspects the datasets that are due, snapshots the changed ones in one call,
+// and publishes the heads.
 func (c *Cadence) tick(ctx context.Context) error {
 	c.batch.Lock()
 	defer c.batch.Unlock()
@@ -32,22 +32,22 @@ func (c *Cadence) tick(ctx context.Context) error {
 		return nil
 	}
 	begun := time.Now()
-	exact, err := c.settled(ctx, c.resyncing(due))
+	exact, err := c.syncPool(ctx, c.resyncing(due))
 	if err != nil {
 		return err
 	}
-	// Snapshots after datasets: one that somebody else takes in between is then the
-	// head, and the data were equal to it later than begun, never earlier.
+	// List the datasets before their snapshots. If another tool takes a snapshot in between, it
+	// becomes the head, and the live data equaled it at a time after begun, never before.
 	there, err := c.datasets(ctx, due, begun)
 	if err != nil {
 		return err
 	}
-	unsure := c.unsure(due, there, begun)
+	unsure := c.needListing(due, there, begun)
 	if err := c.list(ctx, unsure); err != nil {
 		return err
 	}
-	c.date(unsure, there, begun)
-	batch := c.look(due, there, begun, exact)
+	c.recordChangeTimes(unsure, there, begun)
+	batch := c.selectSnapshots(due, there, begun, exact)
 	if len(batch) > 0 {
 		err = c.take(ctx, batch)
 	}
@@ -55,10 +55,10 @@ func (c *Cadence) tick(ctx context.Context) error {
 	return err
 }
 
-// settled makes a listing exact: that nothing was written can then be said of the
-// time at which it was asked for. Where everything is being written to, there is
-// nothing of the kind to be said, and writers are not disturbed unless it is needed.
-func (c *Cadence) settled(ctx context.Context, needed bool) (exact bool, err error) {
+// syncPool syncs the pool and reports whether the next listing is exact, meaning that zero bytes
+// written proves that a dataset was unchanged when the round began. If the last round found every
+// dataset changed, it skips the sync so as not to slow down writers, unless needed is true.
+func (c *Cadence) syncPool(ctx context.Context, needed bool) (exact bool, err error) {
 	if c.cfg.Sync == nil {
 		return true, nil
 	}
@@ -71,38 +71,39 @@ func (c *Cadence) settled(ctx context.Context, needed bool) (exact bool, err err
 	return true, nil
 }
 
-// resyncing reports that somebody waits for what is written to one of these.
+// resyncing reports whether a resync is waiting for a snapshot of one of the entries.
 func (c *Cadence) resyncing(due []*entry) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return slices.ContainsFunc(due, func(e *entry) bool { return !maps.Equal(e.serving, e.seen.Resynced) })
 }
 
-// datasets looks at those of due, and at the whole pool where that is cheaper.
+// datasets returns the datasets of the due entries by name. It lists the whole pool if that is
+// cheaper.
 func (c *Cadence) datasets(ctx context.Context, due []*entry, begun time.Time) (map[string]*zfs.Dataset, error) {
-	if c.few(due) {
-		return c.each(ctx, due)
+	if c.cheaperSingly(due) {
+		return c.listEach(ctx, due)
 	}
 	list, err := c.cfg.Engine.Datasets(ctx, c.cfg.Root)
 	if err != nil {
 		return nil, fmt.Errorf("list datasets: %w", err)
 	}
 	there := byName(list)
-	c.count(there, begun)
+	c.recordWritten(there, begun)
 	return there, nil
 }
 
-// few reports that a look at each costs less than one at the whole pool.
-func (c *Cadence) few(entries []*entry) bool {
+// cheaperSingly reports whether listing the entries one by one costs less than listing the whole pool.
+func (c *Cadence) cheaperSingly(entries []*entry) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.cfg.CheapCalls || len(entries) < max(listTogether, len(c.all)/listShare)
 }
 
-func (c *Cadence) each(ctx context.Context, due []*entry) (map[string]*zfs.Dataset, error) {
+func (c *Cadence) listEach(ctx context.Context, due []*entry) (map[string]*zfs.Dataset, error) {
 	there := make(map[string]*zfs.Dataset, len(due))
 	for _, e := range due {
-		list, err := c.cfg.Engine.Datasets(ctx, e.Dataset) // with what somebody made below it
+		list, err := c.cfg.Engine.Datasets(ctx, e.Dataset) // includes any child datasets
 		if errors.Is(err, zfs.ErrNotExist) {
 			continue
 		}
@@ -124,9 +125,9 @@ func byName(list []zfs.Dataset) map[string]*zfs.Dataset {
 	return there
 }
 
-// unsure picks those whose snapshots have to be listed before anything is decided: where a user's
-// snapshot may be there, and where the newest snapshot may be another one than the last time.
-func (c *Cadence) unsure(due []*entry, there map[string]*zfs.Dataset, now time.Time) []*entry {
+// needListing returns the entries whose snapshots must be listed again before the round decides: a
+// wanted snapshot is not in the catalog, the cached list is too old, or the head may have changed.
+func (c *Cadence) needListing(due []*entry, there map[string]*zfs.Dataset, now time.Time) []*entry {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	versions := 0
@@ -141,7 +142,7 @@ func (c *Cadence) unsure(due []*entry, there map[string]*zfs.Dataset, now time.T
 			return false
 		case !e.changed.IsZero() && e.changed.Equal(d.SnapshotsChanged):
 			return true
-		case d.Newest == "": // zfs-fuse does not name it
+		case d.Newest == "": // zfs-fuse does not report the newest snapshot
 			return d.Written > 0 && e.snapshotted() && versions > fewVersions && !slices.ContainsFunc(e.Catalog.Versions(), naming.ToolRuns)
 		}
 		unchanged := d.SnapshotsChanged.IsZero() && naming.IsReplication(d.Newest)
@@ -149,36 +150,37 @@ func (c *Cadence) unsure(due []*entry, there map[string]*zfs.Dataset, now time.T
 	})
 }
 
-// fewVersions is how many snapshots may be listed in every round only to find those of another tool.
+// fewVersions is the largest number of snapshots that are listed in every round just to detect those
+// of another tool.
 const fewVersions = 100
 
-// tellable is how much older than a look the change of a snapshot has to be, so that a
-// later one has another time: those are whole seconds.
-const tellable = 2 * time.Second
+// changeResolution is how old SnapshotsChanged must be for any later change to get a different value.
+// The property has a resolution of whole seconds.
+const changeResolution = 2 * time.Second
 
-// date notes how old the listings are that were just made, by what the datasets said of
-// their snapshots before, at begun.
-func (c *Cadence) date(listed []*entry, there map[string]*zfs.Dataset, begun time.Time) {
+// recordChangeTimes stores, for the entries that were just listed, the SnapshotsChanged that their
+// datasets had at begun. While that value stays the same, no new listing is needed.
+func (c *Cadence) recordChangeTimes(listed []*entry, there map[string]*zfs.Dataset, begun time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, e := range listed {
 		e.changed = time.Time{}
-		if d := there[e.Dataset]; d != nil && begun.Sub(d.SnapshotsChanged) >= tellable {
+		if d := there[e.Dataset]; d != nil && begun.Sub(d.SnapshotsChanged) >= changeResolution {
 			e.changed = d.SnapshotsChanged
 		}
 	}
 }
 
-// list reads heads and names of entries anew.
+// list lists the versions of the entries, and updates their catalogs and heads.
 func (c *Cadence) list(ctx context.Context, entries []*entry) error {
 	asked := catalog.Now()
-	if c.few(entries) {
+	if c.cheaperSingly(entries) {
 		for _, e := range entries {
 			v, err := c.cfg.Engine.Versions(ctx, e.Dataset)
 			if err != nil && !errors.Is(err, zfs.ErrNotExist) {
 				return fmt.Errorf("list snapshots: %w", err)
 			}
-			c.learn(e, asked, v)
+			c.recordVersions(e, asked, v)
 		}
 		return nil
 	}
@@ -187,12 +189,12 @@ func (c *Cadence) list(ctx context.Context, entries []*entry) error {
 		return fmt.Errorf("list snapshots of pool: %w", err)
 	}
 	for _, e := range entries {
-		c.learn(e, asked, all[e.Dataset])
+		c.recordVersions(e, asked, all[e.Dataset])
 	}
 	return nil
 }
 
-func (c *Cadence) learn(e *entry, asked catalog.Moment, versions zfs.History) {
+func (c *Cadence) recordVersions(e *entry, asked catalog.Moment, versions zfs.History) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e.Catalog.Put(asked, versions)
@@ -207,10 +209,10 @@ func (c *Cadence) learn(e *entry, asked catalog.Moment, versions zfs.History) {
 	}
 }
 
-// look compares the listing with what is due and picks what to take. Where the
-// listing is not exact, what seems unchanged may have been written to a moment ago:
-// it is then no news.
-func (c *Cadence) look(due []*entry, there map[string]*zfs.Dataset, begun time.Time, exact bool) []pending {
+// selectSnapshots updates the due entries from the listing of datasets, and returns the snapshots to
+// take. If the listing is not exact, a dataset that seems unchanged may have had a recent write, so
+// its AsOf does not advance.
+func (c *Cadence) selectSnapshots(due []*entry, there map[string]*zfs.Dataset, begun time.Time, exact bool) []pending {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var batch []pending
@@ -218,13 +220,13 @@ func (c *Cadence) look(due []*entry, there map[string]*zfs.Dataset, begun time.T
 	below := naming.Children(there, c.cfg.Root)
 	for _, e := range due {
 		d := there[e.Dataset]
-		if d == nil { // somebody renamed or destroyed it
+		if d == nil { // renamed or destroyed outside tarn
 			e.seen.Mounted, e.seen.Listed = false, begun
 			defer e.Notify()
 			continue
 		}
 		if !d.Mounted {
-			defer e.Notify() // the lease is over, or somebody fenced it behind our back
+			defer e.Notify() // the lease has ended, or another process unmounted it
 		}
 		e.seen.Dirty, e.seen.Used, e.seen.Mounted, e.seen.Listed = d.Written, d.Used, d.Mounted, begun
 		e.seen.SnapshotsUsed = d.SnapshotsUsed
@@ -241,23 +243,23 @@ func (c *Cadence) look(due []*entry, there map[string]*zfs.Dataset, begun time.T
 		if clean && exact {
 			e.seen.AsOf, e.seen.Resynced = begun, e.serving
 		}
-		if name, ok := e.wants(clean); ok {
+		if name, ok := e.nextSnapshot(clean); ok {
 			batch, e.renewing = append(batch, pending{e: e, name: name}), e.Renewals
 		} else if e.seen.Err != nil {
-			e.note(nil, begun) // what could not be taken is gone again
+			e.recordResult(nil, begun) // the snapshot that failed is no longer needed
 			defer e.Notify()
 		}
 	}
 	return batch
 }
 
-// wants names the snapshot to take now: a user's first, for it serves as a
-// replication snapshot, too.
-func (e *entry) wants(clean bool) (string, bool) {
+// nextSnapshot returns the name of the snapshot to take now, if any. A missing user's snapshot comes
+// first, because it also serves for replication.
+func (e *entry) nextSnapshot(clean bool) (string, bool) {
 	if name, ok := e.missing(); ok {
 		return name, true
 	}
-	if clean && e.Renewals == e.renewed && e.lasts(e.seen.Head.Name) || !e.snapshotted() {
+	if clean && e.Renewals == e.renewed && e.canBeHead(e.seen.Head.Name) || !e.snapshotted() {
 		return "", false
 	}
 	e.seq++
@@ -267,14 +269,15 @@ func (e *entry) wants(clean bool) (string, bool) {
 // snapshotted reports whether changes get replication snapshots.
 func (e *entry) snapshotted() bool { return len(e.Peers) > 0 || e.History }
 
-// lasts reports whether a snapshot can stand for the live data. Another tool may destroy its own at
-// any time, and a user's may be deleted while the history needs that state. With the head that a revert
-// left when it was given up, no secondary counts as ready.
-func (e *entry) lasts(name string) bool {
+// canBeHead reports whether the named snapshot can represent the live data, so that an unchanged
+// dataset needs no new one. Another tool may destroy its snapshots at any time, and a user's snapshot
+// may be deleted while the history needs that state. The snapshot left by an abandoned revert does not
+// qualify either: while it is the head, no secondary counts as ready.
+func (e *entry) canBeHead(name string) bool {
 	return naming.IsReplication(name) || strings.HasPrefix(name, naming.UserPrefix) && !e.History
 }
 
-// missing is a user's snapshot that has to exist and does not.
+// missing returns the name of a wanted user's snapshot that does not exist yet.
 func (e *entry) missing() (name string, ok bool) {
 	for _, name := range e.Wanted {
 		if _, there := e.Catalog.Versions().Named(name); !there {
