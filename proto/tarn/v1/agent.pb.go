@@ -23,7 +23,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Squash says which of a client's users become nobody.
+// Squash selects the client users that the NFS server maps to the anonymous user.
 type Squash int32
 
 const (
@@ -124,7 +124,7 @@ type RegisterResponse struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Host      *Host                  `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
 	ClusterId string                 `protobuf:"bytes,2,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	// Whom every agent has to refuse.
+	// The revoked identities, whose connections every agent must refuse.
 	Revocations   *Revocations `protobuf:"bytes,3,opt,name=revocations,proto3" json:"revocations,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -181,12 +181,12 @@ func (x *RegisterResponse) GetRevocations() *Revocations {
 	return nil
 }
 
-// Revocations are the identities whose certificates nobody accepts any more.
+// Revocations lists the identities whose certificates are no longer accepted.
 type Revocations struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// UUIDs as in the certificates, sorted. The list only grows.
 	Ids []string `protobuf:"bytes,1,rep,name=ids,proto3" json:"ids,omitempty"`
-	// Of ids, for comparison only; never empty.
+	// Digest of ids, used only to compare two lists. Never empty.
 	Digest        []byte `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -240,11 +240,12 @@ type AssignmentsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	HostId        string                 `protobuf:"bytes,1,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
 	AfterRevision uint64                 `protobuf:"varint,2,opt,name=after_revision,json=afterRevision,proto3" json:"after_revision,omitempty"`
-	// 0 to 60 s.
+	// How long to wait for a change, 0 to 60 s.
 	MaxWait *durationpb.Duration `protobuf:"bytes,3,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
-	// The agent has the whole set as of after_revision, and takes what has changed since.
+	// The agent has all assignments as of after_revision, and accepts a response that contains only the
+	// changes since then.
 	TakesChanges bool `protobuf:"varint,230,opt,name=takes_changes,json=takesChanges,proto3" json:"takes_changes,omitempty"`
-	// A node that has not applied the log up to this index is unavailable.
+	// A node that has not applied the Raft log up to this index returns UNAVAILABLE.
 	MinIndex      uint64 `protobuf:"varint,240,opt,name=min_index,json=minIndex,proto3" json:"min_index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -319,13 +320,13 @@ type AssignmentsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Agents ignore a revision lower than one they have seen.
 	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Equal to after_revision and no assignments when nothing changed.
+	// True if nothing has changed. Then revision equals after_revision and assignments is empty.
 	Unchanged   bool          `protobuf:"varint,2,opt,name=unchanged,proto3" json:"unchanged,omitempty"`
 	Assignments []*Assignment `protobuf:"bytes,3,rep,name=assignments,proto3" json:"assignments,omitempty"`
 	// Divergent copies on this host that an operator wants destroyed.
 	Purges []*PurgeOrder `protobuf:"bytes,20,rep,name=purges,proto3" json:"purges,omitempty"`
-	// Not 0: assignments is not the whole set. It has all of the host's assignments for the
-	// shares in changed_shares; those for other shares are as they were at this revision.
+	// If not 0, the response is a delta against this revision: assignments contains all of the host's
+	// assignments for the shares in changed_shares, and those for other shares are unchanged.
 	ChangesSince  uint64   `protobuf:"varint,230,opt,name=changes_since,json=changesSince,proto3" json:"changes_since,omitempty"`
 	ChangedShares []string `protobuf:"bytes,231,rep,name=changed_shares,json=changedShares,proto3" json:"changed_shares,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -404,7 +405,7 @@ func (x *AssignmentsResponse) GetChangedShares() []string {
 	return nil
 }
 
-// Assignment is all that a host has to know about one of its replicas.
+// Assignment is the desired state of one replica on one host.
 type Assignment struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ReplicaId string                 `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
@@ -412,14 +413,15 @@ type Assignment struct {
 	ShareName string                 `protobuf:"bytes,3,opt,name=share_name,json=shareName,proto3" json:"share_name,omitempty"`
 	Pool      string                 `protobuf:"bytes,4,opt,name=pool,proto3" json:"pool,omitempty"`
 	Role      Role                   `protobuf:"varint,5,opt,name=role,proto3,enum=tarn.v1.Role" json:"role,omitempty"`
-	// Epoch to act under. Persisted and synced by the agent before it acts; lower ones are refused.
+	// The epoch under which the agent acts. The agent writes it durably to disk before it acts, and
+	// refuses lower ones afterwards.
 	Epoch uint64 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// Where to pull from; unset for the active replica.
+	// The replica to pull snapshots from. Unset for the active replica.
 	Source *Source `protobuf:"bytes,7,opt,name=source,proto3" json:"source,omitempty"`
 	// Replicas that may pull from this one.
 	Peers     []*Peer           `protobuf:"bytes,8,rep,name=peers,proto3" json:"peers,omitempty"`
 	Snapshots []*WantedSnapshot `protobuf:"bytes,9,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
-	// User snapshots to remove. Only what is named here is ever removed.
+	// User snapshots to remove. The agent never removes a user snapshot that is not listed here.
 	RemovedSnapshots []*WantedSnapshot    `protobuf:"bytes,10,rep,name=removed_snapshots,json=removedSnapshots,proto3" json:"removed_snapshots,omitempty"`
 	Exports          *Exports             `protobuf:"bytes,11,opt,name=exports,proto3" json:"exports,omitempty"`
 	SizeGib          int64                `protobuf:"varint,12,opt,name=size_gib,json=sizeGib,proto3" json:"size_gib,omitempty"`
@@ -427,45 +429,51 @@ type Assignment struct {
 	// How often the active host takes replication snapshots while the share changes.
 	Cadence *durationpb.Duration `protobuf:"bytes,14,opt,name=cadence,proto3" json:"cadence,omitempty"`
 	Options *ReplicationOptions  `protobuf:"bytes,15,opt,name=options,proto3" json:"options,omitempty"`
-	// Set on the owner while a planned promotion demotes it, and on a target being sealed.
+	// Id of the promotion. Set for the owner while a planned promotion demotes it, and for a target that
+	// is being sealed.
 	OpId string `protobuf:"bytes,16,opt,name=op_id,json=opId,proto3" json:"op_id,omitempty"`
-	// Planned: the target's wanted head; it reports when it holds it. 0 when none.
+	// In a planned promotion, the GUID of the snapshot that the target must receive and then report as
+	// its head. 0 otherwise.
 	FinalGuid uint64          `protobuf:"fixed64,17,opt,name=final_guid,json=finalGuid,proto3" json:"final_guid,omitempty"`
 	Lineage   []*LineageEntry `protobuf:"bytes,18,rep,name=lineage,proto3" json:"lineage,omitempty"`
-	// Report this generation back once a full compare has been done since it was raised, and
-	// all that the source had been written by then is here.
+	// The agent reports this generation back when, since it was raised, the replica has been fully
+	// compared with its source and has received all data written to the source until then.
 	ResyncGeneration uint64 `protobuf:"varint,19,opt,name=resync_generation,json=resyncGeneration,proto3" json:"resync_generation,omitempty"`
-	// First replica of a share made from a snapshot: where its data come from.
+	// For the first replica of a share that is created from a snapshot: the location of that snapshot.
 	CloneSource *CloneSource `protobuf:"bytes,20,opt,name=clone_source,json=cloneSource,proto3" json:"clone_source,omitempty"`
-	// GUIDs that retention must keep on this host: bases of replicas by the control plane's knowledge.
+	// GUIDs of snapshots that retention must keep on this host, because the control plane knows them as
+	// incremental bases of replicas.
 	ProtectedGuids []uint64 `protobuf:"fixed64,21,rep,packed,name=protected_guids,json=protectedGuids,proto3" json:"protected_guids,omitempty"`
-	// This target is being sealed for a forced failover: abort receives, raise the floor to
-	// epoch, report seal_ack.
+	// This replica is the target of a forced failover and must be sealed: the agent aborts its receives,
+	// refuses streams of epochs below epoch, and reports seal_ack.
 	Seal bool `protobuf:"varint,22,opt,name=seal,proto3" json:"seal,omitempty"`
-	// Of the share. Secondaries of readable shares are mounted read-only, those of dr never.
+	// The share's replication type. Secondaries of readable shares are mounted read-only; secondaries of
+	// dr shares are never mounted.
 	ReplicationType ReplicationType `protobuf:"varint,23,opt,name=replication_type,json=replicationType,proto3,enum=tarn.v1.ReplicationType" json:"replication_type,omitempty"`
 	// The replica has been available before: its agent never puts an empty dataset
 	// in place of a missing one.
 	Established bool `protobuf:"varint,24,opt,name=established,proto3" json:"established,omitempty"`
-	// How long replication snapshots stay on this replica; unset: the newest only.
+	// The retention policy for this replica's replication snapshots. If unset, only the newest are kept.
 	Keep *KeepPolicy `protobuf:"bytes,40,opt,name=keep,proto3" json:"keep,omitempty"`
-	// The dataset is an encryption root of its own and its streams are raw; the key
-	// never leaves the hosts that have it.
+	// The dataset is its own encryption root, and its streams are raw sends. The key never leaves the
+	// hosts that have it.
 	Encrypted bool `protobuf:"varint,50,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
-	// Dataset of this pool to take over when the replica's own is not there, or to
-	// give it back as. Empty: none was there before.
+	// Name of the dataset in this pool to adopt if the replica's dataset does not exist yet, and the
+	// name to restore when the replica is unmanaged. Empty if tarn created the dataset.
 	ManagedFrom string `protobuf:"bytes,28,opt,name=managed_from,json=managedFrom,proto3" json:"managed_from,omitempty"`
-	// Role DELETING: the data stay if they were written as the active replica's and no
-	// demotion has ended that: nobody else may have all of them.
+	// With role DELETING: keep the data if they were written while the replica was active and it has not
+	// been demoted since, because no other replica may have all of them.
 	KeepUnsent bool `protobuf:"varint,150,opt,name=keep_unsent,json=keepUnsent,proto3" json:"keep_unsent,omitempty"`
-	// For the active replica, until it is in force.
+	// The wanted owner and mode of the root directory. Set for the active replica until they have been
+	// applied.
 	Root *RootDirectory `protobuf:"bytes,130,opt,name=root,proto3" json:"root,omitempty"`
-	// Of the active replica: the promotion that is being prepared. The host says in
-	// ReplicaReport.in_use who would keep it from being unmounted.
+	// For the active replica: id of the promotion that is being prepared. The host then lists in
+	// ReplicaReport.in_use the processes that would prevent unmounting.
 	PreparingOpId string `protobuf:"bytes,220,opt,name=preparing_op_id,json=preparingOpId,proto3" json:"preparing_op_id,omitempty"`
 	// size_gib is not enforced: the dataset has no quota.
 	NoQuota bool `protobuf:"varint,240,opt,name=no_quota,json=noQuota,proto3" json:"no_quota,omitempty"`
-	// managed_from is the dataset of no replica of the cluster: it may be an orphan below the base.
+	// No replica of the cluster uses the dataset managed_from, so the agent may adopt it even if it is
+	// an orphan below tarn's base dataset.
 	TakesOrphan   bool `protobuf:"varint,241,opt,name=takes_orphan,json=takesOrphan,proto3" json:"takes_orphan,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -725,7 +733,8 @@ func (x *Assignment) GetTakesOrphan() bool {
 	return false
 }
 
-// RootDirectory is what is wanted of the root directory of a share, once.
+// RootDirectory is the wanted owner, group and mode of a share's root directory. They are applied once
+// per revision.
 type RootDirectory struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Share.root_revision.
@@ -861,14 +870,15 @@ type Peer struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ReplicaId string                 `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
 	HostId    string                 `protobuf:"bytes,2,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
-	// Of the owner's assignment: the peer's resync_generation. Once the owner has seen it,
-	// it tells the peer which snapshot has all that was written before.
+	// In the owner's assignment: the peer's resync_generation. After seeing it, the owner tells the peer
+	// which snapshot contains all earlier writes.
 	ResyncGeneration uint64 `protobuf:"varint,140,opt,name=resync_generation,json=resyncGeneration,proto3" json:"resync_generation,omitempty"`
-	// Of the owner's assignment: the peer's retention policy. It is sent the states that this keeps.
+	// In the owner's assignment: the peer's retention policy. The peer is sent the states that this
+	// policy keeps.
 	Keep *KeepPolicy `protobuf:"bytes,260,opt,name=keep,proto3" json:"keep,omitempty"`
 	// States from before this time are not sent as history.
 	HistorySince *timestamppb.Timestamp `protobuf:"bytes,261,opt,name=history_since,json=historySince,proto3" json:"history_since,omitempty"`
-	// The peer's newest snapshot, as the log has it; 0 for none.
+	// GUID of the peer's newest snapshot according to the Raft log; 0 if it has none.
 	HeadGuid      uint64 `protobuf:"fixed64,262,opt,name=head_guid,json=headGuid,proto3" json:"head_guid,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -946,11 +956,13 @@ func (x *Peer) GetHeadGuid() uint64 {
 	return 0
 }
 
-// CloneSource names a snapshot on a pool of the domain from which a new share starts.
+// CloneSource locates the snapshot from which a new share is created, on a pool of the same
+// replication domain.
 type CloneSource struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	ShareId string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
-	// Replica that holds the snapshot; on the same pool it is cloned locally, else pulled.
+	// The replica that holds the snapshot. On the same pool the snapshot is cloned; otherwise it is
+	// pulled.
 	Source        *Source `protobuf:"bytes,2,opt,name=source,proto3" json:"source,omitempty"`
 	Guid          uint64  `protobuf:"fixed64,3,opt,name=guid,proto3" json:"guid,omitempty"`
 	SamePool      bool    `protobuf:"varint,4,opt,name=same_pool,json=samePool,proto3" json:"same_pool,omitempty"`
@@ -1019,12 +1031,12 @@ func (x *CloneSource) GetSamePool() bool {
 type WantedSnapshot struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	SnapshotId string                 `protobuf:"bytes,1,opt,name=snapshot_id,json=snapshotId,proto3" json:"snapshot_id,omitempty"`
-	// 0 while the active replica has still to take it.
+	// GUID of the snapshot; 0 until the active replica has taken it.
 	Guid uint64 `protobuf:"fixed64,2,opt,name=guid,proto3" json:"guid,omitempty"`
-	// Snapshot of the dataset to take over instead, by its name there; among
-	// removed_snapshots the name to give back.
+	// Name of an existing ZFS snapshot to adopt instead of taking a new one. In removed_snapshots: the
+	// name to restore.
 	ManagedFrom string `protobuf:"bytes,3,opt,name=managed_from,json=managedFrom,proto3" json:"managed_from,omitempty"`
-	// Among removed_snapshots: give it back, do not destroy it.
+	// In removed_snapshots: restore the snapshot's former name instead of destroying it.
 	Release       bool `protobuf:"varint,4,opt,name=release,proto3" json:"release,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1090,20 +1102,22 @@ func (x *WantedSnapshot) GetRelease() bool {
 
 type Exports struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Share.access_revision that these rules are of.
+	// The Share.access_revision to which these rules belong.
 	Revision uint64        `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	Rules    []*ExportRule `protobuf:"bytes,2,rep,name=rules,proto3" json:"rules,omitempty"`
-	// Explicit NFS fsid: constant over planned moves.
+	// The explicit NFS fsid. It stays the same across planned promotions.
 	Fsid string `protobuf:"bytes,3,opt,name=fsid,proto3" json:"fsid,omitempty"`
-	// Whom clients are taken for. Unspecified is root.
+	// Which client users are mapped to the anonymous user. Unspecified means SQUASH_ROOT.
 	Squash Squash `protobuf:"varint,4,opt,name=squash,proto3,enum=tarn.v1.Squash" json:"squash,omitempty"`
 	// The service address; for the active replica only.
 	Service *Endpoint `protobuf:"bytes,5,opt,name=service,proto3" json:"service,omitempty"`
-	// In a share network this takes the place of the host's own NFS server.
+	// In a share network: the share server that exports the replica instead of the host's own NFS
+	// server.
 	ShareServer *Endpoint `protobuf:"bytes,6,opt,name=share_server,json=shareServer,proto3" json:"share_server,omitempty"`
 	// Set by the agent: the end of the lease, in nanoseconds since boot; 0 for no end.
 	LeaseEnd int64 `protobuf:"varint,7,opt,name=lease_end,json=leaseEnd,proto3" json:"lease_end,omitempty"`
-	// Set by the agent: the path that one server shows; empty for the mountpoint.
+	// Set by the agent: the path under which one particular NFS server exports the share. Empty means
+	// the mountpoint.
 	Path string `protobuf:"bytes,8,opt,name=path,proto3" json:"path,omitempty"`
 	// Set by the agent: Connections.clients of the former owner.
 	FormerClients []string `protobuf:"bytes,9,rep,name=former_clients,json=formerClients,proto3" json:"former_clients,omitempty"`
@@ -1217,7 +1231,8 @@ type ExportRule struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	AccessRuleId string                 `protobuf:"bytes,1,opt,name=access_rule_id,json=accessRuleId,proto3" json:"access_rule_id,omitempty"`
 	AccessTo     string                 `protobuf:"bytes,2,opt,name=access_to,json=accessTo,proto3" json:"access_to,omitempty"`
-	// Already cast: RO on secondaries of readable shares. Secondaries of dr shares get no rules.
+	// The effective level: always RO on secondaries of readable shares. Secondaries of dr shares get no
+	// rules.
 	AccessLevel   AccessLevel `protobuf:"varint,3,opt,name=access_level,json=accessLevel,proto3,enum=tarn.v1.AccessLevel" json:"access_level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1325,40 +1340,42 @@ type ReportRequest struct {
 	SessionId string                 `protobuf:"bytes,2,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
 	// Rises with each report of a session; the leader drops older ones.
 	Sequence uint64 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	// Assignments revision that this report has seen.
+	// The revision of the assignments on which this report is based.
 	AssignmentsRevision uint64 `protobuf:"varint,4,opt,name=assignments_revision,json=assignmentsRevision,proto3" json:"assignments_revision,omitempty"`
-	// True: replicas lists everything on this host; what is missing is not there.
+	// If true, replicas lists every replica on this host, so an unlisted replica does not exist.
 	Full     bool             `protobuf:"varint,5,opt,name=full,proto3" json:"full,omitempty"`
 	Replicas []*ReplicaReport `protobuf:"bytes,6,rep,name=replicas,proto3" json:"replicas,omitempty"`
 	Pools    []*PoolReport    `protobuf:"bytes,7,rep,name=pools,proto3" json:"pools,omitempty"`
-	// What would end a lease at this moment.
+	// The fence class that is in effect at this moment.
 	FenceClass FenceClass `protobuf:"varint,8,opt,name=fence_class,json=fenceClass,proto3,enum=tarn.v1.FenceClass" json:"fence_class,omitempty"`
 	// Answers to inquiries of earlier responses.
 	Answers []*InquiryAnswer `protobuf:"bytes,20,rep,name=answers,proto3" json:"answers,omitempty"`
-	// Divergent copies here whose replica is not assigned to this host; all there are
-	// when orphans_known.
+	// Divergent copies on this host whose replica is not assigned to it. The list is complete if
+	// orphans_known is set.
 	OrphanedCopies []*DivergentCopy `protobuf:"bytes,21,rep,name=orphaned_copies,json=orphanedCopies,proto3" json:"orphaned_copies,omitempty"`
 	OrphansKnown   bool             `protobuf:"varint,23,opt,name=orphans_known,json=orphansKnown,proto3" json:"orphans_known,omitempty"`
-	// Datasets of replicas that are not assigned to this host; all there are, and 4,000 at
-	// the most, when orphans_known. Host and what follows used_bytes are not set.
+	// Datasets of replicas that are not assigned to this host. The list is complete, up to 4,000
+	// entries, if orphans_known is set. The host fields and the fields after used_bytes are not set.
 	UnknownReplicas []*UnknownReplica `protobuf:"bytes,25,rep,name=unknown_replicas,json=unknownReplicas,proto3" json:"unknown_replicas,omitempty"`
-	// Revision of the assignments that they were looked for under.
+	// The revision of the assignments against which the agent searched for these orphans.
 	OrphansRevision uint64 `protobuf:"varint,26,opt,name=orphans_revision,json=orphansRevision,proto3" json:"orphans_revision,omitempty"`
-	// How the purges of AssignmentsResponse went, until they are gone from there.
+	// Results of the purges in AssignmentsResponse. Each is repeated until its order disappears from
+	// that response.
 	Purges []*PurgeReport `protobuf:"bytes,22,rep,name=purges,proto3" json:"purges,omitempty"`
-	// Why fence_class is weaker than the host registered with; empty when it is not.
+	// Why fence_class is weaker than the class that the host registered with. Empty if it is not weaker.
 	FenceTrouble string `protobuf:"bytes,24,opt,name=fence_trouble,json=fenceTrouble,proto3" json:"fence_trouble,omitempty"`
-	// The host's part in the gossip ring.
+	// The host's state in the gossip ring.
 	Gossip *GossipState `protobuf:"bytes,60,opt,name=gossip,proto3" json:"gossip,omitempty"`
-	// Revocations.digest of what the host goes by; empty for none.
+	// Revocations.digest of the list that the host uses; empty if it has none.
 	RevocationsDigest []byte `protobuf:"bytes,61,opt,name=revocations_digest,json=revocationsDigest,proto3" json:"revocations_digest,omitempty"`
-	// The sender is a life of the host that had to stop (RenewLeaseResponse.another_life).
-	// Its session is registered nowhere, and nothing else in the report counts.
+	// The sender is a duplicate of the host's agent that was told to stop (see
+	// RenewLeaseResponse.another_life). Its session is not registered, and the rest of the report is
+	// ignored.
 	AnotherLife bool `protobuf:"varint,62,opt,name=another_life,json=anotherLife,proto3" json:"another_life,omitempty"`
-	// By the host's clock; only shown.
+	// The time of sending by the host's clock. Used for display only.
 	SentAt            *timestamppb.Timestamp `protobuf:"bytes,240,opt,name=sent_at,json=sentAt,proto3" json:"sent_at,omitempty"`
 	CertificateEndsAt *timestamppb.Timestamp `protobuf:"bytes,241,opt,name=certificate_ends_at,json=certificateEndsAt,proto3" json:"certificate_ends_at,omitempty"`
-	// Of the service addresses of this host, in a full report.
+	// Client connections to this host's service addresses. Only in a full report.
 	Connections   []*Connections `protobuf:"bytes,250,rep,name=connections,proto3" json:"connections,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1543,16 +1560,18 @@ func (x *ReportRequest) GetConnections() []*Connections {
 
 type ReportResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Ask for a full report at once (a new leader).
+	// The leader wants a full report at once, for example because it is newly elected.
 	WantFull bool `protobuf:"varint,1,opt,name=want_full,json=wantFull,proto3" json:"want_full,omitempty"`
-	// Questions to answer with the next report, which is due at once. All that are
-	// open are repeated in every response until their answer has arrived.
+	// Questions that the agent answers in a new report, to be sent at once. Every response repeats all
+	// open questions until their answers have arrived.
 	Inquiries []*Inquiry `protobuf:"bytes,20,rep,name=inquiries,proto3" json:"inquiries,omitempty"`
-	// What the host lacks to take part in the gossip ring.
+	// The keys and the roster that the host lacks for the gossip ring.
 	Gossip *GossipOrders `protobuf:"bytes,60,opt,name=gossip,proto3" json:"gossip,omitempty"`
-	// The whole list, if the host goes by another; unset: it knows it.
+	// The whole list of revocations if the host reported another digest. Unset if the host's list is
+	// current.
 	Revocations *Revocations `protobuf:"bytes,61,opt,name=revocations,proto3" json:"revocations,omitempty"`
-	// What the owners of this host's secondaries have reported, after a full report.
+	// Client connections that the owners of this host's secondaries have reported. Only in response to a
+	// full report.
 	Connections   []*Connections `protobuf:"bytes,250,rep,name=connections,proto3" json:"connections,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1623,8 +1642,8 @@ func (x *ReportResponse) GetConnections() []*Connections {
 	return nil
 }
 
-// Inquiry is a question of the leader to one host. Answering changes nothing on the
-// host; neither question nor answer is ever in the log.
+// Inquiry is a question from the leader to one host. Answering changes nothing on the host, and
+// neither question nor answer is written to the Raft log.
 type Inquiry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1767,7 +1786,7 @@ func (*Inquiry_History) isInquiry_Question() {}
 type InquiryAnswer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Why there is no answer.
+	// Why the host cannot answer.
 	Error string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
 	// Types that are valid to be assigned to Answer:
 	//
@@ -1911,7 +1930,7 @@ func (*InquiryAnswer_Base) isInquiryAnswer_Answer() {}
 
 func (*InquiryAnswer_History) isInquiryAnswer_Answer() {}
 
-// RetentionQuestion: what would retention do under this policy?
+// RetentionQuestion asks which snapshots retention would keep and remove under the policy keep.
 type RetentionQuestion struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ReplicaId     string                 `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
@@ -1964,12 +1983,12 @@ func (x *RetentionQuestion) GetKeep() *KeepPolicy {
 	return nil
 }
 
-// HistoryQuestion: which states does this replica have?
+// HistoryQuestion asks for the states (snapshots) that a replica has.
 type HistoryQuestion struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ReplicaId string                 `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
-	// Set: the answer has the newest state at or before this time, or else the oldest one. Retention
-	// spares that state for some minutes, since a command for it may follow.
+	// If set, the answer contains the newest state at or before this time, or else the oldest state.
+	// Retention spares that state for some minutes, because a command that uses it may follow.
 	At            *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2073,7 +2092,7 @@ func (x *HistoryAnswer) GetTotal() int32 {
 	return 0
 }
 
-// DivergentQuestion: what is the divergent copy of this GUID?
+// DivergentQuestion asks for the details of the divergent copy with this GUID.
 type DivergentQuestion struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Guid          uint64                 `protobuf:"fixed64,1,opt,name=guid,proto3" json:"guid,omitempty"`
@@ -2118,19 +2137,21 @@ func (x *DivergentQuestion) GetGuid() uint64 {
 	return 0
 }
 
-// ManageQuestion: could this dataset be taken over?
+// ManageQuestion asks whether a dataset could be adopted.
 type ManageQuestion struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Dataset string                 `protobuf:"bytes,1,opt,name=dataset,proto3" json:"dataset,omitempty"`
-	// As the active replica of a share of this size; 0 takes the dataset's own.
+	// Size of the share whose active replica the dataset would become. 0 derives the size from the
+	// dataset.
 	SizeGib int64 `protobuf:"varint,2,opt,name=size_gib,json=sizeGib,proto3" json:"size_gib,omitempty"`
-	// As a secondary.
+	// The dataset would become a secondary.
 	Secondary bool `protobuf:"varint,3,opt,name=secondary,proto3" json:"secondary,omitempty"`
-	// Of a share type with tarn:encryption.
+	// The share's type has tarn:encryption.
 	Encrypted bool `protobuf:"varint,4,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
-	// In place of dataset: find the one that has the first possible of these snapshots.
+	// Alternative to dataset: search for a dataset that has one of these snapshot GUIDs. Earlier entries
+	// are preferred.
 	CopyOf []uint64 `protobuf:"fixed64,240,rep,packed,name=copy_of,json=copyOf,proto3" json:"copy_of,omitempty"`
-	// As in Assignment.
+	// See Assignment.takes_orphan.
 	TakesOrphan   bool `protobuf:"varint,241,opt,name=takes_orphan,json=takesOrphan,proto3" json:"takes_orphan,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2208,11 +2229,12 @@ func (x *ManageQuestion) GetTakesOrphan() bool {
 	return false
 }
 
-// BaseQuestion: from what would a copy with these snapshots go on here?
+// BaseQuestion asks from which incremental base this replica could update a copy that has the given
+// snapshots.
 type BaseQuestion struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ReplicaId string                 `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
-	// Newest first.
+	// GUIDs of the copy's snapshots, newest first.
 	Have          []uint64 `protobuf:"fixed64,2,rep,packed,name=have,proto3" json:"have,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2265,7 +2287,7 @@ func (x *BaseQuestion) GetHave() []uint64 {
 type PurgeReport struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Guid  uint64                 `protobuf:"fixed64,1,opt,name=guid,proto3" json:"guid,omitempty"`
-	// Nothing of it is left.
+	// The divergent copy has been destroyed completely.
 	Gone          bool   `protobuf:"varint,2,opt,name=gone,proto3" json:"gone,omitempty"`
 	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2397,17 +2419,17 @@ type ReplicaReport struct {
 	ShareId       string                 `protobuf:"bytes,2,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
 	ObservedEpoch uint64                 `protobuf:"varint,3,opt,name=observed_epoch,json=observedEpoch,proto3" json:"observed_epoch,omitempty"`
 	ObservedRole  Role                   `protobuf:"varint,4,opt,name=observed_role,json=observedRole,proto3,enum=tarn.v1.Role" json:"observed_role,omitempty"`
-	// The dataset exists and is what the assignment says, apart from replication lag.
+	// The dataset exists and matches the assignment, apart from replication lag.
 	Ready bool `protobuf:"varint,5,opt,name=ready,proto3" json:"ready,omitempty"`
-	// The host accepts clients' writes for it.
+	// The host accepts writes from clients for this replica.
 	Writable bool   `protobuf:"varint,6,opt,name=writable,proto3" json:"writable,omitempty"`
 	HeadGuid uint64 `protobuf:"fixed64,7,opt,name=head_guid,json=headGuid,proto3" json:"head_guid,omitempty"`
-	// By the source host's clock, for display.
+	// When the head snapshot was taken, by the source host's clock. Used for display only.
 	HeadCreatedAt *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=head_created_at,json=headCreatedAt,proto3" json:"head_created_at,omitempty"`
-	// Secondaries: time since this copy was last known equal to the source's live data,
-	// measured with the receiver's monotonic clock. Unset: not known yet.
+	// For secondaries: the time since this copy was last known to equal the source's live data, measured
+	// with the receiver's monotonic clock. Unset if not known yet.
 	Lag *durationpb.Duration `protobuf:"bytes,9,opt,name=lag,proto3" json:"lag,omitempty"`
-	// -1 unknown.
+	// Bytes that this copy is behind; -1 if unknown.
 	LagBytes              int64             `protobuf:"varint,10,opt,name=lag_bytes,json=lagBytes,proto3" json:"lag_bytes,omitempty"`
 	LagSnapshots          int64             `protobuf:"varint,11,opt,name=lag_snapshots,json=lagSnapshots,proto3" json:"lag_snapshots,omitempty"`
 	Transfer              *TransferProgress `protobuf:"bytes,12,opt,name=transfer,proto3" json:"transfer,omitempty"`
@@ -2422,28 +2444,31 @@ type ReplicaReport struct {
 	Error         *ReplicaError     `protobuf:"bytes,20,opt,name=error,proto3" json:"error,omitempty"`
 	DemoteAck     *DemoteAck        `protobuf:"bytes,21,opt,name=demote_ack,json=demoteAck,proto3" json:"demote_ack,omitempty"`
 	SealAck       *DemoteAck        `protobuf:"bytes,22,opt,name=seal_ack,json=sealAck,proto3" json:"seal_ack,omitempty"`
-	// Role DELETING: nothing of the replica is left on this host; RELEASING: it was given back.
+	// With role DELETING: nothing of the replica is left on this host. With role RELEASING: the dataset
+	// has been unmanaged.
 	Gone             bool             `protobuf:"varint,23,opt,name=gone,proto3" json:"gone,omitempty"`
 	ResyncGeneration uint64           `protobuf:"varint,24,opt,name=resync_generation,json=resyncGeneration,proto3" json:"resync_generation,omitempty"`
 	DivergentCopies  []*DivergentCopy `protobuf:"bytes,25,rep,name=divergent_copies,json=divergentCopies,proto3" json:"divergent_copies,omitempty"`
 	Mountpoint       string           `protobuf:"bytes,26,opt,name=mountpoint,proto3" json:"mountpoint,omitempty"`
-	// Active: bytes not yet in any snapshot; -1 unknown.
+	// For the active replica: bytes written since the newest snapshot; -1 if unknown.
 	DirtyBytes int64 `protobuf:"varint,27,opt,name=dirty_bytes,json=dirtyBytes,proto3" json:"dirty_bytes,omitempty"`
-	// Active: nobody had written since the newest snapshot when the host last looked.
+	// For the active replica: at the host's last check, there had been no writes since the newest
+	// snapshot.
 	Idle bool `protobuf:"varint,140,opt,name=idle,proto3" json:"idle,omitempty"`
 	// Whether this host has the key of an encrypted share. Without it, a replica can be
 	// kept up to date but neither read nor promoted.
 	KeyState KeyState `protobuf:"varint,50,opt,name=key_state,json=keyState,proto3,enum=tarn.v1.KeyState" json:"key_state,omitempty"`
 	// File in which this host looks for the key.
 	KeyFile string `protobuf:"bytes,51,opt,name=key_file,json=keyFile,proto3" json:"key_file,omitempty"`
-	// Active: Assignment.root of this revision is in force.
+	// For the active replica: the revision of Assignment.root that has been applied.
 	AppliedRootRevision uint64 `protobuf:"varint,130,opt,name=applied_root_revision,json=appliedRootRevision,proto3" json:"applied_root_revision,omitempty"`
-	// Set while a planned promotion is prepared, and while the demotion cannot end.
+	// Set while a planned promotion is being prepared, and while the demotion cannot finish.
 	InUse *InUse `protobuf:"bytes,220,opt,name=in_use,json=inUse,proto3" json:"in_use,omitempty"`
-	// Active: the host has taken a grant with this LeaseShare.ends_standing, and has no standing right.
+	// For the active replica: the host has accepted a grant with this LeaseShare.ends_standing, and no
+	// longer has a standing right to write.
 	EndedStanding uint64         `protobuf:"varint,240,opt,name=ended_standing,json=endedStanding,proto3" json:"ended_standing,omitempty"`
 	History       *HistoryExtent `protobuf:"bytes,260,opt,name=history,proto3" json:"history,omitempty"`
-	// As in ReplicaObservation.
+	// See ReplicaObservation.differing_properties.
 	DifferingProperties []string `protobuf:"bytes,261,rep,name=differing_properties,json=differingProperties,proto3" json:"differing_properties,omitempty"`
 	// Set for some minutes after snapshots were removed early because the pool ran short.
 	EarlyPruning  *EarlyPruning `protobuf:"bytes,262,opt,name=early_pruning,json=earlyPruning,proto3" json:"early_pruning,omitempty"`
@@ -2733,16 +2758,16 @@ func (x *ReplicaReport) GetEarlyPruning() *EarlyPruning {
 	return nil
 }
 
-// EarlyPruning counts the snapshots that a replica gave up to make room in its pool.
+// EarlyPruning counts the snapshots that a replica removed ahead of time to free space in its pool.
 type EarlyPruning struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// When it was first reported; it tells one from the next.
+	// When this pruning was first reported. It distinguishes one pruning from the next.
 	At *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
 	// Snapshots that no policy kept.
 	Recent int32 `protobuf:"varint,2,opt,name=recent,proto3" json:"recent,omitempty"`
-	// States of the history that a copy still has.
+	// States of the history that another replica still has.
 	Copied int32 `protobuf:"varint,3,opt,name=copied,proto3" json:"copied,omitempty"`
-	// States that were kept only for a copy, which will not get them.
+	// States that were kept only to be sent to another replica, which now will not get them.
 	Awaited int32 `protobuf:"varint,4,opt,name=awaited,proto3" json:"awaited,omitempty"`
 	// When the oldest and the newest of them were taken.
 	Oldest        *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=oldest,proto3" json:"oldest,omitempty"`
@@ -2823,14 +2848,14 @@ func (x *EarlyPruning) GetNewest() *timestamppb.Timestamp {
 	return nil
 }
 
-// InUse says who keeps a replica from being unmounted.
+// InUse lists the processes that prevent a replica from being unmounted.
 type InUse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The promotion that asks.
+	// Id of the promotion that needs the unmount.
 	OpId string `protobuf:"bytes,1,opt,name=op_id,json=opId,proto3" json:"op_id,omitempty"`
-	// The demotion has begun, and does not end for this: nobody serves the share.
+	// The demotion has begun and is blocked by these processes. The share is not served meanwhile.
 	Stopping bool `protobuf:"varint,2,opt,name=stopping,proto3" json:"stopping,omitempty"`
-	// "pid 7 (rsync)"; none: nobody is in the way.
+	// The processes, each in the form "pid 7 (rsync)". Empty if none prevents the unmount.
 	By            []string `protobuf:"bytes,3,rep,name=by,proto3" json:"by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2892,7 +2917,7 @@ type ReportedExport struct {
 	Path        string                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
 	Preferred   bool                   `protobuf:"varint,2,opt,name=preferred,proto3" json:"preferred,omitempty"`
 	IsAdminOnly bool                   `protobuf:"varint,3,opt,name=is_admin_only,json=isAdminOnly,proto3" json:"is_admin_only,omitempty"`
-	// As in ExportLocation.
+	// See ExportLocation.mount_options.
 	MountOptions  *string `protobuf:"bytes,130,opt,name=mount_options,json=mountOptions,proto3,oneof" json:"mount_options,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2961,9 +2986,9 @@ type SnapshotReport struct {
 	SnapshotId string                 `protobuf:"bytes,1,opt,name=snapshot_id,json=snapshotId,proto3" json:"snapshot_id,omitempty"`
 	Guid       uint64                 `protobuf:"fixed64,2,opt,name=guid,proto3" json:"guid,omitempty"`
 	TakenAt    *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=taken_at,json=takenAt,proto3" json:"taken_at,omitempty"`
-	// Verified present by GUID.
+	// The snapshot exists; its GUID has been verified.
 	Present bool `protobuf:"varint,4,opt,name=present,proto3" json:"present,omitempty"`
-	// Removed as asked.
+	// The snapshot has been removed as the assignment asked.
 	Removed          bool   `protobuf:"varint,5,opt,name=removed,proto3" json:"removed,omitempty"`
 	Error            string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
 	ProviderLocation string `protobuf:"bytes,7,opt,name=provider_location,json=providerLocation,proto3" json:"provider_location,omitempty"`
@@ -3050,11 +3075,12 @@ func (x *SnapshotReport) GetProviderLocation() string {
 	return ""
 }
 
-// DemoteAck is sent after the demotion finished: unmounted, read-only, sealed under the next epoch.
+// DemoteAck confirms a finished demotion: the dataset is unmounted, read-only, and sealed under the
+// next epoch.
 type DemoteAck struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	OpId  string                 `protobuf:"bytes,1,opt,name=op_id,json=opId,proto3" json:"op_id,omitempty"`
-	// Epoch that ended.
+	// The epoch that has ended.
 	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	HeadGuid      uint64                 `protobuf:"fixed64,3,opt,name=head_guid,json=headGuid,proto3" json:"head_guid,omitempty"`
 	HeadCreatedAt *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=head_created_at,json=headCreatedAt,proto3" json:"head_created_at,omitempty"`
@@ -3124,12 +3150,13 @@ type RenewLeaseRequest struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	HostId    string                 `protobuf:"bytes,1,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
 	SessionId string                 `protobuf:"bytes,2,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
-	// Echoed; a response with another nonce is dropped.
+	// Echoed in the response. The agent drops a response with another nonce.
 	Nonce uint64 `protobuf:"varint,3,opt,name=nonce,proto3" json:"nonce,omitempty"`
-	// May be none: the answer still says whether this is the host's only life.
+	// The shares to renew. May be empty: the response still says whether a duplicate of this agent
+	// exists (another_life).
 	Shares []*LeaseShare `protobuf:"bytes,4,rep,name=shares,proto3" json:"shares,omitempty"`
-	// The token of the last answer that arrived in this session, whoever led; empty
-	// before the first, and by agents that know of none.
+	// The token of the last response that arrived in this session, from any leader. Empty before the
+	// first response, and from older agents that do not know tokens.
 	Echo          []byte `protobuf:"bytes,5,opt,name=echo,proto3" json:"echo,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3205,7 +3232,8 @@ type LeaseShare struct {
 	ShareId   string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
 	ReplicaId string                 `protobuf:"bytes,2,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
 	Epoch     uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// In a grant: the right lasts until the host is booted, or hears that it has ended.
+	// In a grant: the right to write does not expire. It lasts until the host reboots or is told that
+	// the right has ended.
 	Standing bool `protobuf:"varint,240,opt,name=standing,proto3" json:"standing,omitempty"`
 	// In a grant: Fencing.isolation_changes, while on_isolation is ENDING.
 	EndsStanding  uint64 `protobuf:"varint,241,opt,name=ends_standing,json=endsStanding,proto3" json:"ends_standing,omitempty"`
@@ -3283,14 +3311,15 @@ type RenewLeaseResponse struct {
 	Nonce   uint64                 `protobuf:"varint,1,opt,name=nonce,proto3" json:"nonce,omitempty"`
 	Granted []*LeaseShare          `protobuf:"bytes,2,rep,name=granted,proto3" json:"granted,omitempty"`
 	Revoked []*LeaseShare          `protobuf:"bytes,3,rep,name=revoked,proto3" json:"revoked,omitempty"`
-	// From the sending of the request.
+	// Length of the granted leases, counted from the sending of the request.
 	Duration *durationpb.Duration `protobuf:"bytes,4,opt,name=duration,proto3" json:"duration,omitempty"`
-	// To be sent with the next request; drawn for this answer alone.
+	// A random value, new for each response, that the agent sends as echo in its next request.
 	Token []byte `protobuf:"bytes,5,opt,name=token,proto3" json:"token,omitempty"`
-	// Another copy of this agent, memory and all, goes on with the session: it has been
-	// answered since the two parted. Nothing is granted, and nothing will be.
+	// A duplicate of this agent (with a copy of its memory, as in a cloned virtual machine) continues
+	// the session, and has received a response since the two diverged. This caller is granted nothing,
+	// now or later.
 	AnotherLife bool `protobuf:"varint,6,opt,name=another_life,json=anotherLife,proto3" json:"another_life,omitempty"`
-	// How long the leader goes on waiting when a lease has ended by every clock.
+	// The leader's additional wait after a lease has expired by every clock.
 	Grace         *durationpb.Duration `protobuf:"bytes,200,opt,name=grace,proto3" json:"grace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3375,14 +3404,14 @@ func (x *RenewLeaseResponse) GetGrace() *durationpb.Duration {
 	return nil
 }
 
-// Endpoint is an address with an NFS server of its own.
+// Endpoint is an IP address that has its own NFS server.
 type Endpoint struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of the share server; for a service address, of the replica.
+	// Id of the share server. For a service address, the id of the replica.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// With the length of its network, as in 10.0.5.100/24.
+	// The address with its prefix length, as in 10.0.5.100/24.
 	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	// Of this replica on that server.
+	// The path under which that server exports this replica.
 	Path    string `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`
 	Tag     string `protobuf:"bytes,4,opt,name=tag,proto3" json:"tag,omitempty"`
 	Routed  bool   `protobuf:"varint,5,opt,name=routed,proto3" json:"routed,omitempty"`
@@ -3488,12 +3517,12 @@ func (x *Endpoint) GetLockGrace() *durationpb.Duration {
 	return nil
 }
 
-// Connections are those to the service address of a share. The next owner has these clients
-// connect again at once; by themselves they try at intervals that double.
+// Connections lists the client connections to a share's service address. After a promotion the new
+// owner prompts these clients to reconnect at once; otherwise they retry with exponential backoff.
 type Connections struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	ShareId string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
-	// IP:port of each.
+	// IP:port of each client.
 	Clients       []string `protobuf:"bytes,2,rep,name=clients,proto3" json:"clients,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

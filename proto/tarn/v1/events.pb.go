@@ -23,10 +23,11 @@ const (
 
 type WatchEventsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Index of an earlier answer: what has changed since. 0: what changes from now on.
+	// The index of an earlier response; the stream begins with the changes since then. 0 begins with the
+	// next change.
 	AfterIndex  uint64 `protobuf:"varint,1,opt,name=after_index,json=afterIndex,proto3" json:"after_index,omitempty"`
 	AllProjects bool   `protobuf:"varint,2,opt,name=all_projects,json=allProjects,proto3" json:"all_projects,omitempty"`
-	// Only the share with this id, and what belongs to it.
+	// If set, only events of the share with this id and of its related records.
 	ShareId       string `protobuf:"bytes,3,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

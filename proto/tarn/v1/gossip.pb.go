@@ -22,16 +22,16 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// GossipPhase is how far a change of the ring's key is.
+// GossipPhase is the stage of a rotation of the gossip ring's key.
 type GossipPhase int32
 
 const (
 	GossipPhase_GOSSIP_PHASE_UNSPECIFIED GossipPhase = 0
-	// One generation of keys.
+	// No rotation is under way.
 	GossipPhase_GOSSIP_PHASE_SETTLED GossipPhase = 1
-	// The last key is new: understood, not used yet.
+	// The last key is new. Members accept it but do not encrypt with it yet.
 	GossipPhase_GOSSIP_PHASE_ADDING GossipPhase = 2
-	// The first key is new and used; the others are still understood.
+	// The first key is new and members encrypt with it. The other keys are still accepted.
 	GossipPhase_GOSSIP_PHASE_RETIRING GossipPhase = 3
 )
 
@@ -78,16 +78,17 @@ func (GossipPhase) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_gossip_proto_rawDescGZIP(), []int{0}
 }
 
-// GossipKeyring is a key file. It travels over mTLS only.
+// GossipKeyring is the content of a key file. It is sent over mutual TLS only.
 type GossipKeyring struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Rises with each step of a rotation; 0 was written by hand and is passed on to nobody.
+	// Rises with each step of a rotation. A keyring with number 0 was written by hand and is not
+	// distributed.
 	Number uint64      `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	Phase  GossipPhase `protobuf:"varint,2,opt,name=phase,proto3,enum=tarn.v1.GossipPhase" json:"phase,omitempty"`
 	// 32 bytes each. The first encrypts, all decrypt.
 	Keys [][]byte `protobuf:"bytes,3,rep,name=keys,proto3" json:"keys,omitempty"`
-	// Who began the rotation that made it, and when; empty if nobody is known. No part of
-	// what makes key rings differ.
+	// Who began the rotation that made this keyring, and when; empty if unknown. Both fields are ignored
+	// when keyrings are compared.
 	BegunBy       string                 `protobuf:"bytes,4,opt,name=begun_by,json=begunBy,proto3" json:"begun_by,omitempty"`
 	BegunAt       *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=begun_at,json=begunAt,proto3" json:"begun_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -159,14 +160,14 @@ func (x *GossipKeyring) GetBegunAt() *timestamppb.Timestamp {
 	return nil
 }
 
-// GossipPeer is who may be in the ring, and where.
+// GossipPeer is an identity that is admitted to the ring, with its address.
 type GossipPeer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of the certificate.
+	// The id in the peer's certificate.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// agent or control.
 	Role string `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
-	// IP:port in the ring. Empty: not known. With port 0, the IP alone is known.
+	// The peer's IP:port in the ring; empty if unknown. Port 0 means that only the IP is known.
 	Address       string `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -226,7 +227,7 @@ func (x *GossipPeer) GetAddress() string {
 type GossipRoster struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Peers []*GossipPeer          `protobuf:"bytes,1,rep,name=peers,proto3" json:"peers,omitempty"`
-	// Of peers, for comparison only.
+	// Digest of peers, used only to compare two rosters.
 	Digest        []byte `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -276,19 +277,19 @@ func (x *GossipRoster) GetDigest() []byte {
 	return nil
 }
 
-// GossipState is what a member says of its own part, over mTLS.
+// GossipState is a member's report of its own gossip state, sent over mutual TLS.
 type GossipState struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// It takes part in the ring.
+	// The member takes part in the ring.
 	Running bool `protobuf:"varint,1,opt,name=running,proto3" json:"running,omitempty"`
 	// IP:port in the ring.
 	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	// Key ring that is on disk and in use: its number and digest.
+	// Number and digest of the keyring that is on disk and in use.
 	Number uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
 	Digest []byte `protobuf:"bytes,4,opt,name=digest,proto3" json:"digest,omitempty"`
-	// Why it could not take a newer one.
+	// Why the member could not install a newer keyring.
 	Error string `protobuf:"bytes,5,opt,name=error,proto3" json:"error,omitempty"`
-	// Roster that it goes by; empty for none.
+	// Digest of the roster that the member uses; empty if it has none.
 	RosterDigest  []byte `protobuf:"bytes,6,opt,name=roster_digest,json=rosterDigest,proto3" json:"roster_digest,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -366,7 +367,7 @@ func (x *GossipState) GetRosterDigest() []byte {
 	return nil
 }
 
-// GossipOrders are what a member lacks by its GossipState.
+// GossipOrders carries the keyring and the roster that a member lacks according to its GossipState.
 type GossipOrders struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Keyring       *GossipKeyring         `protobuf:"bytes,1,opt,name=keyring,proto3" json:"keyring,omitempty"`
@@ -419,22 +420,23 @@ func (x *GossipOrders) GetRoster() *GossipRoster {
 	return nil
 }
 
-// GossipMember is how far one member is with the newest key ring.
+// GossipMember shows whether one member has the newest keyring.
 type GossipMember struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Of hosts.
+	// Set for storage hosts only.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// agent or control.
 	Role string `protobuf:"bytes,3,opt,name=role,proto3" json:"role,omitempty"`
-	// Has to confirm each step: control nodes, and hosts that are up.
+	// The member must confirm each step of a rotation. True for control-plane nodes, and for hosts that
+	// are up.
 	Required bool   `protobuf:"varint,4,opt,name=required,proto3" json:"required,omitempty"`
 	Running  bool   `protobuf:"varint,5,opt,name=running,proto3" json:"running,omitempty"`
 	Address  string `protobuf:"bytes,6,opt,name=address,proto3" json:"address,omitempty"`
-	// Key ring that it said it has.
+	// Number of the keyring that the member last reported.
 	Number    uint64 `protobuf:"varint,7,opt,name=number,proto3" json:"number,omitempty"`
 	Confirmed bool   `protobuf:"varint,8,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
-	// Why not.
+	// Why the member has not confirmed.
 	Error         string `protobuf:"bytes,9,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -533,15 +535,16 @@ func (x *GossipMember) GetError() string {
 	return ""
 }
 
-// GossipKeys is how the ring's key stands. Keys are shown by the first bytes of their SHA-256.
+// GossipKeys is the state of the ring's keys and of their rotation. A key is shown as the first bytes
+// of its SHA-256.
 type GossipKeys struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Number uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	Phase  GossipPhase            `protobuf:"varint,2,opt,name=phase,proto3,enum=tarn.v1.GossipPhase" json:"phase,omitempty"`
-	// Newest key ring's; the first encrypts.
+	// Fingerprints of the keys in the newest keyring. The first key encrypts.
 	Fingerprints []string        `protobuf:"bytes,3,rep,name=fingerprints,proto3" json:"fingerprints,omitempty"`
 	Members      []*GossipMember `protobuf:"bytes,4,rep,name=members,proto3" json:"members,omitempty"`
-	// Sentences: whom the next step waits for, or who has to catch up.
+	// Sentences that name the members for which the next step waits, or which have to catch up.
 	WaitsFor []string `protobuf:"bytes,5,rep,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
 	// Who began the rotation that is under way, or was last, and when; empty if not known.
 	BegunBy       string                 `protobuf:"bytes,6,opt,name=begun_by,json=begunBy,proto3" json:"begun_by,omitempty"`
@@ -629,7 +632,8 @@ func (x *GossipKeys) GetBegunAt() *timestamppb.Timestamp {
 	return nil
 }
 
-// GossipMeta is what a member tells all others about itself, in the ring. It has to fit 512 bytes.
+// GossipMeta is the metadata that a member broadcasts about itself in the ring. It must fit in 512
+// bytes.
 type GossipMeta struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Version uint32                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
@@ -640,15 +644,15 @@ type GossipMeta struct {
 	AvailabilityZone string `protobuf:"bytes,4,opt,name=availability_zone,json=availabilityZone,proto3" json:"availability_zone,omitempty"`
 	// host:port of a control-plane node's API.
 	ApiAddress string `protobuf:"bytes,5,opt,name=api_address,json=apiAddress,proto3" json:"api_address,omitempty"`
-	// host:port of an agent's streams.
+	// host:port of an agent's stream listener.
 	StreamAddress string `protobuf:"bytes,6,opt,name=stream_address,json=streamAddress,proto3" json:"stream_address,omitempty"`
-	// Hash of what the host can do: a change means to ask again.
+	// Hash of the host's capabilities. When it changes, they have to be fetched again.
 	Capabilities uint64 `protobuf:"fixed64,7,opt,name=capabilities,proto3" json:"capabilities,omitempty"`
-	// Storage pools of an agent.
+	// Number of an agent's storage pools.
 	Pools uint32 `protobuf:"varint,8,opt,name=pools,proto3" json:"pools,omitempty"`
-	// It leaves on purpose.
+	// The member is leaving the ring on purpose.
 	Leaving bool `protobuf:"varint,9,opt,name=leaving,proto3" json:"leaving,omitempty"`
-	// The term in which a control-plane node led last.
+	// The last Raft term in which this control-plane node was the leader.
 	Leads         uint64 `protobuf:"varint,10,opt,name=leads,proto3" json:"leads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

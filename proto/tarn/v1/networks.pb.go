@@ -78,24 +78,24 @@ type AddressPool struct {
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Unique. Letters, digits, '.', '_' and '-'.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// As in 10.0.5.0/24. With L2 that of the whole network.
+	// The network prefix, as in 10.0.5.0/24. In mode L2 it is the prefix of the whole network.
 	Prefix string `protobuf:"bytes,3,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	// FIRST-LAST, or single addresses. None: all of the prefix.
+	// Usable addresses, each entry FIRST-LAST or a single address. Empty means the whole prefix.
 	Ranges []string `protobuf:"bytes,4,rep,name=ranges,proto3" json:"ranges,omitempty"`
-	// Where the addresses are reachable. None: everywhere.
+	// Zones in which the addresses are reachable. Empty means all zones.
 	AvailabilityZones []string    `protobuf:"bytes,5,rep,name=availability_zones,json=availabilityZones,proto3" json:"availability_zones,omitempty"`
 	Mode              AddressMode `protobuf:"varint,6,opt,name=mode,proto3,enum=tarn.v1.AddressMode" json:"mode,omitempty"`
-	// Of the hosts' interfaces. Default: the name.
+	// Selects the hosts' network interfaces by their tag. Defaults to the pool's name.
 	Tag string `protobuf:"bytes,7,opt,name=tag,proto3" json:"tag,omitempty"`
-	// With L2, the router to other networks. Default: that of the host on the interface.
+	// In mode L2, the router to other networks. Defaults to the host's gateway on that interface.
 	Gateway  string `protobuf:"bytes,8,opt,name=gateway,proto3" json:"gateway,omitempty"`
 	Revision uint64 `protobuf:"varint,9,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Output only, as all that follow.
+	// Output only, like all following fields.
 	CreatedAt *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
-	// Number of addresses; larger ones than 2^32 are given as that.
+	// Number of addresses in the pool, capped at 2^32.
 	Size uint64 `protobuf:"varint,11,opt,name=size,proto3" json:"size,omitempty"`
 	Used uint64 `protobuf:"varint,12,opt,name=used,proto3" json:"used,omitempty"`
-	// The address that was given out last. The next one follows it.
+	// The address that was allocated last. Allocation continues after it.
 	LastAddress   string `protobuf:"bytes,13,opt,name=last_address,json=lastAddress,proto3" json:"last_address,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -228,7 +228,7 @@ type ShareNetwork struct {
 	Name        string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Description string                 `protobuf:"bytes,3,opt,name=description,proto3" json:"description,omitempty"`
 	ProjectId   string                 `protobuf:"bytes,4,opt,name=project_id,json=projectId,proto3" json:"project_id,omitempty"`
-	// Always "active": a change is one commit.
+	// Always "active", because every change is atomic.
 	Status        string                 `protobuf:"bytes,5,opt,name=status,proto3" json:"status,omitempty"`
 	Subnets       []*Subnet              `protobuf:"bytes,6,rep,name=subnets,proto3" json:"subnets,omitempty"`
 	CreatedAt     *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
@@ -334,21 +334,21 @@ func (x *ShareNetwork) GetRevision() uint64 {
 type Subnet struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Empty: the default subnet, for all zones that have none of their own.
+	// Empty for the default subnet, which serves all zones that have no subnet.
 	AvailabilityZone string `protobuf:"bytes,2,opt,name=availability_zone,json=availabilityZone,proto3" json:"availability_zone,omitempty"`
 	Cidr             string `protobuf:"bytes,3,opt,name=cidr,proto3" json:"cidr,omitempty"`
 	Gateway          string `protobuf:"bytes,4,opt,name=gateway,proto3" json:"gateway,omitempty"`
-	// What tarn may use: FIRST-LAST, or single addresses. None: all of cidr.
+	// Addresses that tarn may use, each entry FIRST-LAST or a single address. Empty means all of cidr.
 	Ranges []string `protobuf:"bytes,5,rep,name=ranges,proto3" json:"ranges,omitempty"`
-	// The VLAN; 0 for none. Shown to operators only, as tag is.
+	// The VLAN id; 0 for none. Shown to operators only, like tag.
 	SegmentationId uint32 `protobuf:"varint,6,opt,name=segmentation_id,json=segmentationId,proto3" json:"segmentation_id,omitempty"`
-	// 0: that of the host's interface.
+	// 0 uses the MTU of the host's interface.
 	Mtu uint32 `protobuf:"varint,7,opt,name=mtu,proto3" json:"mtu,omitempty"`
-	// Of the hosts' interfaces.
+	// Selects the hosts' network interfaces by their tag.
 	Tag string `protobuf:"bytes,8,opt,name=tag,proto3" json:"tag,omitempty"`
-	// Output only, as all that follow.
+	// Output only, like all following fields.
 	CreatedAt *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
-	// The address that was given out last. The next one follows it.
+	// The address that was allocated last. Allocation continues after it.
 	LastAddress   string `protobuf:"bytes,10,opt,name=last_address,json=lastAddress,proto3" json:"last_address,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -918,7 +918,7 @@ func (x *UpdateShareNetworkRequest) GetDescription() string {
 
 type AddSubnetRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of the share network.
+	// Selects the share network.
 	Id            string  `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Subnet        *Subnet `protobuf:"bytes,2,opt,name=subnet,proto3" json:"subnet,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -971,7 +971,7 @@ func (x *AddSubnetRequest) GetSubnet() *Subnet {
 
 type RemoveSubnetRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of the share network.
+	// Selects the share network.
 	Id            string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	SubnetId      string `protobuf:"bytes,2,opt,name=subnet_id,json=subnetId,proto3" json:"subnet_id,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -32,12 +32,12 @@ const (
 	FailoverObstacle_FAILOVER_OBSTACLE_IS_ACTIVE     FailoverObstacle = 2
 	FailoverObstacle_FAILOVER_OBSTACLE_BEING_REMOVED FailoverObstacle = 3
 	FailoverObstacle_FAILOVER_OBSTACLE_HOST_DOWN     FailoverObstacle = 4
-	// Its host has not reported on it to this leader yet.
+	// The replica's host has not yet reported it to the current leader.
 	FailoverObstacle_FAILOVER_OBSTACLE_NOT_REPORTED FailoverObstacle = 5
 	FailoverObstacle_FAILOVER_OBSTACLE_NO_DATA      FailoverObstacle = 6
 	FailoverObstacle_FAILOVER_OBSTACLE_KEY_MISSING  FailoverObstacle = 7
 	FailoverObstacle_FAILOVER_OBSTACLE_DATA_DAMAGED FailoverObstacle = 8
-	// It lacks a user's snapshot that another replica has.
+	// The replica lacks a user snapshot that another replica has.
 	FailoverObstacle_FAILOVER_OBSTACLE_SNAPSHOT_MISSING FailoverObstacle = 9
 	FailoverObstacle_FAILOVER_OBSTACLE_POOL_LOST        FailoverObstacle = 10
 )
@@ -162,8 +162,8 @@ func (x *ListHostsRequest) GetState() HostState {
 type ListHostsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Hosts []*Host                `protobuf:"bytes,1,rep,name=hosts,proto3" json:"hosts,omitempty"`
-	// Agents that are no hosts of the cluster because their registration is refused, as
-	// they describe themselves.
+	// Agents whose registration was refused, so that they are not hosts of the cluster. Each is shown as
+	// it described itself.
 	RefusedHosts  []*Host `protobuf:"bytes,150,rep,name=refused_hosts,json=refusedHosts,proto3" json:"refused_hosts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -220,7 +220,8 @@ type DisableHostRequest struct {
 	Reason string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	// DrainHost only: shares may move into a subnet to which their service address cannot follow.
 	EndAddresses bool `protobuf:"varint,270,opt,name=end_addresses,json=endAddresses,proto3" json:"end_addresses,omitempty"`
-	// DrainHost only: nothing changes, and drain_blockers says what the drain would wait for.
+	// DrainHost only: change nothing, and return in Host.drain_blockers the conditions that would block
+	// the drain.
 	DryRun        bool `protobuf:"varint,271,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -333,18 +334,20 @@ type PreviewFailoverResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	HostId   string                 `protobuf:"bytes,1,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
 	HostName string                 `protobuf:"bytes,2,opt,name=host_name,json=hostName,proto3" json:"host_name,omitempty"`
-	// Nothing comes from the host, or it has lost_pools. If it is false, DrainHost moves its shares without loss.
+	// True if the host sends no reports or has lost_pools. If false, DrainHost can move its shares
+	// without loss.
 	Silent bool `protobuf:"varint,3,opt,name=silent,proto3" json:"silent,omitempty"`
-	// How long ago the host was last heard of, at the least.
+	// Lower bound of the time since the last contact with the host.
 	SilentFor *durationpb.Duration `protobuf:"bytes,4,opt,name=silent_for,json=silentFor,proto3" json:"silent_for,omitempty"`
-	// How long a forced promotion that begins now takes, at the most, beside what is missing.
+	// Upper bound of the duration of a forced promotion that begins now, not counting the wait for
+	// missing_proof.
 	TakeoverIn *durationpb.Duration `protobuf:"bytes,5,opt,name=takeover_in,json=takeoverIn,proto3" json:"takeover_in,omitempty"`
-	// The host's silence proves too little.
+	// The additional proof that is needed if the host's silence does not prove that it has stopped.
 	MissingProof MissingProof `protobuf:"varint,6,opt,name=missing_proof,json=missingProof,proto3,enum=tarn.v1.MissingProof" json:"missing_proof,omitempty"`
-	// By name.
+	// The affected shares, sorted by name.
 	Shares []*ShareFailover `protobuf:"bytes,7,rep,name=shares,proto3" json:"shares,omitempty"`
-	// Set if the host is heard of: its pools that are gone or suspended. Only their shares are listed,
-	// and silent_for is the time since the last of them was lost.
+	// Set if the host still reports: its pools that are gone or suspended. Then only the shares of these
+	// pools are listed, and silent_for is the time since the last of them was lost.
 	LostPools     []string `protobuf:"bytes,270,rep,name=lost_pools,json=lostPools,proto3" json:"lost_pools,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -436,7 +439,7 @@ func (x *PreviewFailoverResponse) GetLostPools() []string {
 	return nil
 }
 
-// ShareFailover is what becomes of one share of a lost host.
+// ShareFailover is the expected result of a failover for one share of a lost host.
 type ShareFailover struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ShareId   string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
@@ -446,15 +449,15 @@ type ShareFailover struct {
 	ReplicaId        string `protobuf:"bytes,4,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
 	HostName         string `protobuf:"bytes,5,opt,name=host_name,json=hostName,proto3" json:"host_name,omitempty"`
 	AvailabilityZone string `protobuf:"bytes,6,opt,name=availability_zone,json=availabilityZone,proto3" json:"availability_zone,omitempty"`
-	// Why none can, in one sentence.
+	// Why no replica can take over, in one sentence.
 	Obstacle string `protobuf:"bytes,7,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
-	// The same for programs: one for each replica that cannot.
+	// The machine-readable form of obstacle: one entry for each replica that cannot take over.
 	Obstacles []FailoverObstacle `protobuf:"varint,270,rep,packed,name=obstacles,proto3,enum=tarn.v1.FailoverObstacle" json:"obstacles,omitempty"`
-	// How far the replica was behind when the host was last heard of, at the most.
+	// Upper bound of the replica's lag at the last contact with the host.
 	Behind *durationpb.Duration `protobuf:"bytes,8,opt,name=behind,proto3" json:"behind,omitempty"`
-	// What a promotion that begins now would report.
+	// The loss that a promotion would report if it began now.
 	Loss *LossReport `protobuf:"bytes,9,opt,name=loss,proto3" json:"loss,omitempty"`
-	// A promotion that runs already, for this replica, and what it waits for.
+	// If a promotion of this replica is already running: its id, and the condition that it waits for.
 	OpId          string     `protobuf:"bytes,10,opt,name=op_id,json=opId,proto3" json:"op_id,omitempty"`
 	WaitingFor    string     `protobuf:"bytes,11,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
 	WaitReason    WaitReason `protobuf:"varint,271,opt,name=wait_reason,json=waitReason,proto3,enum=tarn.v1.WaitReason" json:"wait_reason,omitempty"`
@@ -896,7 +899,8 @@ func (x *GetStatusRequest) GetConsistency() Consistency {
 	return Consistency_CONSISTENCY_UNSPECIFIED
 }
 
-// ClusterStatus answers: is every share where it should be, and how far behind?
+// ClusterStatus summarizes the health of the cluster: its nodes, hosts, shares, replication lag and
+// problems.
 type ClusterStatus struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId         string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -920,17 +924,17 @@ type ClusterStatus struct {
 	WorstLagReplicaId string                 `protobuf:"bytes,19,opt,name=worst_lag_replica_id,json=worstLagReplicaId,proto3" json:"worst_lag_replica_id,omitempty"`
 	MissedRpo         int32                  `protobuf:"varint,20,opt,name=missed_rpo,json=missedRpo,proto3" json:"missed_rpo,omitempty"`
 	PromotionsRunning int32                  `protobuf:"varint,21,opt,name=promotions_running,json=promotionsRunning,proto3" json:"promotions_running,omitempty"`
-	// Shares that clients cannot reach; counted beside their status.
+	// Shares that clients cannot reach. They are also counted under their status.
 	SharesNotServed int32 `protobuf:"varint,150,opt,name=shares_not_served,json=sharesNotServed,proto3" json:"shares_not_served,omitempty"`
 	// Agents whose registration is refused.
 	HostsRefused int32 `protobuf:"varint,151,opt,name=hosts_refused,json=hostsRefused,proto3" json:"hosts_refused,omitempty"`
-	// Promotions that wait for somebody to agree to a loss.
+	// Promotions that wait for consent to a loss of data.
 	ConsentsAwaited int32 `protobuf:"varint,152,opt,name=consents_awaited,json=consentsAwaited,proto3" json:"consents_awaited,omitempty"`
-	// Losses of forced promotions that nobody has acknowledged.
+	// Unacknowledged losses of forced promotions.
 	Losses int32 `protobuf:"varint,153,opt,name=losses,proto3" json:"losses,omitempty"`
-	// Data that were kept aside when histories forked.
+	// Number of divergent copies: data that were kept aside when histories forked.
 	DivergentCopies int32 `protobuf:"varint,154,opt,name=divergent_copies,json=divergentCopies,proto3" json:"divergent_copies,omitempty"`
-	// Data of replicas that are no replicas any more.
+	// Number of datasets that belong to replicas that no longer exist.
 	Orphans    int32  `protobuf:"varint,155,opt,name=orphans,proto3" json:"orphans,omitempty"`
 	AnsweredBy string `protobuf:"bytes,22,opt,name=answered_by,json=answeredBy,proto3" json:"answered_by,omitempty"`
 	Version    string `protobuf:"bytes,23,opt,name=version,proto3" json:"version,omitempty"`
@@ -944,16 +948,16 @@ type ClusterStatus struct {
 	SharesWithoutCopy int32 `protobuf:"varint,272,opt,name=shares_without_copy,json=sharesWithoutCopy,proto3" json:"shares_without_copy,omitempty"`
 	// Version of the log's commands that every control-plane node can apply.
 	CommandVersion uint32 `protobuf:"varint,25,opt,name=command_version,json=commandVersion,proto3" json:"command_version,omitempty"`
-	// How long after its last possible grant a lease may still be held, by the log. Absent
-	// before command version 6.
+	// How long after its last possible grant a lease may still be valid, as recorded in the Raft log.
+	// Absent before command version 6.
 	LeaseWait *durationpb.Duration `protobuf:"bytes,26,opt,name=lease_wait,json=leaseWait,proto3" json:"lease_wait,omitempty"`
-	// SHA-256 over the rules that the answering node follows for people; for operators.
+	// SHA-256 of the authorization policy in force on the answering node. For operators.
 	RulesHash string `protobuf:"bytes,170,opt,name=rules_hash,json=rulesHash,proto3" json:"rules_hash,omitempty"`
 	// The node that answered; for operators.
 	Node *ControlNode `protobuf:"bytes,240,opt,name=node,proto3" json:"node,omitempty"`
-	// The control plane outlives the loss of any storage host; for operators.
+	// The control plane keeps its quorum after the loss of any one storage host. For operators.
 	ThirdVote bool `protobuf:"varint,241,opt,name=third_vote,json=thirdVote,proto3" json:"third_vote,omitempty"`
-	// Shares whose owners serve on without the control plane.
+	// Shares whose owners keep serving when they cannot reach the control plane.
 	SharesServedInIsolation int32 `protobuf:"varint,242,opt,name=shares_served_in_isolation,json=sharesServedInIsolation,proto3" json:"shares_served_in_isolation,omitempty"`
 	unknownFields           protoimpl.UnknownFields
 	sizeCache               protoimpl.SizeCache
@@ -1532,8 +1536,8 @@ type CreateJoinTokenRequest struct {
 	ProjectId string `protobuf:"bytes,3,opt,name=project_id,json=projectId,proto3" json:"project_id,omitempty"`
 	// Clients only: member or reader.
 	ProjectRole string `protobuf:"bytes,4,opt,name=project_role,json=projectRole,proto3" json:"project_role,omitempty"`
-	// A host (id or name) or control node (id) that comes back: the token gives its identity
-	// and no other. Empty: the token makes a new identity and no other.
+	// A host (id or name) or control-plane node (id) that rejoins: the token grants only that identity.
+	// If empty, the token grants only a new identity.
 	NodeId        string `protobuf:"bytes,200,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1659,9 +1663,9 @@ func (x *CreateJoinTokenResponse) GetExpiresAt() *timestamppb.Timestamp {
 
 type ReadBackupRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty begins a new copy, of the state as it is then.
+	// The id from the previous response. Empty starts a new backup of the current state.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Number of the piece: the next one, or the last one again. 0 with an empty id.
+	// Number of the piece to read: the next one, or the previous one for a retry. 0 if id is empty.
 	Piece         uint64 `protobuf:"varint,2,opt,name=piece,proto3" json:"piece,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1715,7 +1719,7 @@ type ReadBackupResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Data  []byte                 `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`
-	// No piece follows.
+	// This is the last piece.
 	Last          bool `protobuf:"varint,3,opt,name=last,proto3" json:"last,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1775,20 +1779,21 @@ func (x *ReadBackupResponse) GetLast() bool {
 type ListAuditRecordsRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Consistency Consistency            `protobuf:"varint,1,opt,name=consistency,proto3,enum=tarn.v1.Consistency" json:"consistency,omitempty"`
-	// Records after this number.
+	// Only records with a higher sequence number.
 	AfterSeq uint64 `protobuf:"varint,2,opt,name=after_seq,json=afterSeq,proto3" json:"after_seq,omitempty"`
-	// 1 to 1000; 0 is 1000.
+	// 1 to 1000; 0 means 1000.
 	Limit int32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
-	// Only these; empty is all. The object is a record's own id or its share's.
+	// Filters; an empty one matches all records. object_id matches a record's object or its share.
 	Actor    string `protobuf:"bytes,4,opt,name=actor,proto3" json:"actor,omitempty"`
 	Action   string `protobuf:"bytes,5,opt,name=action,proto3" json:"action,omitempty"`
 	ObjectId string `protobuf:"bytes,6,opt,name=object_id,json=objectId,proto3" json:"object_id,omitempty"`
-	// Also what is kept of the time before the newest 10,000: decisions that take something
-	// away or give rights. Without it the records are without gaps.
+	// Also list the records that are kept from before the newest 10,000: decisions that remove something
+	// or grant rights. Without this the sequence numbers have no gaps.
 	Kept bool `protobuf:"varint,170,opt,name=kept,proto3" json:"kept,omitempty"`
-	// Where there are more than limit: the newest of them, not the oldest. The order is the same.
+	// If more than limit records match, return the newest instead of the oldest. Their order is the
+	// same.
 	Newest bool `protobuf:"varint,171,opt,name=newest,proto3" json:"newest,omitempty"`
-	// Records before this number; 0 for all.
+	// Only records with a lower sequence number; 0 for no bound.
 	BeforeSeq     uint64 `protobuf:"varint,172,opt,name=before_seq,json=beforeSeq,proto3" json:"before_seq,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1890,12 +1895,12 @@ func (x *ListAuditRecordsRequest) GetBeforeSeq() uint64 {
 type ListAuditRecordsResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Records []*AuditRecord         `protobuf:"bytes,1,rep,name=records,proto3" json:"records,omitempty"`
-	// Where to go on; 0 after the last one.
+	// The after_seq for the next page; 0 after the last page.
 	NextAfterSeq uint64 `protobuf:"varint,2,opt,name=next_after_seq,json=nextAfterSeq,proto3" json:"next_after_seq,omitempty"`
-	// Newest record of the cluster.
+	// Sequence number and hash of the cluster's newest record.
 	HeadSeq  uint64 `protobuf:"varint,3,opt,name=head_seq,json=headSeq,proto3" json:"head_seq,omitempty"`
 	HeadHash []byte `protobuf:"bytes,4,opt,name=head_hash,json=headHash,proto3" json:"head_hash,omitempty"`
-	// Of those records that are kept from before the newest 10,000, in the same order.
+	// The links of the listed records that are older than the newest 10,000, in the same order.
 	Links         []*AuditLink `protobuf:"bytes,170,rep,name=links,proto3" json:"links,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1973,11 +1978,12 @@ type CreateUserRequest struct {
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// reader, member or operator.
 	Role string `protobuf:"bytes,3,opt,name=role,proto3" json:"role,omitempty"`
-	// Readers and members.
+	// The project of a reader or member.
 	ProjectId string `protobuf:"bytes,4,opt,name=project_id,json=projectId,proto3" json:"project_id,omitempty"`
 	// 1 minute to 1 year; default 30 days.
 	Ttl *durationpb.Duration `protobuf:"bytes,5,opt,name=ttl,proto3" json:"ttl,omitempty"`
-	// The name was another user's. What a policy says of that name does not count for this one.
+	// Confirms that the name belonged to another user before. Policy rules that mention the name do not
+	// apply to the new user.
 	FormerName    bool `protobuf:"varint,170,opt,name=former_name,json=formerName,proto3" json:"former_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2197,7 +2203,7 @@ func (x *ListJoinTokensResponse) GetJoinTokens() []*JoinTokenInfo {
 	return nil
 }
 
-// JoinTokenInfo is what the cluster tells of a join token.
+// JoinTokenInfo describes a join token without its secret.
 type JoinTokenInfo struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Id          string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2209,7 +2215,7 @@ type JoinTokenInfo struct {
 	UsedBy    string                 `protobuf:"bytes,6,opt,name=used_by,json=usedBy,proto3" json:"used_by,omitempty"`
 	CreatedBy string                 `protobuf:"bytes,7,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
 	CreatedAt *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
-	// Whose identity it gives; empty: a new one.
+	// The identity that the token grants; empty for a new identity.
 	NodeId        string `protobuf:"bytes,200,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2312,11 +2318,12 @@ type TestPolicyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name or id of a user; or a role: reader, member, operator.
 	Who string `protobuf:"bytes,1,opt,name=who,proto3" json:"who,omitempty"`
-	// As in share:delete.
+	// The action to test, as in share:delete.
 	Action string `protobuf:"bytes,2,opt,name=action,proto3" json:"action,omitempty"`
-	// Where the action would be taken; for a reader or member with a token it is their own.
+	// The project in which the action would be taken. A reader or member with a token always acts in
+	// their own project.
 	ProjectId string `protobuf:"bytes,3,opt,name=project_id,json=projectId,proto3" json:"project_id,omitempty"`
-	// Text of a policy.yaml to try in place of the one that the node follows.
+	// Text of a policy.yaml to test instead of the policy in force on the node.
 	Policy        string `protobuf:"bytes,4,opt,name=policy,proto3" json:"policy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2383,12 +2390,12 @@ func (x *TestPolicyRequest) GetPolicy() string {
 type TestPolicyResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Allowed bool                   `protobuf:"varint,1,opt,name=allowed,proto3" json:"allowed,omitempty"`
-	// The rule that decides, and where it stands: "built in", or a line of the policy.
+	// The rule that decides, and its origin: "built in", or a line of the policy file.
 	Rule           string `protobuf:"bytes,2,opt,name=rule,proto3" json:"rule,omitempty"`
 	Origin         string `protobuf:"bytes,3,opt,name=origin,proto3" json:"origin,omitempty"`
 	ReasonRequired bool   `protobuf:"varint,4,opt,name=reason_required,json=reasonRequired,proto3" json:"reason_required,omitempty"`
 	SecondRequired bool   `protobuf:"varint,5,opt,name=second_required,json=secondRequired,proto3" json:"second_required,omitempty"`
-	// SHA-256 of the rules that were asked.
+	// SHA-256 of the policy that was tested.
 	RulesHash     string `protobuf:"bytes,6,opt,name=rules_hash,json=rulesHash,proto3" json:"rules_hash,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2711,7 +2718,7 @@ type HelloRequest struct {
 	Address string                 `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
 	// Other servers without a cluster that the caller has heard of.
 	Known []*RaftServer `protobuf:"bytes,3,rep,name=known,proto3" json:"known,omitempty"`
-	// Not empty: asks for consent to found a cluster of exactly these.
+	// If not empty, the caller asks for consent to bootstrap a cluster of exactly these servers.
 	Founders []*RaftServer `protobuf:"bytes,4,rep,name=founders,proto3" json:"founders,omitempty"`
 	// Asks only whether the caller is a member; nothing changes.
 	StillMember bool `protobuf:"varint,5,opt,name=still_member,json=stillMember,proto3" json:"still_member,omitempty"`
@@ -2804,13 +2811,13 @@ type HelloResponse struct {
 	Known []*RaftServer `protobuf:"bytes,5,rep,name=known,proto3" json:"known,omitempty"`
 	// The caller is a member now.
 	Joined bool `protobuf:"varint,6,opt,name=joined,proto3" json:"joined,omitempty"`
-	// To founders.
+	// Answer to founders: the node consents.
 	Consent bool `protobuf:"varint,7,opt,name=consent,proto3" json:"consent,omitempty"`
-	// To still_member, by the leader only: the caller is no member.
+	// Answer to still_member, given by the leader only: the caller is not a member.
 	Removed bool `protobuf:"varint,8,opt,name=removed,proto3" json:"removed,omitempty"`
 	// Newest version of the log's commands that the answering node can apply; 0 is 1.
 	CommandVersion uint32 `protobuf:"varint,9,opt,name=command_version,json=commandVersion,proto3" json:"command_version,omitempty"`
-	// SHA-256 over the rules that the answering node follows for people.
+	// SHA-256 of the authorization policy in force on the answering node.
 	RulesHash     string `protobuf:"bytes,170,opt,name=rules_hash,json=rulesHash,proto3" json:"rules_hash,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2990,11 +2997,11 @@ func (*RotateGossipKeyRequest) Descriptor() ([]byte, []int) {
 
 type ExchangeGossipRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The caller.
+	// Id of the calling node.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// The caller's keys; taken if they are newer.
+	// The caller's keyring. The receiver installs it if it is newer than its own.
 	Keyring *GossipKeyring `protobuf:"bytes,2,opt,name=keyring,proto3" json:"keyring,omitempty"`
-	// From the leader.
+	// Set if the caller is the leader.
 	Roster        *GossipRoster `protobuf:"bytes,3,opt,name=roster,proto3" json:"roster,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3054,7 +3061,7 @@ func (x *ExchangeGossipRequest) GetRoster() *GossipRoster {
 type ExchangeGossipResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	State *GossipState           `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
-	// After the caller's was looked at.
+	// The receiver's keyring after it has processed the caller's.
 	Keyring       *GossipKeyring `protobuf:"bytes,2,opt,name=keyring,proto3" json:"keyring,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3109,8 +3116,9 @@ type JoinRequest struct {
 	Token string                 `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
 	// DER of an x509 certificate request with the new key.
 	Csr []byte `protobuf:"bytes,2,opt,name=csr,proto3" json:"csr,omitempty"`
-	// Wanted identity; a UUID minted by the node. People get one that the cluster makes, and
-	// who comes back gets the one that the token names: the certificate has it.
+	// The requested identity, a UUID that the node generates. It is ignored for people, whose id the
+	// cluster generates, and for a node that rejoins, which gets the id that the token names. The
+	// certificate contains the actual id.
 	NodeId        string `protobuf:"bytes,3,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3276,7 +3284,7 @@ type JoinResponse struct {
 	ClusterId        string   `protobuf:"bytes,5,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// Role control only: the CA's key, so that every control node can sign.
 	CaKey []byte `protobuf:"bytes,6,opt,name=ca_key,json=caKey,proto3" json:"ca_key,omitempty"`
-	// The whole key file of the ring, for those who get gossip_key.
+	// The ring's whole key file, for the roles that get gossip_key.
 	GossipKeyFile []byte `protobuf:"bytes,7,opt,name=gossip_key_file,json=gossipKeyFile,proto3" json:"gossip_key_file,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3406,20 +3414,20 @@ func (x *GetNodeRequest) GetReachIds() []string {
 	return nil
 }
 
-// ControlNode is what a control-plane node knows of itself.
+// ControlNode is the local state of one control-plane node.
 type ControlNode struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Name  string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	// By its clock.
+	// The current time by the node's clock.
 	Now *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=now,proto3" json:"now,omitempty"`
-	// Empty while it has no cluster.
+	// The Raft members. Empty while the node belongs to no cluster.
 	Members []*RaftServer `protobuf:"bytes,4,rep,name=members,proto3" json:"members,omitempty"`
-	// Whom it waits for, and what to do; empty if it does not wait.
+	// Text that names the nodes that this node waits for, and the remedy. Empty if it does not wait.
 	WaitsFor string `protobuf:"bytes,5,opt,name=waits_for,json=waitsFor,proto3" json:"waits_for,omitempty"`
-	// Set on one of two nodes, also after a takeover.
+	// The other node of a cluster of two. Also set after a takeover.
 	Other *OtherNode `protobuf:"bytes,6,opt,name=other,proto3" json:"other,omitempty"`
-	// Addresses of reach_ids that took no connection.
+	// Addresses of those reach_ids to which the node could not connect.
 	Unreached     []string `protobuf:"bytes,7,rep,name=unreached,proto3" json:"unreached,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3504,17 +3512,18 @@ func (x *ControlNode) GetUnreached() []string {
 	return nil
 }
 
-// OtherNode is the other one of two control-plane nodes.
+// OtherNode describes the peer in a cluster of two control-plane nodes.
 type OtherNode struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Id      string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Name    string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Address string                 `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
-	// It did not answer the last question.
+	// The peer did not answer the last probe.
 	Silent bool `protobuf:"varint,4,opt,name=silent,proto3" json:"silent,omitempty"`
-	// When somebody said that it is off; unset while it votes.
+	// When an operator declared the peer to be off (TakeOver). Unset while the peer is a voter.
 	SaidOffAt *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=said_off_at,json=saidOffAt,proto3" json:"said_off_at,omitempty"`
-	// That was before this machine was booted. Nothing is served until it answers, or that is said again.
+	// The declaration was made before this machine last booted. Nothing is served until the peer answers
+	// or the declaration is repeated.
 	SaidBeforeBoot bool `protobuf:"varint,6,opt,name=said_before_boot,json=saidBeforeBoot,proto3" json:"said_before_boot,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache

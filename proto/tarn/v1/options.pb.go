@@ -4,7 +4,8 @@
 // 	protoc        (unknown)
 // source: tarn/v1/options.proto
 
-// An option of fields. It is tarn's own, since old compilers do not know debug_redact.
+// A field option that marks secrets. tarn defines its own, because old protobuf compilers do not know
+// debug_redact.
 
 package tarnv1
 

@@ -289,17 +289,19 @@ func (ProblemKind) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_problems_proto_rawDescGZIP(), []int{2}
 }
 
-// Problem is something that needs a person. Programs go by kind, severity and resource.
+// Problem is a condition that needs a person's attention. Programs should use kind, severity and
+// resource, not text.
 type Problem struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Kind     ProblemKind            `protobuf:"varint,1,opt,name=kind,proto3,enum=tarn.v1.ProblemKind" json:"kind,omitempty"`
 	Severity Severity               `protobuf:"varint,2,opt,name=severity,proto3,enum=tarn.v1.Severity" json:"severity,omitempty"`
 	Resource *ProblemResource       `protobuf:"bytes,3,opt,name=resource,proto3" json:"resource,omitempty"`
-	// Unset if it is not known.
+	// When the problem began; unset if unknown.
 	Since *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=since,proto3" json:"since,omitempty"`
 	// One sentence for people, as in ClusterStatus.problems.
 	Text string `protobuf:"bytes,5,opt,name=text,proto3" json:"text,omitempty"`
-	// The command that mends the problem, or that shows how to. It names shares and replicas by their ids.
+	// The command that fixes the problem or shows how to fix it. It names shares and replicas by their
+	// ids.
 	Command string `protobuf:"bytes,6,opt,name=command,proto3" json:"command,omitempty"`
 	// The section of the manual that `tarn runbook` prints for it.
 	Runbook string `protobuf:"bytes,7,opt,name=runbook,proto3" json:"runbook,omitempty"`
@@ -456,13 +458,13 @@ func (x *ProblemCount) GetCount() int32 {
 	return 0
 }
 
-// ProblemResource is the thing that has a problem.
+// ProblemResource identifies the resource that has a problem.
 type ProblemResource struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Kind  ResourceKind           `protobuf:"varint,1,opt,name=kind,proto3,enum=tarn.v1.ResourceKind" json:"kind,omitempty"`
-	// Of a pool: its host's.
+	// The resource's id. For a pool, the id of its host.
 	Id string `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
-	// Of a replica: its share's. Of a pool: HOST#POOL.
+	// The resource's name. For a replica, the name of its share; for a pool, HOST#POOL.
 	Name          string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	ProjectId     string `protobuf:"bytes,4,opt,name=project_id,json=projectId,proto3" json:"project_id,omitempty"`
 	unknownFields protoimpl.UnknownFields

@@ -28,7 +28,7 @@ type Consistency int32
 const (
 	Consistency_CONSISTENCY_UNSPECIFIED  Consistency = 0
 	Consistency_CONSISTENCY_LINEARIZABLE Consistency = 1
-	// From the asked node's own state, which may lag behind.
+	// Read from the local state of the node that receives the call, which may be out of date.
 	Consistency_CONSISTENCY_STALE Consistency = 2
 )
 
@@ -244,7 +244,7 @@ type ListShareTypesRequest struct {
 	Limit       int32                  `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
 	PageToken   string                 `protobuf:"bytes,2,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	Consistency Consistency            `protobuf:"varint,3,opt,name=consistency,proto3,enum=tarn.v1.Consistency" json:"consistency,omitempty"`
-	// Exact name.
+	// If set, only the type with exactly this name.
 	Name          string `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -616,14 +616,14 @@ type CreateShareRequest struct {
 	IsPublic         bool              `protobuf:"varint,10,opt,name=is_public,json=isPublic,proto3" json:"is_public,omitempty"`
 	// Operators only: exactly this host@backend#pool.
 	OnlyHost string `protobuf:"bytes,11,opt,name=only_host,json=onlyHost,proto3" json:"only_host,omitempty"`
-	// For this share alone, in place of what its type says. Who may give which key: as in
+	// Extra specs that override those of the type for this share. The same keys are restricted as in
 	// SetShareSpecs.
 	ExtraSpecs map[string]string `protobuf:"bytes,160,rep,name=extra_specs,json=extraSpecs,proto3" json:"extra_specs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Id or name. Required with driver_handles_share_servers=true, and refused without.
 	ShareNetwork string `protobuf:"bytes,250,opt,name=share_network,json=shareNetwork,proto3" json:"share_network,omitempty"`
-	// With at: clone the newest state of this share at or before that time, on a pool that has it.
-	// availability_zone and only_host choose among its replicas. Size and type default to its own.
-	// Share.origin names the state.
+	// With at: clone the newest state of the share with this id at or before that time, on a pool that
+	// has the state. availability_zone and only_host choose among the source's replicas. Size and type
+	// default to the source's. Share.origin identifies the state.
 	FromShareId   string                 `protobuf:"bytes,260,opt,name=from_share_id,json=fromShareId,proto3" json:"from_share_id,omitempty"`
 	At            *timestamppb.Timestamp `protobuf:"bytes,261,opt,name=at,proto3" json:"at,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -776,7 +776,7 @@ type ManageShareRequest struct {
 	ShareType   string `protobuf:"bytes,4,opt,name=share_type,json=shareType,proto3" json:"share_type,omitempty"`
 	Name        string `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`
 	Description string `protobuf:"bytes,6,opt,name=description,proto3" json:"description,omitempty"`
-	// GiB; 0 takes the dataset's quota, or what it uses, rounded up.
+	// Size in GiB. 0 uses the dataset's quota, or else its used space, rounded up.
 	SizeGib int64 `protobuf:"varint,7,opt,name=size_gib,json=sizeGib,proto3" json:"size_gib,omitempty"`
 	// Default NFS.
 	ShareProto    string            `protobuf:"bytes,8,opt,name=share_proto,json=shareProto,proto3" json:"share_proto,omitempty"`
@@ -893,7 +893,7 @@ type ManageSharePreviewRequest struct {
 	MaxWait *durationpb.Duration `protobuf:"bytes,2,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
 	// A host on which to look for a copy of the dataset.
 	CopyHost string `protobuf:"bytes,240,opt,name=copy_host,json=copyHost,proto3" json:"copy_host,omitempty"`
-	// The extra specs of share.share_type, if that type is still to be made.
+	// The extra specs of share.share_type, if that type does not exist yet.
 	TypeSpecs     map[string]string `protobuf:"bytes,270,rep,name=type_specs,json=typeSpecs,proto3" json:"type_specs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -962,7 +962,7 @@ type ManageReplicaPreviewRequest struct {
 	ShareId     string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
 	OnlyHost    string                 `protobuf:"bytes,2,opt,name=only_host,json=onlyHost,proto3" json:"only_host,omitempty"`
 	FromDataset string                 `protobuf:"bytes,3,opt,name=from_dataset,json=fromDataset,proto3" json:"from_dataset,omitempty"`
-	// As of ManageSharePreview.
+	// See ManageSharePreviewRequest.max_wait.
 	MaxWait       *durationpb.Duration `protobuf:"bytes,4,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1032,7 +1032,7 @@ type ManagePreview struct {
 	Host    string         `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
 	Dataset string         `protobuf:"bytes,2,opt,name=dataset,proto3" json:"dataset,omitempty"`
 	Finding *ManageFinding `protobuf:"bytes,3,opt,name=finding,proto3" json:"finding,omitempty"`
-	// Of a secondary: how it would go on from the active replica.
+	// For a secondary: how replication from the active replica would continue.
 	Base *BaseFinding `protobuf:"bytes,4,opt,name=base,proto3" json:"base,omitempty"`
 	// The copy that copy_host has; unset if it has none.
 	Copy          *ManageFinding `protobuf:"bytes,240,opt,name=copy,proto3" json:"copy,omitempty"`
@@ -1175,7 +1175,7 @@ type ListSharesRequest struct {
 	Host string `protobuf:"bytes,11,opt,name=host,proto3" json:"host,omitempty"`
 	// Every pair must match.
 	Metadata map[string]string `protobuf:"bytes,12,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// created_at (default), name, size_gib; prefix "-" sorts down.
+	// Sort key: created_at (default), name or size_gib. The prefix "-" sorts in descending order.
 	Sort string `protobuf:"bytes,13,opt,name=sort,proto3" json:"sort,omitempty"`
 	// Only softly deleted shares, which other lists leave out.
 	IsSoftDeleted bool `protobuf:"varint,14,opt,name=is_soft_deleted,json=isSoftDeleted,proto3" json:"is_soft_deleted,omitempty"`
@@ -1456,23 +1456,23 @@ func (x *UpdateShareRequest) GetIsPublic() bool {
 	return false
 }
 
-// SetShareSpecsRequest names at least one change. Those who cost others something are for
-// operators unless the policy says otherwise; see docs/reference/share-types.md.
+// SetShareSpecsRequest must contain at least one change. Changes that use resources shared with other
+// tenants are for operators, unless the policy says otherwise; see docs/reference/share-types.md.
 type SetShareSpecsRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Id       string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Revision uint64                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
-	// For this share alone from now on, whatever its type says.
+	// Extra specs to set for this share, overriding its type from now on.
 	ExtraSpecs map[string]string `protobuf:"bytes,3,rep,name=extra_specs,json=extraSpecs,proto3" json:"extra_specs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Keys that this share shall not have, whatever its type says.
+	// Keys to remove from this share, even if its type has them.
 	UnsetKeys []string `protobuf:"bytes,4,rep,name=unset_keys,json=unsetKeys,proto3" json:"unset_keys,omitempty"`
-	// Keys that were decided for this share alone and shall be as its type has them.
+	// Keys whose override is removed, so that they get the type's value again.
 	ResetKeys []string `protobuf:"bytes,5,rep,name=reset_keys,json=resetKeys,proto3" json:"reset_keys,omitempty"`
-	// Take over all that the type says now, but for what was decided for this share alone.
+	// Apply the type's current extra specs, except for the keys that this share overrides.
 	FollowType bool `protobuf:"varint,6,opt,name=follow_type,json=followType,proto3" json:"follow_type,omitempty"`
-	// With follow_type: that too.
+	// With follow_type: also remove all of the share's overrides.
 	ResetAll bool `protobuf:"varint,7,opt,name=reset_all,json=resetAll,proto3" json:"reset_all,omitempty"`
-	// Change nothing, and say what would be.
+	// Change nothing, and return the changes that would be made.
 	DryRun        bool `protobuf:"varint,8,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1616,21 +1616,22 @@ func (x *SetShareSpecsResponse) GetChange() *ShareSpecsChange {
 	return nil
 }
 
-// ShareSpecsChange is what a change of its extra specs means for one share.
+// ShareSpecsChange describes the effect of changing the extra specs of one share.
 type ShareSpecsChange struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ShareId   string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
 	ShareName string                 `protobuf:"bytes,2,opt,name=share_name,json=shareName,proto3" json:"share_name,omitempty"`
 	ProjectId string                 `protobuf:"bytes,3,opt,name=project_id,json=projectId,proto3" json:"project_id,omitempty"`
-	// Revision of the share that this was made of.
+	// The revision of the share from which the change was computed.
 	Revision uint64 `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
-	// In the order of the keys; none when nothing changes.
+	// The changes, sorted by key. Empty if nothing changes.
 	Changes []*SpecChange `protobuf:"bytes,5,rep,name=changes,proto3" json:"changes,omitempty"`
-	// Why it cannot be done. Field is extra_specs.KEY.
+	// Why the change cannot be made. Each field has the form extra_specs.KEY.
 	Obstacles []*FieldViolation `protobuf:"bytes,6,rep,name=obstacles,proto3" json:"obstacles,omitempty"`
-	// What is promised and not kept by what exists: the change is made, and moves nothing.
+	// New extra specs that the share or its existing replicas do not satisfy. The change is made anyway,
+	// and no replica is moved.
 	Unmet []*UnmetPromise `protobuf:"bytes,7,rep,name=unmet,proto3" json:"unmet,omitempty"`
-	// Keys that differ from the type's and stay, because they were decided for this share alone.
+	// Keys that keep a value different from the type's, because this share overrides them.
 	KeptKeys      []string `protobuf:"bytes,8,rep,name=kept_keys,json=keptKeys,proto3" json:"kept_keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1722,7 +1723,7 @@ func (x *ShareSpecsChange) GetKeptKeys() []string {
 	return nil
 }
 
-// SpecChange has an empty value where the key is absent.
+// SpecChange is the old and new value of one extra spec. An empty value means that the key is absent.
 type SpecChange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -1785,7 +1786,7 @@ func (x *SpecChange) GetTo() string {
 
 type UnmetPromise struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty when it is about the share itself.
+	// Empty if the reason concerns the share itself.
 	ReplicaId        string `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
 	AvailabilityZone string `protobuf:"bytes,2,opt,name=availability_zone,json=availabilityZone,proto3" json:"availability_zone,omitempty"`
 	Reason           string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
@@ -1848,10 +1849,10 @@ type ApplyShareTypePreviewRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Id or name of the type.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Shares to look at, of which those that would not change are left out.
+	// Number of shares to examine. Shares that would not change count towards it but are not returned.
 	Limit     int32  `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	PageToken string `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
-	// As reset_all of SetShareSpecs.
+	// See SetShareSpecsRequest.reset_all.
 	ResetAll      bool        `protobuf:"varint,4,opt,name=reset_all,json=resetAll,proto3" json:"reset_all,omitempty"`
 	Consistency   Consistency `protobuf:"varint,5,opt,name=consistency,proto3,enum=tarn.v1.Consistency" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1925,10 +1926,10 @@ func (x *ApplyShareTypePreviewRequest) GetConsistency() Consistency {
 
 type ApplyShareTypePreviewResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Only of shares that would change, or cannot.
+	// One entry for each share that would change or has an obstacle.
 	Changes       []*ShareSpecsChange `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"`
 	NextPageToken string              `protobuf:"bytes,2,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
-	// All shares of the type.
+	// Total number of shares of the type.
 	Shares        int32 `protobuf:"varint,3,opt,name=shares,proto3" json:"shares,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1989,7 +1990,7 @@ type DeleteShareRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Id       string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Revision uint64                 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Operators only: from any status, does not wait for hosts.
+	// Operators only: delete in any status, without waiting for the hosts.
 	Force         bool `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2102,8 +2103,8 @@ type RevertShareRequest struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Id         string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	SnapshotId string                 `protobuf:"bytes,2,opt,name=snapshot_id,json=snapshotId,proto3" json:"snapshot_id,omitempty"`
-	// In place of snapshot_id: the newest state at or before this time. The last entry of the
-	// answer's lineage names it.
+	// Alternative to snapshot_id: revert to the newest state at or before this time. The last entry of
+	// the returned share's lineage identifies that state.
 	At *timestamppb.Timestamp `protobuf:"bytes,260,opt,name=at,proto3" json:"at,omitempty"`
 	// With at, when not 0: ABORTED unless the state has this GUID.
 	ExpectedGuid  uint64 `protobuf:"fixed64,261,opt,name=expected_guid,json=expectedGuid,proto3" json:"expected_guid,omitempty"`
@@ -2223,9 +2224,9 @@ func (x *ResizeShareRequest) GetNewSizeGib() int64 {
 
 type AcknowledgeLossRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Of the share.
+	// Id of the share.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// The newest loss that was seen, by its report's epoch_to; later ones stay.
+	// The LossReport.epoch_to of the newest loss to acknowledge. Later losses stay unacknowledged.
 	Epoch         uint64 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2279,7 +2280,7 @@ type SetMetadataRequest struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Id       string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Metadata map[string]string      `protobuf:"bytes,2,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Replace all instead of merge.
+	// Replace all metadata instead of merging.
 	Replace       bool `protobuf:"varint,3,opt,name=replace,proto3" json:"replace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2540,14 +2541,14 @@ type CreateReplicaRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Id      string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	ShareId string                 `protobuf:"bytes,2,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
-	// Empty: the scheduler spreads by zone first.
+	// If empty, the scheduler chooses a pool, and prefers zones that have no replica of the share.
 	AvailabilityZone string            `protobuf:"bytes,3,opt,name=availability_zone,json=availabilityZone,proto3" json:"availability_zone,omitempty"`
 	OnlyHost         string            `protobuf:"bytes,4,opt,name=only_host,json=onlyHost,proto3" json:"only_host,omitempty"`
 	Metadata         map[string]string `protobuf:"bytes,5,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Operators only, with only_host: dataset there that was replicated from the share's
-	// before tarn; the replica goes on from the newest snapshot that both have.
+	// Operators only, with only_host: adopt this dataset, which another tool replicated from the share's
+	// dataset. Replication continues from the newest snapshot that both have.
 	FromDataset string `protobuf:"bytes,6,opt,name=from_dataset,json=fromDataset,proto3" json:"from_dataset,omitempty"`
-	// As in Replica.
+	// See Replica.keep and Replica.no_history.
 	Keep          string `protobuf:"bytes,260,opt,name=keep,proto3" json:"keep,omitempty"`
 	NoHistory     bool   `protobuf:"varint,261,opt,name=no_history,json=noHistory,proto3" json:"no_history,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2643,7 +2644,7 @@ func (x *CreateReplicaRequest) GetNoHistory() bool {
 type SetReplicaKeepRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// As in Replica.
+	// See Replica.keep.
 	Keep          string `protobuf:"bytes,2,opt,name=keep,proto3" json:"keep,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2867,18 +2868,18 @@ type PromoteReplicaRequest struct {
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// Idempotency key; the server mints one when empty.
 	OpId string `protobuf:"bytes,2,opt,name=op_id,json=opId,proto3" json:"op_id,omitempty"`
-	// Accept loss if the active replica cannot stop and send the rest: its host is gone, it
-	// does not come to rest, or nothing arrives from it. What can still be sent is.
+	// Accept a loss of data if the active replica cannot stop and send its last changes: its host is
+	// gone, it cannot be quiesced, or no data arrive from it. Data that can still be sent are sent.
 	Force   bool     `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`
 	Consent *Consent `protobuf:"bytes,4,opt,name=consent,proto3" json:"consent,omitempty"`
-	// Planned, how long to wait for the target to catch up and for the demotion before the
-	// promotion is cancelled by itself. 1 s to 1 h. 0: 10 min to catch up, then 1 min for the
-	// demotion; with at_once 1 min for the demotion.
+	// In a planned promotion, how long to wait for the target to catch up and for the demotion before
+	// the promotion is cancelled automatically; 1 s to 1 h. 0 means 10 min to catch up, then 1 min for
+	// the demotion; with at_once, only the 1 min for the demotion.
 	QuiesceWaitTime *durationpb.Duration `protobuf:"bytes,5,opt,name=quiesce_wait_time,json=quiesceWaitTime,proto3" json:"quiesce_wait_time,omitempty"`
 	// Operators only, with force: "I have made sure that the old host is off". Audited.
 	AttestHostIsDown bool `protobuf:"varint,6,opt,name=attest_host_is_down,json=attestHostIsDown,proto3" json:"attest_host_is_down,omitempty"`
-	// Planned: stop the active replica at once, however far behind this one is. Writes are
-	// refused for as long as it takes to send the rest.
+	// In a planned promotion, stop the active replica at once, however far the target is behind. Writes
+	// are refused until the remaining data have been sent.
 	AtOnce        bool `protobuf:"varint,7,opt,name=at_once,json=atOnce,proto3" json:"at_once,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2966,7 +2967,7 @@ func (x *PromoteReplicaRequest) GetAtOnce() bool {
 type PromoteReplicaResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Replica *Replica               `protobuf:"bytes,1,opt,name=replica,proto3" json:"replica,omitempty"`
-	// False: it was the active one already.
+	// False if the replica was already active.
 	Started       bool   `protobuf:"varint,2,opt,name=started,proto3" json:"started,omitempty"`
 	OpId          string `protobuf:"bytes,3,opt,name=op_id,json=opId,proto3" json:"op_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3195,8 +3196,8 @@ type CreateSnapshotRequest struct {
 	Name        string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
 	Description string                 `protobuf:"bytes,4,opt,name=description,proto3" json:"description,omitempty"`
 	Metadata    map[string]string      `protobuf:"bytes,5,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// Keep the newest state at or before this time instead of the present one. Every replica has
-	// to have it. Snapshot.taken_at names it.
+	// Make the snapshot from the newest state at or before this time instead of the current data. Every
+	// replica must have that state. Snapshot.taken_at identifies it.
 	At            *timestamppb.Timestamp `protobuf:"bytes,260,opt,name=at,proto3" json:"at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3278,7 +3279,7 @@ type ManageSnapshotRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Id      string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	ShareId string                 `protobuf:"bytes,2,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
-	// Name in the dataset, after the @; dataset@name is taken, too.
+	// Name of the ZFS snapshot: the part after the @, or the full form dataset@name.
 	ProviderLocation string            `protobuf:"bytes,3,opt,name=provider_location,json=providerLocation,proto3" json:"provider_location,omitempty"`
 	Name             string            `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
 	Description      string            `protobuf:"bytes,5,opt,name=description,proto3" json:"description,omitempty"`
@@ -3830,7 +3831,7 @@ type AllowAccessRequest struct {
 	// Default RW.
 	AccessLevel AccessLevel       `protobuf:"varint,5,opt,name=access_level,json=accessLevel,proto3,enum=tarn.v1.AccessLevel" json:"access_level,omitempty"`
 	Metadata    map[string]string `protobuf:"bytes,6,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The rule is made together with a lock against each of these.
+	// Create a lock against each of these actions together with the rule.
 	Locks         []LockAction `protobuf:"varint,7,rep,packed,name=locks,proto3,enum=tarn.v1.LockAction" json:"locks,omitempty"`
 	LockReason    string       `protobuf:"bytes,8,opt,name=lock_reason,json=lockReason,proto3" json:"lock_reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4133,7 +4134,7 @@ func (x *ListLocksResponse) GetNextPageToken() string {
 type UpdateLockRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Unset: it stays.
+	// Unspecified leaves the action unchanged.
 	Action        LockAction `protobuf:"varint,2,opt,name=action,proto3,enum=tarn.v1.LockAction" json:"action,omitempty"`
 	LockReason    *string    `protobuf:"bytes,3,opt,name=lock_reason,json=lockReason,proto3,oneof" json:"lock_reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4290,7 +4291,7 @@ func (x *ListAccessRulesResponse) GetAccessRules() []*AccessRule {
 type UpdateAccessRuleRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Required without metadata.
+	// Required unless metadata is set.
 	AccessLevel   AccessLevel     `protobuf:"varint,2,opt,name=access_level,json=accessLevel,proto3,enum=tarn.v1.AccessLevel" json:"access_level,omitempty"`
 	Metadata      *MetadataChange `protobuf:"bytes,3,opt,name=metadata,proto3" json:"metadata,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4350,7 +4351,8 @@ func (x *UpdateAccessRuleRequest) GetMetadata() *MetadataChange {
 
 type GetQuotaRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Empty: the caller's project. Others only for operators. "defaults" reads the class defaults.
+	// Empty means the caller's project. Only operators may name another one. "defaults" returns the
+	// default limits.
 	ProjectId     string `protobuf:"bytes,1,opt,name=project_id,json=projectId,proto3" json:"project_id,omitempty"`
 	UserId        string `protobuf:"bytes,2,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
 	ShareTypeId   string `protobuf:"bytes,3,opt,name=share_type_id,json=shareTypeId,proto3" json:"share_type_id,omitempty"`
@@ -4631,12 +4633,13 @@ func (x *ListMessagesResponse) GetNextPageToken() string {
 
 type ListEventsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Index of an earlier answer: what has changed since. 0: everything that the node remembers.
+	// The index of an earlier response; the changes since then are returned. 0 returns all events that
+	// the node still has.
 	AfterIndex uint64 `protobuf:"varint,1,opt,name=after_index,json=afterIndex,proto3" json:"after_index,omitempty"`
 	// How long to wait for the first event, at most 60 s.
 	MaxWait     *durationpb.Duration `protobuf:"bytes,2,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
 	AllProjects bool                 `protobuf:"varint,3,opt,name=all_projects,json=allProjects,proto3" json:"all_projects,omitempty"`
-	// Only the share with this id, and what belongs to it.
+	// If set, only events of the share with this id and of its related records.
 	ShareId       string `protobuf:"bytes,4,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4704,9 +4707,10 @@ type ListEventsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// In the order of their last changes. Several changes of one record are one event.
 	Events []*Event `protobuf:"bytes,1,rep,name=events,proto3" json:"events,omitempty"`
-	// For the next request, which any node may answer.
+	// The after_index for the next request, which may go to any node.
 	Index uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
-	// Events after after_index are missing: the node no longer remembers them. List the records.
+	// The node has already discarded some events after after_index. The caller should list the records
+	// again.
 	Missed        bool `protobuf:"varint,3,opt,name=missed,proto3" json:"missed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4763,7 +4767,7 @@ func (x *ListEventsResponse) GetMissed() bool {
 	return false
 }
 
-// Event is a record that has changed.
+// Event reports that one record has changed.
 type Event struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	At    *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
@@ -4774,7 +4778,7 @@ type Event struct {
 	ProjectId string `protobuf:"bytes,4,opt,name=project_id,json=projectId,proto3" json:"project_id,omitempty"`
 	// The share that a replica or a snapshot belongs to.
 	ShareId string `protobuf:"bytes,5,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
-	// As it is now; none if it was deleted.
+	// The current record; unset if it was deleted.
 	//
 	// Types that are valid to be assigned to Record:
 	//
@@ -5290,7 +5294,7 @@ type HistorySource struct {
 	AvailabilityZone string `protobuf:"bytes,3,opt,name=availability_zone,json=availabilityZone,proto3" json:"availability_zone,omitempty"`
 	// Why its host gave no answer; empty if it did.
 	Error string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
-	// How many of its oldest states are not listed: one answer has 4,096 at most.
+	// Number of the replica's oldest states that are not listed, because one answer holds at most 4,096.
 	Omitted       int32 `protobuf:"varint,5,opt,name=omitted,proto3" json:"omitted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5433,7 +5437,7 @@ func (x *ListDivergentCopiesRequest) GetConsistency() Consistency {
 type ListDivergentCopiesResponse struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	DivergentCopies []*DivergentCopy       `protobuf:"bytes,1,rep,name=divergent_copies,json=divergentCopies,proto3" json:"divergent_copies,omitempty"`
-	// Hosts that have not told yet what they have of replicas that are gone.
+	// Hosts that have not yet reported their divergent copies of deleted replicas.
 	SilentHosts   []string `protobuf:"bytes,2,rep,name=silent_hosts,json=silentHosts,proto3" json:"silent_hosts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5539,7 +5543,7 @@ func (x *ListUnknownReplicasRequest) GetConsistency() Consistency {
 type ListUnknownReplicasResponse struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	UnknownReplicas []*UnknownReplica      `protobuf:"bytes,1,rep,name=unknown_replicas,json=unknownReplicas,proto3" json:"unknown_replicas,omitempty"`
-	// Hosts that have not told yet what they have.
+	// Hosts that have not yet reported their unknown replicas.
 	SilentHosts   []string `protobuf:"bytes,2,rep,name=silent_hosts,json=silentHosts,proto3" json:"silent_hosts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5591,7 +5595,7 @@ func (x *ListUnknownReplicasResponse) GetSilentHosts() []string {
 
 type UnknownReplicaRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As listed.
+	// A replica_id from ListUnknownReplicas.
 	ReplicaId     string `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5636,9 +5640,9 @@ func (x *UnknownReplicaRequest) GetReplicaId() string {
 
 type PurgeUnknownReplicaRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As listed.
+	// A replica_id from ListUnknownReplicas.
 	ReplicaId string `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
-	// Why these data may go; kept with the order.
+	// Why the data may be destroyed. Stored with the purge order.
 	Reason        string `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5691,7 +5695,7 @@ func (x *PurgeUnknownReplicaRequest) GetReason() string {
 type GetDivergentCopyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Guid  uint64                 `protobuf:"fixed64,1,opt,name=guid,proto3" json:"guid,omitempty"`
-	// Host to ask, where two have a copy of that GUID.
+	// Selects the host if two hosts have a copy with this GUID.
 	HostId string `protobuf:"bytes,2,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
 	// How long to wait for the host: 1 to 20 s, 0 for 8 s.
 	MaxWait       *durationpb.Duration `protobuf:"bytes,3,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
@@ -5754,7 +5758,7 @@ type PurgeDivergentCopyRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Guid   uint64                 `protobuf:"fixed64,1,opt,name=guid,proto3" json:"guid,omitempty"`
 	HostId string                 `protobuf:"bytes,2,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
-	// Kept with the order.
+	// Why the copy may be destroyed. Stored with the purge order.
 	Reason        string `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

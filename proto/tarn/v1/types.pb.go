@@ -4,9 +4,9 @@
 // 	protoc        (unknown)
 // source: tarn/v1/types.proto
 
-// The resources of tarn. One message serves the API, the Raft log, the state
-// store and the agents: there is no second model to map to. Words and states
-// are OpenStack Manila's unless a comment says otherwise.
+// The resources of tarn. The same messages are used by the API, the Raft log, the state store and the
+// agents, so there is no second model to map to. Terms and states are those of OpenStack Manila unless
+// a comment says otherwise.
 
 package tarnv1
 
@@ -50,14 +50,14 @@ const (
 	Status_STATUS_MIGRATING                          Status = 15
 	Status_STATUS_MIGRATING_TO                       Status = 16
 	Status_STATUS_SERVER_MIGRATING                   Status = 17
-	// A dataset that was there before is being taken over.
+	// An existing dataset is being adopted.
 	Status_STATUS_MANAGE_STARTING Status = 18
-	// It cannot be taken over as it is; the replica's error says why.
+	// The dataset cannot be adopted as it is; the replica's error says why.
 	Status_STATUS_MANAGE_ERROR Status = 19
-	// The dataset is being given back.
+	// The dataset is being released from tarn (unmanaged).
 	Status_STATUS_UNMANAGE_STARTING Status = 20
 	Status_STATUS_UNMANAGE_ERROR    Status = 21
-	// What could not be taken over is being given back.
+	// A dataset whose adoption failed is being released.
 	Status_STATUS_MANAGE_ERROR_UNMANAGE_STARTING Status = 22
 )
 
@@ -142,8 +142,8 @@ func (Status) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{0}
 }
 
-// ReplicaState says how a replica stands to its share's data. It is an axis of
-// its own, independent of Status.
+// ReplicaState says whether a replica is the active one or how current its data are. It is independent
+// of Status.
 type ReplicaState int32
 
 const (
@@ -313,11 +313,11 @@ func (StateMaker) EnumDescriptor() ([]byte, []int) {
 type ServingState int32
 
 const (
-	// Not known: the leader has not heard enough yet.
+	// Unknown: the leader has not received enough reports yet.
 	ServingState_SERVING_STATE_UNSPECIFIED ServingState = 0
-	// The active replica's host has said so, and may hold a lease.
+	// The active replica's host reports that it serves the share, and its lease may still be valid.
 	ServingState_SERVING_STATE_SERVED ServingState = 1
-	// For a moment: the share is being made, handed over or removed.
+	// A short transition: the share is being created, promoted or deleted.
 	ServingState_SERVING_STATE_CHANGING   ServingState = 2
 	ServingState_SERVING_STATE_NOT_SERVED ServingState = 3
 )
@@ -370,17 +370,18 @@ type ServingCause int32
 
 const (
 	ServingCause_SERVING_CAUSE_UNSPECIFIED ServingCause = 0
-	// The active replica's host is not heard of.
+	// The active replica's host sends no reports.
 	ServingCause_SERVING_CAUSE_HOST_SILENT ServingCause = 1
-	// The host is heard of, and has no lease.
+	// The host sends reports but has no lease.
 	ServingCause_SERVING_CAUSE_NO_LEASE ServingCause = 2
 	// A promotion has stopped the active replica, and has not ended.
 	ServingCause_SERVING_CAUSE_PROMOTION ServingCause = 3
-	// A promotion waits for somebody to agree to a loss.
+	// A promotion waits for consent to a loss of data.
 	ServingCause_SERVING_CAUSE_CONSENT ServingCause = 4
-	// The state was restored from a backup, and does not know yet who has the newest data.
+	// The cluster's state was restored from a backup, and it is not yet known which replica has the
+	// newest data.
 	ServingCause_SERVING_CAUSE_RESTORED ServingCause = 5
-	// The host says what is wrong.
+	// The host reports an error.
 	ServingCause_SERVING_CAUSE_ERROR        ServingCause = 6
 	ServingCause_SERVING_CAUSE_NOT_MOUNTED  ServingCause = 7
 	ServingCause_SERVING_CAUSE_NOT_EXPORTED ServingCause = 8
@@ -453,7 +454,7 @@ const (
 	FencingPhase_FENCING_PHASE_UNSPECIFIED FencingPhase = 0
 	// The owner may write while its agent holds a lease.
 	FencingPhase_FENCING_PHASE_ACTIVE FencingPhase = 1
-	// Nobody may write; a promotion is between owner and target.
+	// No replica may write: a promotion is moving the share from the owner to the target.
 	FencingPhase_FENCING_PHASE_FENCING FencingPhase = 2
 )
 
@@ -547,7 +548,7 @@ func (PromotionMode) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{7}
 }
 
-// FencingProof is what shows that the former owner cannot write any more.
+// FencingProof is the evidence that the former owner can no longer write.
 type FencingProof int32
 
 const (
@@ -603,7 +604,7 @@ func (FencingProof) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{8}
 }
 
-// WaitReason is what a promotion, or a share after a restore, waits for.
+// WaitReason is the condition for which a promotion, or a share after a restore, is waiting.
 type WaitReason int32
 
 const (
@@ -613,7 +614,7 @@ const (
 	WaitReason_WAIT_REASON_SECOND_PERSON WaitReason = 2
 	// An operator has to attest that the active replica's host is off.
 	WaitReason_WAIT_REASON_ATTESTATION WaitReason = 3
-	// Somebody has to agree to the loss.
+	// A person has to consent to the loss of data.
 	WaitReason_WAIT_REASON_CONSENT WaitReason = 4
 	// The target cannot take over as it is.
 	WaitReason_WAIT_REASON_TARGET_UNFIT WaitReason = 5
@@ -622,7 +623,7 @@ const (
 	WaitReason_WAIT_REASON_OPEN_FILES WaitReason = 7
 	// The active replica's host stops other shares first.
 	WaitReason_WAIT_REASON_TURN WaitReason = 8
-	// The leader's next round.
+	// The leader's next reconciliation round will advance the promotion.
 	WaitReason_WAIT_REASON_LEADER        WaitReason = 9
 	WaitReason_WAIT_REASON_OWNER_STOP    WaitReason = 10
 	WaitReason_WAIT_REASON_LAST_SNAPSHOT WaitReason = 11
@@ -696,16 +697,16 @@ func (WaitReason) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{9}
 }
 
-// WriteState is what the leader knows of an owner's lease and clients.
+// WriteState is the leader's view of an owner's lease and of whether the owner accepts writes.
 type WriteState int32
 
 const (
 	WriteState_WRITE_STATE_UNSPECIFIED WriteState = 0
-	// The owner's host has said that it accepts writes, and may hold a lease.
+	// The owner's host has reported that it accepts writes, and its lease may still be valid.
 	WriteState_WRITE_STATE_SERVING WriteState = 1
-	// It may hold a lease, and has not said that it accepts writes.
+	// The host's lease may still be valid, but the host has not reported that it accepts writes.
 	WriteState_WRITE_STATE_LEASED WriteState = 2
-	// No lease can be left: nobody can write.
+	// Every lease has expired, so no host can write.
 	WriteState_WRITE_STATE_EXPIRED WriteState = 3
 )
 
@@ -759,7 +760,7 @@ type KeyState int32
 const (
 	// Not encrypted, or not known yet.
 	KeyState_KEY_STATE_UNSPECIFIED KeyState = 0
-	// Loaded: it has been proved to fit.
+	// The key is loaded, which proves that it is the right one.
 	KeyState_KEY_STATE_AVAILABLE KeyState = 1
 	// Not on the host, or not the right one.
 	KeyState_KEY_STATE_MISSING KeyState = 2
@@ -806,7 +807,7 @@ func (KeyState) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{11}
 }
 
-// ReplicaErrorCode is the bounded class of a storage or replication failure.
+// ReplicaErrorCode classifies a storage or replication failure.
 type ReplicaErrorCode int32
 
 const (
@@ -829,13 +830,12 @@ const (
 	ReplicaErrorCode_REPLICA_ERROR_CODE_KEY_UNAVAILABLE ReplicaErrorCode = 16
 	// The pool has found files or snapshots of the dataset that cannot be read.
 	ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED ReplicaErrorCode = 17
-	// The dataset that is to be taken over, or the name to give it back under, does
-	// not allow it.
+	// The dataset cannot be adopted, or cannot be released under its former name.
 	ReplicaErrorCode_REPLICA_ERROR_CODE_NOT_MANAGEABLE ReplicaErrorCode = 15
-	// The tools of the storage give no answer, cannot be run, or say what nobody understands.
+	// The storage's commands do not respond, cannot be run, or print output that cannot be parsed.
 	ReplicaErrorCode_REPLICA_ERROR_CODE_STORAGE_UNRESPONSIVE ReplicaErrorCode = 18
-	// What the source sent is not what a replica takes: it was refused before anything
-	// of it was written.
+	// The source sent a stream that a replica must not accept. It was refused before any of it was
+	// written.
 	ReplicaErrorCode_REPLICA_ERROR_CODE_STREAM_REFUSED ReplicaErrorCode = 19
 	// The active replica was rolled back and not written since. This copy has the newer data.
 	ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK ReplicaErrorCode = 20
@@ -922,32 +922,32 @@ func (ReplicaErrorCode) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{12}
 }
 
-// RetentionReason is why retention leaves a snapshot alone.
+// RetentionReason is why retention keeps a snapshot.
 type RetentionReason int32
 
 const (
 	RetentionReason_RETENTION_REASON_UNSPECIFIED RetentionReason = 0
-	// It is the newest: what replication goes on from.
+	// It is the newest snapshot, from which replication continues.
 	RetentionReason_RETENTION_REASON_NEWEST RetentionReason = 1
 	// One of the newest few, which stay until the control plane knows them.
 	RetentionReason_RETENTION_REASON_RECENT RetentionReason = 2
-	// A rule of the policy; detail is the rule.
+	// A rule of the policy keeps it; detail is the rule.
 	RetentionReason_RETENTION_REASON_POLICY RetentionReason = 3
-	// The share's history starts an epoch from it.
+	// It is the base of an epoch in the share's lineage.
 	RetentionReason_RETENTION_REASON_LINEAGE RetentionReason = 4
-	// Another replica goes on from it.
+	// It is the incremental base of another replica.
 	RetentionReason_RETENTION_REASON_BASE RetentionReason = 5
-	// Somebody holds it; detail is the tag.
+	// It has a ZFS hold; detail is the tag.
 	RetentionReason_RETENTION_REASON_HELD RetentionReason = 6
 	// A dataset is a clone of it; detail is the dataset.
 	RetentionReason_RETENTION_REASON_CLONED RetentionReason = 7
-	// A user of the share asked for it: only deleting it removes it.
+	// It is a user snapshot, which is removed only on request.
 	RetentionReason_RETENTION_REASON_USER RetentionReason = 8
 	// It is not tarn's, and the policy does not claim it.
 	RetentionReason_RETENTION_REASON_FOREIGN RetentionReason = 9
 	// It holds data outside the share's history.
 	RetentionReason_RETENTION_REASON_DIVERGENT RetentionReason = 10
-	// It should go, but the storage refused; detail is what it said.
+	// It is due for removal, but the storage refused; detail is the error message.
 	RetentionReason_RETENTION_REASON_STUCK RetentionReason = 11
 	// A copy's policy keeps it, and the copy has not received it yet; detail is the replica.
 	RetentionReason_RETENTION_REASON_AWAITED RetentionReason = 12
@@ -1182,7 +1182,7 @@ func (AccessRulesStatus) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
 }
 
-// Role is what a replica's agent is to do with its dataset.
+// Role tells a replica's agent how to treat the dataset.
 type Role int32
 
 const (
@@ -1195,7 +1195,7 @@ const (
 	Role_ROLE_FENCED Role = 3
 	// To be removed.
 	Role_ROLE_DELETING Role = 4
-	// To be given back: under its former name, without anything of tarn's.
+	// To be unmanaged: the dataset gets its former name back, and tarn's metadata are removed from it.
 	Role_ROLE_RELEASING Role = 5
 )
 
@@ -1350,14 +1350,14 @@ func (HostAdminState) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
 }
 
-// FenceClass says what enforces the end of a lease when the agent cannot.
+// FenceClass is the mechanism that enforces the end of a lease when the agent cannot.
 type FenceClass int32
 
 const (
 	FenceClass_FENCE_CLASS_UNSPECIFIED FenceClass = 0
-	// Nothing: expiry is no proof.
+	// No mechanism: the expiry of a lease does not prove that writes have stopped.
 	FenceClass_FENCE_CLASS_NONE FenceClass = 1
-	// A separate process that unexports and unmounts at the deadline.
+	// The dead-man, a separate process, unexports and unmounts at the deadline.
 	FenceClass_FENCE_CLASS_HELPER FenceClass = 2
 	// The packet filter of the kernel lets clients in only while the lease lasts.
 	FenceClass_FENCE_CLASS_KERNEL FenceClass = 3
@@ -1410,13 +1410,15 @@ func (FenceClass) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
 }
 
-// MissingProof is what a forced promotion needs beside the silence of the owner's host.
+// MissingProof is the proof that a forced promotion needs in addition to the silence of the owner's
+// host.
 type MissingProof int32
 
 const (
-	// Nothing: its last lease runs out, and it enforces that.
+	// None is needed: the host's last lease expires, and the host enforces that.
 	MissingProof_MISSING_PROOF_UNSPECIFIED MissingProof = 0
-	// Nothing there ends a lease: a person has to see that the host is off, and attest it.
+	// The host does not enforce the end of a lease. A person has to verify that it is off, and attest
+	// that.
 	MissingProof_MISSING_PROOF_ATTESTATION MissingProof = 1
 	// The configured command switches the host off.
 	MissingProof_MISSING_PROOF_STONITH MissingProof = 2
@@ -1463,13 +1465,13 @@ func (MissingProof) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
 }
 
-// LockAction is what a lock prevents.
+// LockAction is the action that a lock prevents.
 type LockAction int32
 
 const (
 	LockAction_LOCK_ACTION_UNSPECIFIED LockAction = 0
-	// The share is neither deleted nor unmanaged, not even by force. A rule is not denied, and
-	// keeps its share in the same way.
+	// A locked share cannot be deleted or unmanaged, not even by force. A locked rule cannot be denied,
+	// and protects its share in the same way.
 	LockAction_LOCK_ACTION_DELETE LockAction = 1
 	// Only the lock's user and operators see the rule's access_to. A rule has one such lock at most.
 	LockAction_LOCK_ACTION_SHOW LockAction = 2
@@ -1516,15 +1518,17 @@ func (LockAction) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
 }
 
-// OnIsolation is what an owner does while it cannot reach the control plane.
+// OnIsolation is an owner's behaviour while it cannot reach the control plane.
 type OnIsolation int32
 
 const (
-	// It stops at the end of its lease.
+	// The owner stops serving at the end of its lease.
 	OnIsolation_ON_ISOLATION_UNSPECIFIED OnIsolation = 0
-	// It goes on: its right to write is a standing one. The end of a lease proves nothing.
+	// The owner keeps serving: it has a standing right to write. The end of a lease does not prove that
+	// it has stopped.
 	OnIsolation_ON_ISOLATION_SERVE OnIsolation = 1
-	// It is to stop, and has not confirmed that yet. The end of a lease proves nothing.
+	// The standing right is being withdrawn, and the owner has not confirmed that yet. The end of a
+	// lease does not prove that it has stopped.
 	OnIsolation_ON_ISOLATION_ENDING OnIsolation = 2
 )
 
@@ -1698,14 +1702,14 @@ type Share struct {
 	UserId      string                 `protobuf:"bytes,3,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
 	Name        string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
 	Description string                 `protobuf:"bytes,5,opt,name=description,proto3" json:"description,omitempty"`
-	// Size in GiB, 1 or more: the quota of every replica's dataset. 0 while a dataset
-	// whose size nobody named is being taken over.
+	// Size in GiB, 1 or more: the quota of every replica's dataset. 0 during an adoption for which no
+	// size was given.
 	SizeGib int64 `protobuf:"varint,6,opt,name=size_gib,json=sizeGib,proto3" json:"size_gib,omitempty"`
 	// NFS for now.
 	ShareProto    string `protobuf:"bytes,7,opt,name=share_proto,json=shareProto,proto3" json:"share_proto,omitempty"`
 	ShareTypeId   string `protobuf:"bytes,8,opt,name=share_type_id,json=shareTypeId,proto3" json:"share_type_id,omitempty"`
 	ShareTypeName string `protobuf:"bytes,9,opt,name=share_type_name,json=shareTypeName,proto3" json:"share_type_name,omitempty"`
-	// Follows from extra_specs, as rpo and the three about snapshots do.
+	// Derived from extra_specs, like rpo and the three fields about snapshot support.
 	ReplicationType ReplicationType `protobuf:"varint,10,opt,name=replication_type,json=replicationType,proto3,enum=tarn.v1.ReplicationType" json:"replication_type,omitempty"`
 	// The snapshot that this share was created from, if any.
 	SnapshotId                     string            `protobuf:"bytes,11,opt,name=snapshot_id,json=snapshotId,proto3" json:"snapshot_id,omitempty"`
@@ -1724,27 +1728,27 @@ type Share struct {
 	AccessRevision uint64 `protobuf:"varint,22,opt,name=access_revision,json=accessRevision,proto3" json:"access_revision,omitempty"`
 	// Size asked for by a running extend or shrink; 0 when none runs.
 	PendingSizeGib int64 `protobuf:"varint,23,opt,name=pending_size_gib,json=pendingSizeGib,proto3" json:"pending_size_gib,omitempty"`
-	// AVAILABLE, or one of the EXTENDING, SHRINKING and REVERTING family.
+	// AVAILABLE, or one of the statuses of extending, shrinking and reverting, including their errors.
 	ResizeStatus Status `protobuf:"varint,24,opt,name=resize_status,json=resizeStatus,proto3,enum=tarn.v1.Status" json:"resize_status,omitempty"`
-	// All that the share is promised: its type's extra specs when it was created or last
-	// followed the type, and its own. Scheduling further replicas follows them.
+	// The share's effective extra specs: those of its type when the share was created or last followed
+	// the type, plus its overrides. Further replicas are scheduled by them.
 	ExtraSpecs map[string]string `protobuf:"bytes,25,rep,name=extra_specs,json=extraSpecs,proto3" json:"extra_specs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// What forced promotions have lost and nobody has acknowledged yet (AcknowledgeLoss);
-	// oldest first, the newest 16.
+	// Data losses of forced promotions that have not been acknowledged yet (see AcknowledgeLoss). The
+	// newest 16, oldest first.
 	Losses []*Loss `protobuf:"bytes,120,rep,name=losses,proto3" json:"losses,omitempty"`
-	// Keys of extra_specs that were decided for this share alone, also those that are left
-	// out for it. Taking over what the type says now leaves them as they are.
+	// Keys of extra_specs that this share overrides, including keys that were removed for it. Following
+	// the type leaves them unchanged.
 	OwnSpecKeys []string `protobuf:"bytes,160,rep,name=own_spec_keys,json=ownSpecKeys,proto3" json:"own_spec_keys,omitempty"`
-	// Raft index of the last change to what tarn:owner, tarn:group and tarn:mode want of the
-	// root directory, until that is in force. 0: the directory is its clients' to change.
+	// Raft index of the last change of tarn:owner, tarn:group or tarn:mode, until that change has been
+	// applied to the root directory. While it is 0, tarn leaves the directory to the clients.
 	RootRevision uint64 `protobuf:"varint,130,opt,name=root_revision,json=rootRevision,proto3" json:"root_revision,omitempty"`
-	// SoftDeleteShare was called: the share and all that belongs to it are kept, and clients
-	// cannot reach it.
+	// SoftDeleteShare was called: the share and its related records are kept, but clients cannot reach
+	// it.
 	IsSoftDeleted bool `protobuf:"varint,210,opt,name=is_soft_deleted,json=isSoftDeleted,proto3" json:"is_soft_deleted,omitempty"`
-	// When a softly deleted share is deleted for good. Absent after a restore from a backup, which
-	// may not know that somebody wants the share back: then it is kept.
+	// When a soft-deleted share is deleted for good. Absent after a restore from a backup, because the
+	// backup may predate a RestoreShare call; the share is then kept.
 	ScheduledToBeDeletedAt *timestamppb.Timestamp `protobuf:"bytes,211,opt,name=scheduled_to_be_deleted_at,json=scheduledToBeDeletedAt,proto3" json:"scheduled_to_be_deleted_at,omitempty"`
-	// Output only, projected from the replicas as Manila does.
+	// Output only: derived from the replicas, as in Manila.
 	Status           Status `protobuf:"varint,40,opt,name=status,proto3,enum=tarn.v1.Status" json:"status,omitempty"`
 	AvailabilityZone string `protobuf:"bytes,41,opt,name=availability_zone,json=availabilityZone,proto3" json:"availability_zone,omitempty"`
 	// host@backend#pool of the chosen replica; administrators only.
@@ -1754,14 +1758,16 @@ type Share struct {
 	AccessRulesStatus AccessRulesStatus `protobuf:"varint,44,opt,name=access_rules_status,json=accessRulesStatus,proto3,enum=tarn.v1.AccessRulesStatus" json:"access_rules_status,omitempty"`
 	Progress          string            `protobuf:"bytes,45,opt,name=progress,proto3" json:"progress,omitempty"`
 	ExportLocations   []*ExportLocation `protobuf:"bytes,46,rep,name=export_locations,json=exportLocations,proto3" json:"export_locations,omitempty"`
-	// Whether clients reach the share's data; absent in stale reads of other nodes.
+	// Whether clients can reach the share's data. Absent in stale reads from a node that is not the
+	// leader.
 	Serving *Serving `protobuf:"bytes,150,opt,name=serving,proto3" json:"serving,omitempty"`
 	// The address that follows the active replica; unset for none.
 	ServiceAddress *ServiceAddress `protobuf:"bytes,250,opt,name=service_address,json=serviceAddress,proto3" json:"service_address,omitempty"`
 	ShareNetworkId string          `protobuf:"bytes,251,opt,name=share_network_id,json=shareNetworkId,proto3" json:"share_network_id,omitempty"`
-	// Output only, for operators: that of the active replica.
+	// Output only, for operators: the share server of the active replica.
 	ShareServerId string `protobuf:"bytes,252,opt,name=share_server_id,json=shareServerId,proto3" json:"share_server_id,omitempty"`
-	// Output only: addresses of pools that the share has given up, and that its host may still have.
+	// Output only: service addresses that the share has released, but that its host may still have
+	// configured.
 	FormerAddresses []string `protobuf:"bytes,253,rep,name=former_addresses,json=formerAddresses,proto3" json:"former_addresses,omitempty"`
 	// The state of another share's history that this share was created from, if any.
 	Origin *ShareOrigin `protobuf:"bytes,260,opt,name=origin,proto3" json:"origin,omitempty"`
@@ -2260,15 +2266,15 @@ func (x *ReplicaHistory) GetExtent() *HistoryExtent {
 	return nil
 }
 
-// HistoryExtent sums up the snapshots of one replica.
+// HistoryExtent summarizes the snapshots of one replica.
 type HistoryExtent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// When the oldest was taken.
+	// When the oldest snapshot was taken.
 	Since  *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=since,proto3" json:"since,omitempty"`
 	States int32                  `protobuf:"varint,2,opt,name=states,proto3" json:"states,omitempty"`
 	// Space that only snapshots use.
 	Bytes int64 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
-	// How many of tarn's snapshots that are older than an hour the replica's policy keeps.
+	// Number of tarn's snapshots older than an hour that the replica's policy keeps.
 	KeptStates    int32 `protobuf:"varint,4,opt,name=kept_states,json=keptStates,proto3" json:"kept_states,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2340,7 +2346,7 @@ type HistoryState struct {
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// By the clock of the host that took it, in whole seconds.
 	TakenAt *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=taken_at,json=takenAt,proto3" json:"taken_at,omitempty"`
-	// Bytes written since the state before it, on the first of replica_ids; -1 unknown.
+	// Bytes written since the previous state, measured on the first of replica_ids; -1 if unknown.
 	ChangedBytes int64      `protobuf:"varint,4,opt,name=changed_bytes,json=changedBytes,proto3" json:"changed_bytes,omitempty"`
 	Maker        StateMaker `protobuf:"varint,5,opt,name=maker,proto3,enum=tarn.v1.StateMaker" json:"maker,omitempty"`
 	// Set if the state is a user's snapshot.
@@ -2438,14 +2444,14 @@ func (x *HistoryState) GetReplicaIds() []string {
 	return nil
 }
 
-// Serving is what the leader knows of a share's being served.
+// Serving is the leader's view of whether a share is served to clients.
 type Serving struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	State ServingState           `protobuf:"varint,1,opt,name=state,proto3,enum=tarn.v1.ServingState" json:"state,omitempty"`
 	Cause ServingCause           `protobuf:"varint,2,opt,name=cause,proto3,enum=tarn.v1.ServingCause" json:"cause,omitempty"`
-	// Since when it is not served; unset if it is, or if that is not known.
+	// Since when the share has not been served. Unset if it is served, or if the time is unknown.
 	Since *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
-	// Why, in words for people.
+	// Why the share is not served, as text for people.
 	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2525,47 +2531,51 @@ type Fencing struct {
 	// Proof committed for the running promotion, or the one that made the owner active.
 	Proof       FencingProof `protobuf:"varint,7,opt,name=proof,proto3,enum=tarn.v1.FencingProof" json:"proof,omitempty"`
 	ProofDetail string       `protobuf:"bytes,8,opt,name=proof_detail,json=proofDetail,proto3" json:"proof_detail,omitempty"`
-	// Planned: the snapshot that ended the old owner's writes. GUID of ZFS, 0 before it is known.
+	// In a planned promotion, the ZFS GUID of the snapshot that contains the old owner's last writes; 0
+	// until it is known.
 	FinalGuid uint64                 `protobuf:"fixed64,9,opt,name=final_guid,json=finalGuid,proto3" json:"final_guid,omitempty"`
 	Consent   *Consent               `protobuf:"bytes,10,opt,name=consent,proto3" json:"consent,omitempty"`
 	Loss      *LossReport            `protobuf:"bytes,11,opt,name=loss,proto3" json:"loss,omitempty"`
 	StartedAt *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=started_at,json=startedAt,proto3" json:"started_at,omitempty"`
-	// The target has confirmed its seal: no receive runs or will run below the next epoch.
+	// The target has confirmed its seal: it has aborted its receives and refuses streams from before the
+	// next epoch.
 	Sealed bool `protobuf:"varint,13,opt,name=sealed,proto3" json:"sealed,omitempty"`
 	// Head of the sealed target, the base of the next epoch in forced mode.
 	SealedGuid uint64 `protobuf:"fixed64,14,opt,name=sealed_guid,json=sealedGuid,proto3" json:"sealed_guid,omitempty"`
 	// The legal history of the share, oldest first.
 	Lineage []*LineageEntry `protobuf:"bytes,15,rep,name=lineage,proto3" json:"lineage,omitempty"`
-	// Epoch in which the writable export last got a file system id of its own: that of
-	// the last revert, or failover that lost data; 0 if there was none. Clients then see a new file
-	// system, and go on seeing that one through later promotions.
+	// The epoch in which the writable export last got a new NFS file system id: the epoch of the last
+	// revert or failover with data loss, or 0 if there was none. Clients then see a new file system,
+	// whose id stays the same across later promotions.
 	FsidEpoch uint64 `protobuf:"varint,16,opt,name=fsid_epoch,json=fsidEpoch,proto3" json:"fsid_epoch,omitempty"`
 	// The leader began the running or last promotion by itself (extra spec tarn:auto_failover).
 	Automatic bool `protobuf:"varint,17,opt,name=automatic,proto3" json:"automatic,omitempty"`
-	// Operator who vouches that the former owner's host is off, and why; of the running
-	// promotion only. Never for an automatic one.
+	// The operator who attests that the former owner's host is off, and the reason. Set for the running
+	// promotion only, and never for an automatic one.
 	Attestation string `protobuf:"bytes,18,opt,name=attestation,proto3" json:"attestation,omitempty"`
-	// A planned promotion that was asked for and has stopped nothing yet: its target
-	// catches up first. Phase ACTIVE; the fields above are of the promotion before.
+	// A planned promotion that has been requested but has not stopped the owner yet, because its target
+	// catches up first. The phase is still ACTIVE, and the fields above describe the previous promotion.
 	Preparing *Preparation `protobuf:"bytes,19,opt,name=preparing,proto3" json:"preparing,omitempty"`
-	// Forced, where the policy wants two people: who asked, and who else agreed.
+	// For a forced promotion for which the policy requires two people: who requested it, and who else
+	// agreed.
 	Second *SecondConsent `protobuf:"bytes,20,opt,name=second,proto3" json:"second,omitempty"`
-	// Planned: it is cancelled by itself if its owner has not stopped by then; absent: never.
+	// A planned promotion is cancelled automatically if the owner has not stopped by this time. Absent
+	// means never.
 	QuiesceUntil *timestamppb.Timestamp `protobuf:"bytes,21,opt,name=quiesce_until,json=quiesceUntil,proto3" json:"quiesce_until,omitempty"`
-	// The state was restored from a backup: replicas whose hosts have not said yet under
-	// which epoch their data are. While there is one, nobody may write.
+	// After the state was restored from a backup: the replicas whose hosts have not yet reported the
+	// epoch of their data. No replica may write until this list is empty.
 	UnheardReplicaIds []string `protobuf:"bytes,30,rep,name=unheard_replica_ids,json=unheardReplicaIds,proto3" json:"unheard_replica_ids,omitempty"`
-	// An epoch that a replica's data are under and that this state does not know: it was
-	// restored from before a promotion. Nobody may write until a forced one. 0: none.
+	// If not 0, the data of newer_replica_id have this epoch, which the state does not know because it
+	// was restored from a backup made before a promotion. No replica may write until a forced promotion.
 	NewerEpoch     uint64 `protobuf:"varint,31,opt,name=newer_epoch,json=newerEpoch,proto3" json:"newer_epoch,omitempty"`
 	NewerReplicaId string `protobuf:"bytes,32,opt,name=newer_replica_id,json=newerReplicaId,proto3" json:"newer_replica_id,omitempty"`
-	// Replicas with later data that a host has and that this state does not know: it was
-	// restored from before they were made. Nobody may write before an operator has decided
-	// about each.
+	// Replicas with newer data that exist on hosts but not in the state, because it was restored from a
+	// backup made before their creation. No replica may write until an operator has decided about each
+	// of them.
 	UnknownReplicas []*UnknownReplica `protobuf:"bytes,33,rep,name=unknown_replicas,json=unknownReplicas,proto3" json:"unknown_replicas,omitempty"`
 	// Output only: who may write now.
 	Right *WriteRight `protobuf:"bytes,40,opt,name=right,proto3" json:"right,omitempty"`
-	// What the owner does while it cannot reach the control plane.
+	// The owner's behaviour while it cannot reach the control plane.
 	OnIsolation OnIsolation `protobuf:"varint,240,opt,name=on_isolation,json=onIsolation,proto3,enum=tarn.v1.OnIsolation" json:"on_isolation,omitempty"`
 	// Counts the changes of on_isolation.
 	IsolationChanges uint64 `protobuf:"varint,241,opt,name=isolation_changes,json=isolationChanges,proto3" json:"isolation_changes,omitempty"`
@@ -2799,8 +2809,8 @@ func (x *Fencing) GetIsolationChanges() uint64 {
 	return 0
 }
 
-// UnknownReplica is a dataset with a replica's marks that no replica of its host has: left by
-// a forced deletion, or made after the backup that the state was restored from.
+// UnknownReplica is a dataset that is marked as a replica but belongs to no replica of its host. It
+// was left by a forced deletion, or created after the backup from which the state was restored.
 type UnknownReplica struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ReplicaId string                 `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
@@ -2810,14 +2820,15 @@ type UnknownReplica struct {
 	Host    string `protobuf:"bytes,4,opt,name=host,proto3" json:"host,omitempty"`
 	Pool    string `protobuf:"bytes,5,opt,name=pool,proto3" json:"pool,omitempty"`
 	Dataset string `protobuf:"bytes,6,opt,name=dataset,proto3" json:"dataset,omitempty"`
-	// The epoch that its data are under; above the share's only after a restore.
+	// The epoch of the dataset's data. It is above the share's epoch only after a restore.
 	Epoch uint64 `protobuf:"varint,7,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// By its marks it was the active one.
+	// The dataset is marked as the active replica.
 	Primary   bool  `protobuf:"varint,8,opt,name=primary,proto3" json:"primary,omitempty"`
 	UsedBytes int64 `protobuf:"varint,9,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
-	// The share's state has taken it down: nobody may write until it is decided about.
+	// When it was recorded in the share's state. From then on no replica may write until an operator has
+	// decided about it.
 	FoundAt *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=found_at,json=foundAt,proto3" json:"found_at,omitempty"`
-	// Who has said that the share goes on without it.
+	// The operator who decided that the share continues without it.
 	DismissedBy string `protobuf:"bytes,11,opt,name=dismissed_by,json=dismissedBy,proto3" json:"dismissed_by,omitempty"`
 	// Output only: it was deleted by force, or purged, and its host has not removed it yet.
 	Purge         *PurgeOrder `protobuf:"bytes,150,opt,name=purge,proto3" json:"purge,omitempty"`
@@ -2939,11 +2950,12 @@ func (x *UnknownReplica) GetPurge() *PurgeOrder {
 	return nil
 }
 
-// SecondConsent to a forced promotion. Empty names for people of the project.
+// SecondConsent records the two people who agree to a forced promotion. Members of the project see
+// empty names.
 type SecondConsent struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	AskedBy string                 `protobuf:"bytes,1,opt,name=asked_by,json=askedBy,proto3" json:"asked_by,omitempty"`
-	// Somebody else, who asked for the same; empty while the promotion waits for that.
+	// The second person, who requested the same promotion. Empty while the promotion waits for that.
 	GivenBy       string                 `protobuf:"bytes,2,opt,name=given_by,json=givenBy,proto3" json:"given_by,omitempty"`
 	GivenAt       *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=given_at,json=givenAt,proto3" json:"given_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3001,24 +3013,25 @@ func (x *SecondConsent) GetGivenAt() *timestamppb.Timestamp {
 	return nil
 }
 
-// Preparation of a planned promotion: the owner writes on and takes snapshots more often,
-// until what is left to be sent is small.
+// Preparation is the first stage of a planned promotion: the owner keeps accepting writes and takes
+// snapshots more often, until little data remain to be sent.
 type Preparation struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	TargetReplicaId string                 `protobuf:"bytes,1,opt,name=target_replica_id,json=targetReplicaId,proto3" json:"target_replica_id,omitempty"`
 	OpId            string                 `protobuf:"bytes,2,opt,name=op_id,json=opId,proto3" json:"op_id,omitempty"`
 	Since           *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
-	// An operator asked for it.
+	// An operator requested the promotion, so the target need not be in sync.
 	AllowOutOfSync bool `protobuf:"varint,4,opt,name=allow_out_of_sync,json=allowOutOfSync,proto3" json:"allow_out_of_sync,omitempty"`
-	// It was cancelled; kept until the next promotion, so that a repetition is told so.
+	// The promotion was cancelled. The record is kept until the next promotion, so that a repeated
+	// request learns of the cancellation.
 	Cancelled bool `protobuf:"varint,5,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
-	// When it is cancelled by itself, if whoever asked for it said so (quiesce_wait_time);
-	// absent: 10 minutes after since.
+	// When the promotion is cancelled automatically, if the request set quiesce_wait_time. Absent means
+	// 10 minutes after since.
 	Until *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=until,proto3" json:"until,omitempty"`
-	// What somebody agreed to lose if the owner cannot stop and send the rest: then the
-	// promotion becomes a forced one, under the same op_id. Absent: it is taken back.
+	// The loss that the caller accepts if the owner cannot stop and send its last changes. The promotion
+	// then becomes a forced one with the same op_id. If absent, it is cancelled instead.
 	Consent *Consent `protobuf:"bytes,120,opt,name=consent,proto3" json:"consent,omitempty"`
-	// As Fencing.attestation and Fencing.second. Nothing begins before the second consent.
+	// See Fencing.attestation and Fencing.second. Nothing begins before the second consent.
 	Attestation   string         `protobuf:"bytes,121,opt,name=attestation,proto3" json:"attestation,omitempty"`
 	Second        *SecondConsent `protobuf:"bytes,122,opt,name=second,proto3" json:"second,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3118,24 +3131,24 @@ func (x *Preparation) GetSecond() *SecondConsent {
 	return nil
 }
 
-// WriteRight says in one place who may write a share, and what the leader knows of it.
+// WriteRight summarizes which replica may write to a share, and the leader's view of its lease.
 type WriteRight struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Replica that may write; empty while nobody may.
+	// The replica that may write; empty while none may.
 	ReplicaId        string `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
 	AvailabilityZone string `protobuf:"bytes,2,opt,name=availability_zone,json=availabilityZone,proto3" json:"availability_zone,omitempty"`
 	// Host of the replica; administrators only.
 	Host  string `protobuf:"bytes,3,opt,name=host,proto3" json:"host,omitempty"`
 	Epoch uint64 `protobuf:"varint,4,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// What let the owner become one; unspecified for the first, who needed none.
+	// The proof by which the owner became active. Unspecified for the first owner, which needed none.
 	Proof FencingProof           `protobuf:"varint,5,opt,name=proof,proto3,enum=tarn.v1.FencingProof" json:"proof,omitempty"`
 	Since *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=since,proto3" json:"since,omitempty"`
-	// Whether the right is being used; absent in stale reads of other nodes.
+	// Whether the right is being used. Absent in stale reads from a node that is not the leader.
 	State WriteState `protobuf:"varint,7,opt,name=state,proto3,enum=tarn.v1.WriteState" json:"state,omitempty"`
-	// What nobody-may-write waits for, one sentence; empty while somebody may.
+	// While no replica may write: one sentence that names the awaited condition. Otherwise empty.
 	WaitingFor string     `protobuf:"bytes,8,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
 	WaitReason WaitReason `protobuf:"varint,270,opt,name=wait_reason,json=waitReason,proto3,enum=tarn.v1.WaitReason" json:"wait_reason,omitempty"`
-	// What ends the owner's right if its host falls silent.
+	// The mechanism that ends the owner's writes if its host stops responding.
 	FenceClass    FenceClass `protobuf:"varint,9,opt,name=fence_class,json=fenceClass,proto3,enum=tarn.v1.FenceClass" json:"fence_class,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3329,16 +3342,16 @@ func (x *LineageEntry) GetBaseTakenAt() *timestamppb.Timestamp {
 	return nil
 }
 
-// Consent is what the operator agreed to lose in a forced failover.
+// Consent limits the loss of data that the caller accepts in a forced failover.
 type Consent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Upper bound of acknowledged age that may be lost; unset means any.
+	// The longest period of acknowledged writes that may be lost. Unset means no limit.
 	MaxLoss *durationpb.Duration `protobuf:"bytes,1,opt,name=max_loss,json=maxLoss,proto3" json:"max_loss,omitempty"`
 	Reason  string               `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	// The snapshot that the target has to go on from; 0 means whatever it holds.
+	// GUID of the snapshot from which the target must continue. 0 accepts any.
 	HeadGuid uint64 `protobuf:"fixed64,3,opt,name=head_guid,json=headGuid,proto3" json:"head_guid,omitempty"`
-	// Users' snapshots that may be lost although they were on more than the old active
-	// replica, by GUID.
+	// GUIDs of user snapshots that may be lost although they also existed on a replica other than the
+	// old active one.
 	LostGuids     []uint64 `protobuf:"fixed64,4,rep,packed,name=lost_guids,json=lostGuids,proto3" json:"lost_guids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3402,13 +3415,14 @@ func (x *Consent) GetLostGuids() []uint64 {
 	return nil
 }
 
-// LossReport says what a forced failover left behind. Bound tells if it is complete.
+// LossReport describes the data that a forced failover lost. Its field bound says whether the report
+// is complete.
 type LossReport struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	EpochFrom uint64                 `protobuf:"varint,1,opt,name=epoch_from,json=epochFrom,proto3" json:"epoch_from,omitempty"`
 	EpochTo   uint64                 `protobuf:"varint,2,opt,name=epoch_to,json=epochTo,proto3" json:"epoch_to,omitempty"`
 	KeptGuid  uint64                 `protobuf:"fixed64,3,opt,name=kept_guid,json=keptGuid,proto3" json:"kept_guid,omitempty"`
-	// By the former owner's clock.
+	// When the kept snapshot was taken, by the former owner's clock.
 	KeptCreatedAt *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=kept_created_at,json=keptCreatedAt,proto3" json:"kept_created_at,omitempty"`
 	// Age of the kept snapshot by the leader's clock when the failover was decided.
 	KeptAge       *durationpb.Duration `protobuf:"bytes,5,opt,name=kept_age,json=keptAge,proto3" json:"kept_age,omitempty"`
@@ -3515,16 +3529,17 @@ func (x *LossReport) GetBound() string {
 	return ""
 }
 
-// Loss is what one forced promotion lost, and where it still is.
+// Loss describes the data that one forced promotion lost, and where they can still be found.
 type Loss struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	At     *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
 	Report *LossReport            `protobuf:"bytes,2,opt,name=report,proto3" json:"report,omitempty"`
-	// The former active replica, which alone had it.
+	// The former active replica, the only one that had the lost data.
 	ReplicaId string `protobuf:"bytes,3,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
-	// Why it was accepted, as the consent says.
+	// The reason that was given with the consent.
 	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
-	// Output only. Where the former owner's host has put it aside; unset until it is back.
+	// Output only: the divergent copy in which the former owner's host has kept the data. Unset until
+	// that host is back.
 	DivergentCopy *DivergentCopy `protobuf:"bytes,40,opt,name=divergent_copy,json=divergentCopy,proto3" json:"divergent_copy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3600,7 +3615,7 @@ type LostSnapshot struct {
 	SnapshotId string                 `protobuf:"bytes,1,opt,name=snapshot_id,json=snapshotId,proto3" json:"snapshot_id,omitempty"`
 	Name       string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Guid       uint64                 `protobuf:"fixed64,3,opt,name=guid,proto3" json:"guid,omitempty"`
-	// It was available on more than the former owner.
+	// The snapshot was also available on a replica other than the former owner.
 	Replicated    bool `protobuf:"varint,4,opt,name=replicated,proto3" json:"replicated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3692,21 +3707,22 @@ type Replica struct {
 	RuleErrors []*RuleError `protobuf:"bytes,18,rep,name=rule_errors,json=ruleErrors,proto3" json:"rule_errors,omitempty"`
 	// Quota in force on the dataset; 0 before it exists.
 	AppliedSizeGib int64 `protobuf:"varint,19,opt,name=applied_size_gib,json=appliedSizeGib,proto3" json:"applied_size_gib,omitempty"`
-	// Newest acknowledged snapshot: GUID-verified, held on both ends. A durable
-	// checkpoint for promotion decisions, raised coarsely, never noise.
+	// The newest acknowledged snapshot: its GUID is verified, and both ends hold it. It is a durable
+	// checkpoint for promotion decisions, and is updated only occasionally, not after every transfer.
 	HeadGuid      uint64                 `protobuf:"fixed64,20,opt,name=head_guid,json=headGuid,proto3" json:"head_guid,omitempty"`
 	HeadCreatedAt *timestamppb.Timestamp `protobuf:"bytes,21,opt,name=head_created_at,json=headCreatedAt,proto3" json:"head_created_at,omitempty"`
-	// Last error the agent reported that changed the state; empty when well.
+	// The last reported error that changed the replica's state. Unset while the replica is healthy.
 	Error *ReplicaError `protobuf:"bytes,22,opt,name=error,proto3" json:"error,omitempty"`
-	// Raised by resync; the agent reports the generation it has served.
+	// Incremented by ResyncReplica. The agent reports the generation that it has completed.
 	ResyncGeneration uint64 `protobuf:"varint,23,opt,name=resync_generation,json=resyncGeneration,proto3" json:"resync_generation,omitempty"`
 	// Removal does not wait for the agent's confirmation.
 	ForceDelete     bool             `protobuf:"varint,24,opt,name=force_delete,json=forceDelete,proto3" json:"force_delete,omitempty"`
 	DivergentCopies []*DivergentCopy `protobuf:"bytes,25,rep,name=divergent_copies,json=divergentCopies,proto3" json:"divergent_copies,omitempty"`
-	// Dataset that the replica's data were taken over from, as it was called before;
-	// administrators only. Unmanaging gives it back under this name.
+	// Original name of the dataset that was adopted as this replica; administrators only. Unmanaging
+	// restores this name.
 	ManagedFrom string `protobuf:"bytes,28,opt,name=managed_from,json=managedFrom,proto3" json:"managed_from,omitempty"`
-	// Output only: the leader's soft state, absent in stale reads of other nodes.
+	// Output only: the agent's last report, from the leader's memory. Absent in stale reads from a node
+	// that is not the leader.
 	Observed *ReplicaObservation `protobuf:"bytes,40,opt,name=observed,proto3" json:"observed,omitempty"`
 	// Set in a share network.
 	ShareServer *ReplicaServer `protobuf:"bytes,250,opt,name=share_server,json=shareServer,proto3" json:"share_server,omitempty"`
@@ -3714,9 +3730,9 @@ type Replica struct {
 	Keep string `protobuf:"bytes,260,opt,name=keep,proto3" json:"keep,omitempty"`
 	// The replica is not sent the history from before its creation.
 	NoHistory bool `protobuf:"varint,261,opt,name=no_history,json=noHistory,proto3" json:"no_history,omitempty"`
-	// Since when a copy that is not in sync is behind, at the least.
+	// For a copy that is not in sync: it has been behind since this time or longer.
 	BehindSince *timestamppb.Timestamp `protobuf:"bytes,270,opt,name=behind_since,json=behindSince,proto3" json:"behind_since,omitempty"`
-	// Values that an operator has set by hand. Answers show them in status and replica_state.
+	// Values that an operator has set by hand. Responses show them in status and replica_state.
 	ManualReset   *ManualReset `protobuf:"bytes,271,opt,name=manual_reset,json=manualReset,proto3" json:"manual_reset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3976,7 +3992,8 @@ func (x *Replica) GetManualReset() *ManualReset {
 	return nil
 }
 
-// ManualReset is shown, and refuses requests, in place of the measured values. Hosts never act on it.
+// ManualReset holds values that replace the measured ones in responses and in the precondition checks
+// of requests. Hosts never act on them.
 type ManualReset struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Stays until another reset, a resync, a promotion or the deletion.
@@ -4039,20 +4056,22 @@ func (x *ManualReset) GetReplicaStateUntil() *timestamppb.Timestamp {
 	return nil
 }
 
-// ReplicaObservation is what the replica's agent last said. Never in the Raft log.
+// ReplicaObservation is the last report of the replica's agent. It is never written to the Raft log.
 type ReplicaObservation struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	ReportedAt *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=reported_at,json=reportedAt,proto3" json:"reported_at,omitempty"`
-	// Zero while nobody writes and the copy has everything; grows while the agent is silent.
+	// How far the copy is behind. Zero while there are no writes and the copy is complete; it grows
+	// while the agent sends no reports.
 	Lag *durationpb.Duration `protobuf:"bytes,2,opt,name=lag,proto3" json:"lag,omitempty"`
-	// What is written on the active replica and not here, in a snapshot or not; -1 unknown.
+	// Bytes written on the active replica that this replica lacks, whether in a snapshot or not; -1 if
+	// unknown.
 	LagBytes      int64             `protobuf:"varint,3,opt,name=lag_bytes,json=lagBytes,proto3" json:"lag_bytes,omitempty"`
 	LagSnapshots  int64             `protobuf:"varint,4,opt,name=lag_snapshots,json=lagSnapshots,proto3" json:"lag_snapshots,omitempty"`
 	Transfer      *TransferProgress `protobuf:"bytes,5,opt,name=transfer,proto3" json:"transfer,omitempty"`
 	UsedBytes     int64             `protobuf:"varint,6,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
 	ObservedEpoch uint64            `protobuf:"varint,7,opt,name=observed_epoch,json=observedEpoch,proto3" json:"observed_epoch,omitempty"`
 	ObservedRole  Role              `protobuf:"varint,8,opt,name=observed_role,json=observedRole,proto3,enum=tarn.v1.Role" json:"observed_role,omitempty"`
-	// The host accepts writes from clients for this replica; not while it is silent.
+	// The host accepts writes from clients for this replica. False while the host sends no reports.
 	Writable      bool                   `protobuf:"varint,9,opt,name=writable,proto3" json:"writable,omitempty"`
 	HeadGuid      uint64                 `protobuf:"fixed64,10,opt,name=head_guid,json=headGuid,proto3" json:"head_guid,omitempty"`
 	HeadCreatedAt *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=head_created_at,json=headCreatedAt,proto3" json:"head_created_at,omitempty"`
@@ -4062,9 +4081,10 @@ type ReplicaObservation struct {
 	KeyState   KeyState `protobuf:"varint,50,opt,name=key_state,json=keyState,proto3,enum=tarn.v1.KeyState" json:"key_state,omitempty"`
 	// File in which the host looks for the key; administrators only.
 	KeyFile string `protobuf:"bytes,51,opt,name=key_file,json=keyFile,proto3" json:"key_file,omitempty"`
-	// Whose silence keeps the replica from getting in sync, from serving or from being deleted; empty: nobody's.
+	// Names the unresponsive host that keeps the replica from getting in sync, serving or being deleted.
+	// Empty if there is none.
 	WaitingFor string `protobuf:"bytes,140,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
-	// The leader has no lag of the replica's agent: lag is what it is at the least.
+	// The replica's agent has reported no lag to the leader, so lag is only a lower bound.
 	LagIsMinimum bool           `protobuf:"varint,190,opt,name=lag_is_minimum,json=lagIsMinimum,proto3" json:"lag_is_minimum,omitempty"`
 	History      *HistoryExtent `protobuf:"bytes,260,opt,name=history,proto3" json:"history,omitempty"`
 	// ZFS properties that decide who may use the files, and that differ from the active replica's.
@@ -4343,10 +4363,10 @@ func (x *TransferProgress) GetElapsed() *durationpb.Duration {
 type ReplicaError struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Code  ReplicaErrorCode       `protobuf:"varint,1,opt,name=code,proto3,enum=tarn.v1.ReplicaErrorCode" json:"code,omitempty"`
-	// One sentence for people: what happened and what to do next.
+	// One sentence for people, with the cause and the next step.
 	Message string                 `protobuf:"bytes,2,opt,name=message,proto3" json:"message,omitempty"`
 	Since   *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=since,proto3" json:"since,omitempty"`
-	// The agent goes on trying by itself.
+	// The agent retries automatically.
 	Retrying      bool `protobuf:"varint,4,opt,name=retrying,proto3" json:"retrying,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4410,13 +4430,13 @@ func (x *ReplicaError) GetRetrying() bool {
 	return false
 }
 
-// KeepPolicy says which replication snapshots stay for their age alone (extra spec
-// tarn:keep; docs/reference/share-types.md has the meaning). Without rules only the newest do.
+// KeepPolicy selects the replication snapshots that are kept because of their age (extra spec
+// tarn:keep, described in docs/reference/share-types.md). Without rules only the newest are kept.
 type KeepPolicy struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// From the youngest ages to the oldest.
+	// The rules, ordered from the youngest ages to the oldest.
 	Rules []*KeepRule `protobuf:"bytes,1,rep,name=rules,proto3" json:"rules,omitempty"`
-	// Prefixes of names, besides tarn's own, that the policy takes responsibility for.
+	// Name prefixes of other tools' snapshots to which the policy also applies.
 	Claims        []string `protobuf:"bytes,2,rep,name=claims,proto3" json:"claims,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4466,12 +4486,12 @@ func (x *KeepPolicy) GetClaims() []string {
 	return nil
 }
 
-// KeepRule keeps the state at every boundary between two stretches of time.
+// KeepRule keeps the state at every boundary between two intervals of the length every.
 type KeepRule struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Ages up to which the rule applies; younger ones belong to the rules before it.
 	UpTo *durationpb.Duration `protobuf:"bytes,1,opt,name=up_to,json=upTo,proto3" json:"up_to,omitempty"`
-	// Length of a stretch, counted from 1970-01-01 UTC; unset or 0 keeps all.
+	// Length of an interval, counted from 1970-01-01 UTC. Unset or 0 keeps all snapshots.
 	Every         *durationpb.Duration `protobuf:"bytes,2,opt,name=every,proto3" json:"every,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4521,7 +4541,7 @@ func (x *KeepRule) GetEvery() *durationpb.Duration {
 	return nil
 }
 
-// RetentionCause is one reason, with what a reader would ask next.
+// RetentionCause is one reason to keep a snapshot, with its detail (see RetentionReason).
 type RetentionCause struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Reason        RetentionReason        `protobuf:"varint,1,opt,name=reason,proto3,enum=tarn.v1.RetentionReason" json:"reason,omitempty"`
@@ -4574,14 +4594,14 @@ func (x *RetentionCause) GetDetail() string {
 	return ""
 }
 
-// RetentionVerdict is what retention does with one snapshot.
+// RetentionVerdict is retention's decision about one snapshot.
 type RetentionVerdict struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Name      string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Guid      uint64                 `protobuf:"fixed64,2,opt,name=guid,proto3" json:"guid,omitempty"`
 	CreatedAt *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	Goes      bool                   `protobuf:"varint,4,opt,name=goes,proto3" json:"goes,omitempty"`
-	// All that keep it; none when it goes.
+	// All reasons to keep the snapshot. Empty if it is to be removed (goes).
 	Causes        []*RetentionCause `protobuf:"bytes,5,rep,name=causes,proto3" json:"causes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4652,18 +4672,18 @@ func (x *RetentionVerdict) GetCauses() []*RetentionCause {
 	return nil
 }
 
-// RetentionPreview is what retention would do with one replica's snapshots, by its host.
+// RetentionPreview is a dry run of retention on one replica's snapshots, computed by its host.
 type RetentionPreview struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The policy that was tried, as tarn:keep has it; "" for none.
 	Keep string `protobuf:"bytes,1,opt,name=keep,proto3" json:"keep,omitempty"`
-	// The time to which ages were counted.
+	// The time from which the snapshots' ages were computed.
 	AsOf *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`
 	// Oldest first; the oldest are left out when there are too many for one answer.
 	Snapshots []*RetentionVerdict `protobuf:"bytes,3,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
 	Total     int32               `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`
 	Going     int32               `protobuf:"varint,5,opt,name=going,proto3" json:"going,omitempty"`
-	// What would become free; -1 where the storage cannot tell beforehand.
+	// Bytes that would be freed; -1 if the storage cannot estimate them.
 	FreedBytes int64 `protobuf:"varint,6,opt,name=freed_bytes,json=freedBytes,proto3" json:"freed_bytes,omitempty"`
 	// When retention last ran on this replica; unset: not since its agent started.
 	LastRunAt     *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=last_run_at,json=lastRunAt,proto3" json:"last_run_at,omitempty"`
@@ -4757,9 +4777,9 @@ type DivergentCopy struct {
 	Epoch     uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	UsedBytes int64                  `protobuf:"varint,3,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
 	CreatedAt *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
-	// Of the dataset: what a copy is known by, whatever its name.
+	// GUID of the dataset. It identifies the copy even if the dataset is renamed.
 	Guid uint64 `protobuf:"fixed64,5,opt,name=guid,proto3" json:"guid,omitempty"`
-	// Snapshot where the histories part; 0 when they have none in common.
+	// GUID of the snapshot at which the histories fork; 0 if they have none in common.
 	BaseGuid  uint64 `protobuf:"fixed64,6,opt,name=base_guid,json=baseGuid,proto3" json:"base_guid,omitempty"`
 	ShareId   string `protobuf:"bytes,7,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
 	ReplicaId string `protobuf:"bytes,8,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
@@ -4769,7 +4789,7 @@ type DivergentCopy struct {
 	Host string `protobuf:"bytes,41,opt,name=host,proto3" json:"host,omitempty"`
 	// Its replica is not on that host any more.
 	Orphaned bool `protobuf:"varint,42,opt,name=orphaned,proto3" json:"orphaned,omitempty"`
-	// Somebody asked for it to be removed, and its host has not done it yet.
+	// Set if a purge has been ordered and the host has not carried it out yet.
 	Purge         *PurgeOrder `protobuf:"bytes,43,opt,name=purge,proto3" json:"purge,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4898,17 +4918,17 @@ type PurgeOrder struct {
 	Dataset   string                 `protobuf:"bytes,3,opt,name=dataset,proto3" json:"dataset,omitempty"`
 	ShareId   string                 `protobuf:"bytes,4,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
 	ReplicaId string                 `protobuf:"bytes,5,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
-	// Certificate URI.
+	// Certificate URI of the operator.
 	RequestedBy string                 `protobuf:"bytes,6,opt,name=requested_by,json=requestedBy,proto3" json:"requested_by,omitempty"`
 	RequestedAt *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=requested_at,json=requestedAt,proto3" json:"requested_at,omitempty"`
 	Reason      string                 `protobuf:"bytes,8,opt,name=reason,proto3" json:"reason,omitempty"`
-	// Output only: what stands in the way, in the host's words.
+	// Output only: the host's error message if the purge fails.
 	Error string `protobuf:"bytes,40,opt,name=error,proto3" json:"error,omitempty"`
-	// Of a replica's own data, which were deleted by force or are an orphan's: where they
-	// are, and the epoch of their share. guid and dataset are empty.
+	// Set if the order is for a replica's own dataset, after a forced deletion or as an orphan: its
+	// pool, and the epoch of its share. guid and dataset are then empty.
 	Pool  string `protobuf:"bytes,150,opt,name=pool,proto3" json:"pool,omitempty"`
 	Epoch uint64 `protobuf:"varint,151,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// The data stay if they may have writes that no other replica has.
+	// Keep the data if they may contain writes that no other replica has.
 	KeepUnsent    bool `protobuf:"varint,152,opt,name=keep_unsent,json=keepUnsent,proto3" json:"keep_unsent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5028,16 +5048,16 @@ func (x *PurgeOrder) GetKeepUnsent() bool {
 	return false
 }
 
-// DivergentDetail is all that a host knows of a divergent copy.
+// DivergentDetail is a host's full description of a divergent copy.
 type DivergentDetail struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Copy  *DivergentCopy         `protobuf:"bytes,1,opt,name=copy,proto3" json:"copy,omitempty"`
-	// Snapshot that the copy is a clone of, and keeps from being removed.
+	// The snapshot of which the copy is a clone. It cannot be removed while the copy exists.
 	Origin string `protobuf:"bytes,2,opt,name=origin,proto3" json:"origin,omitempty"`
 	// Oldest first; the oldest are left out when there are too many for one answer.
 	Snapshots []*DivergentSnapshot `protobuf:"bytes,3,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
 	Total     int32                `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`
-	// How to look at the data on the host, one step each.
+	// Instructions for reading the data on the host, one step per entry.
 	Reading       []string `protobuf:"bytes,5,rep,name=reading,proto3" json:"reading,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5187,34 +5207,36 @@ func (x *DivergentSnapshot) GetClones() []string {
 	return nil
 }
 
-// ManageFinding is a dataset as it is, and what would become of it.
+// ManageFinding describes an existing dataset, and the changes that its adoption would make.
 type ManageFinding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What stands in the way, with what to do; empty: nothing.
+	// Why the dataset cannot be adopted, with the remedy. Empty if it can.
 	Obstacle  string `protobuf:"bytes,1,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
 	UsedBytes int64  `protobuf:"varint,2,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`
-	// Size of the share.
+	// The size that the share would get.
 	SizeGib int64 `protobuf:"varint,3,opt,name=size_gib,json=sizeGib,proto3" json:"size_gib,omitempty"`
 	Mounted bool  `protobuf:"varint,4,opt,name=mounted,proto3" json:"mounted,omitempty"`
-	// Where clients would find it; empty: nowhere yet.
+	// The mountpoint that clients would use; empty if there is none yet.
 	Mountpoint      string                 `protobuf:"bytes,5,opt,name=mountpoint,proto3" json:"mountpoint,omitempty"`
 	Snapshots       int32                  `protobuf:"varint,6,opt,name=snapshots,proto3" json:"snapshots,omitempty"`
 	NewestSnapshot  string                 `protobuf:"bytes,7,opt,name=newest_snapshot,json=newestSnapshot,proto3" json:"newest_snapshot,omitempty"`
 	NewestCreatedAt *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=newest_created_at,json=newestCreatedAt,proto3" json:"newest_created_at,omitempty"`
 	// GUIDs of the snapshots, newest first, then of the bookmarks of a share; at most 4096.
 	Guids []uint64 `protobuf:"fixed64,9,rep,packed,name=guids,proto3" json:"guids,omitempty"`
-	// Name that it would get, up to the replica's id.
+	// The name that the dataset would get, without the replica's id at its end.
 	RenamedBelow string `protobuf:"bytes,10,opt,name=renamed_below,json=renamedBelow,proto3" json:"renamed_below,omitempty"`
-	// Exports of ZFS's own that would be switched off: sharenfs, sharesmb.
+	// ZFS's own export properties that would be switched off: sharenfs, sharesmb.
 	SwitchedOff []string `protobuf:"bytes,11,rep,name=switched_off,json=switchedOff,proto3" json:"switched_off,omitempty"`
 	HasQuota    bool     `protobuf:"varint,240,opt,name=has_quota,json=hasQuota,proto3" json:"has_quota,omitempty"`
 	// The dataset that was found for ManageQuestion.copy_of; empty if there is none.
 	Dataset string `protobuf:"bytes,241,opt,name=dataset,proto3" json:"dataset,omitempty"`
 	// The property acltype, if ACLs are on.
 	AclType string `protobuf:"bytes,242,opt,name=acl_type,json=aclType,proto3" json:"acl_type,omitempty"`
-	// setuid and devices, if they are on and would be off until the dataset is given back.
+	// Those of the properties setuid and devices that are on, and would be off until the dataset is
+	// unmanaged.
 	SuspendedProperties []string `protobuf:"bytes,260,rep,name=suspended_properties,json=suspendedProperties,proto3" json:"suspended_properties,omitempty"`
-	// Processes that have files of it open, as "pid 7 (rsync)". It cannot be taken over before they close them.
+	// Processes that have files open in the dataset, each in the form "pid 7 (rsync)". It cannot be
+	// adopted until they close them.
 	OpenBy        []string `protobuf:"bytes,270,rep,name=open_by,json=openBy,proto3" json:"open_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5362,7 +5384,7 @@ func (x *ManageFinding) GetOpenBy() []string {
 	return nil
 }
 
-// BaseFinding is how a copy would go on from a source.
+// BaseFinding describes how replication from a source to an existing copy would continue.
 type BaseFinding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// up_to_date, incremental, bookmark, diverged or unrelated.
@@ -5372,7 +5394,7 @@ type BaseFinding struct {
 	BaseCreatedAt *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=base_created_at,json=baseCreatedAt,proto3" json:"base_created_at,omitempty"`
 	// Bytes of the first stream by the source's estimate; 0 unknown.
 	EstimateBytes int64 `protobuf:"varint,4,opt,name=estimate_bytes,json=estimateBytes,proto3" json:"estimate_bytes,omitempty"`
-	// Streams until the copy is up to date.
+	// Number of streams needed to bring the copy up to date.
 	Steps         int32 `protobuf:"varint,5,opt,name=steps,proto3" json:"steps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5454,11 +5476,11 @@ type ExportLocation struct {
 	IsAdminOnly bool                   `protobuf:"varint,6,opt,name=is_admin_only,json=isAdminOnly,proto3" json:"is_admin_only,omitempty"`
 	CreatedAt   *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	UpdatedAt   *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=updated_at,json=updatedAt,proto3" json:"updated_at,omitempty"`
-	// Of the replica that exports it; output only.
+	// Output only: state and zone of the replica that exports the path.
 	ReplicaState     ReplicaState `protobuf:"varint,9,opt,name=replica_state,json=replicaState,proto3,enum=tarn.v1.ReplicaState" json:"replica_state,omitempty"`
 	AvailabilityZone string       `protobuf:"bytes,10,opt,name=availability_zone,json=availabilityZone,proto3" json:"availability_zone,omitempty"`
-	// Options with which clients mount path over NFS, as mount(8) takes them after -o; "" when
-	// they need none. Absent: its host does not say, or serves it to nobody over NFS.
+	// Options for mounting path over NFS, as mount(8) takes them after -o; "" if none are needed. Absent
+	// if the host does not report them or does not serve the path over NFS.
 	MountOptions  *string `protobuf:"bytes,130,opt,name=mount_options,json=mountOptions,proto3,oneof" json:"mount_options,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5591,18 +5613,19 @@ type Snapshot struct {
 	Guid uint64 `protobuf:"fixed64,13,opt,name=guid,proto3" json:"guid,omitempty"`
 	// When ZFS took it, by the active host's clock.
 	TakenAt *timestamppb.Timestamp `protobuf:"bytes,14,opt,name=taken_at,json=takenAt,proto3" json:"taken_at,omitempty"`
-	// Deletion was asked for; instances go one by one.
+	// Deletion has been requested; the instances are removed one by one.
 	Deleting bool `protobuf:"varint,15,opt,name=deleting,proto3" json:"deleting,omitempty"`
-	// Name in the dataset that the snapshot had before it was taken over.
+	// The name that the ZFS snapshot had before it was adopted.
 	ManagedFrom string `protobuf:"bytes,16,opt,name=managed_from,json=managedFrom,proto3" json:"managed_from,omitempty"`
-	// With deleting: it is given its former name back, not destroyed.
+	// With deleting: the snapshot gets its former name back instead of being destroyed.
 	Unmanaging bool `protobuf:"varint,17,opt,name=unmanaging,proto3" json:"unmanaging,omitempty"`
-	// It was made of a state of the share's history. managed_from is the name that the state had,
-	// and gets back when the snapshot is deleted.
+	// The snapshot was made from a state of the share's history. managed_from is that state's name,
+	// which is restored when the snapshot is deleted.
 	FromHistory bool `protobuf:"varint,260,opt,name=from_history,json=fromHistory,proto3" json:"from_history,omitempty"`
 	// Set by an operator, and shown in status until another reset or the deletion.
 	ManualStatus Status `protobuf:"varint,270,opt,name=manual_status,json=manualStatus,proto3,enum=tarn.v1.Status" json:"manual_status,omitempty"`
-	// Output only, for operators: that of its instance, if the share is not replicated.
+	// Output only, for operators: the provider_location of the only instance, if the share is not
+	// replicated.
 	ProviderLocation string `protobuf:"bytes,271,opt,name=provider_location,json=providerLocation,proto3" json:"provider_location,omitempty"`
 	// Output only: aggregate over instances on active and in_sync replicas.
 	Status        Status `protobuf:"varint,40,opt,name=status,proto3,enum=tarn.v1.Status" json:"status,omitempty"`
@@ -5908,20 +5931,20 @@ type AccessRule struct {
 	AccessType string `protobuf:"bytes,4,opt,name=access_type,json=accessType,proto3" json:"access_type,omitempty"`
 	// Canonical address or prefix, IPv4 or IPv6.
 	AccessTo string `protobuf:"bytes,5,opt,name=access_to,json=accessTo,proto3" json:"access_to,omitempty"`
-	// As given; the downgrade on secondaries is computed, never stored.
+	// The level as requested. The downgrade to read-only on secondaries is computed, never stored.
 	AccessLevel AccessLevel            `protobuf:"varint,6,opt,name=access_level,json=accessLevel,proto3,enum=tarn.v1.AccessLevel" json:"access_level,omitempty"`
 	Metadata    map[string]string      `protobuf:"bytes,7,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	CreatedAt   *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	UpdatedAt   *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=updated_at,json=updatedAt,proto3" json:"updated_at,omitempty"`
 	// Share.access_revision of this rule's last change.
 	Revision uint64 `protobuf:"varint,10,opt,name=revision,proto3" json:"revision,omitempty"`
-	// Denied; the record goes when every replica has confirmed.
+	// DenyAccess was called. The record is removed when every replica has confirmed.
 	Denied bool `protobuf:"varint,11,opt,name=denied,proto3" json:"denied,omitempty"`
 	// Level was changed after creation.
 	LevelChanged bool `protobuf:"varint,12,opt,name=level_changed,json=levelChanged,proto3" json:"level_changed,omitempty"`
 	// access_to as the request had it, where that differs: 192.0.2.1/32.
 	AccessToGiven string `protobuf:"bytes,13,opt,name=access_to_given,json=accessToGiven,proto3" json:"access_to_given,omitempty"`
-	// Output only: worst over the replicas.
+	// Output only: the worst state of the rule on any replica.
 	State         AccessRuleState `protobuf:"varint,40,opt,name=state,proto3,enum=tarn.v1.AccessRuleState" json:"state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6060,7 +6083,7 @@ type MetadataChange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Set   map[string]string      `protobuf:"bytes,1,rep,name=set,proto3" json:"set,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Unset []string               `protobuf:"bytes,2,rep,name=unset,proto3" json:"unset,omitempty"`
-	// Keys that are not in set go, too.
+	// Also remove all keys that are not in set.
 	Replace       bool `protobuf:"varint,3,opt,name=replace,proto3" json:"replace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6169,12 +6192,13 @@ func (x *RuleError) GetMessage() string {
 	return ""
 }
 
-// RefusedRegistration is why an agent cannot take part. The leader's memory only.
+// RefusedRegistration records why an agent's registration was refused. It is kept only in the leader's
+// memory.
 type RefusedRegistration struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	At     *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=at,proto3" json:"at,omitempty"`
 	Reason string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	// Where the agent says that it is.
+	// The address that the agent gave in its request.
 	Address       string `protobuf:"bytes,3,opt,name=address,proto3" json:"address,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6234,9 +6258,10 @@ func (x *RefusedRegistration) GetAddress() string {
 // Host is a storage host: one agent.
 type Host struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Stable identity, minted in the agent's data directory, in its certificate.
+	// The host's stable identity. It is generated once, stored in the agent's data directory, and named
+	// in its certificate.
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// For people; part of host@backend#pool. Unique.
+	// A unique name for people; the first part of host@backend#pool.
 	Name             string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	AvailabilityZone string `protobuf:"bytes,3,opt,name=availability_zone,json=availabilityZone,proto3" json:"availability_zone,omitempty"`
 	// host:port of the agent's stream listener.
@@ -6253,35 +6278,35 @@ type Host struct {
 	Revision       uint64                 `protobuf:"varint,14,opt,name=revision,proto3" json:"revision,omitempty"`
 	// Changes with every start of the agent.
 	SessionId string `protobuf:"bytes,15,opt,name=session_id,json=sessionId,proto3" json:"session_id,omitempty"`
-	// Soft facts of the storage: zfs version and capability flags.
+	// Information about the storage: the ZFS version and capability flags.
 	Capabilities map[string]string `protobuf:"bytes,16,rep,name=capabilities,proto3" json:"capabilities,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// Divergent copies that the host is to destroy; from operators only.
 	Purges []*PurgeOrder `protobuf:"bytes,30,rep,name=purges,proto3" json:"purges,omitempty"`
 	// IP:port of the host in the gossip ring; empty if it takes no part.
 	GossipAddress string `protobuf:"bytes,31,opt,name=gossip_address,json=gossipAddress,proto3" json:"gossip_address,omitempty"`
-	// Which machine the agent runs on, and in which of its lives: another value is another
-	// machine, or this one after a reboot. Empty: the agent does not say.
+	// Identifies the agent's machine and its current boot: the value differs on another machine and
+	// after a reboot. Empty if the agent does not report it.
 	Machine string `protobuf:"bytes,32,opt,name=machine,proto3" json:"machine,omitempty"`
 	// Output only.
 	LastReportAt *timestamppb.Timestamp `protobuf:"bytes,40,opt,name=last_report_at,json=lastReportAt,proto3" json:"last_report_at,omitempty"`
 	ReplicaCount int32                  `protobuf:"varint,41,opt,name=replica_count,json=replicaCount,proto3" json:"replica_count,omitempty"`
-	// What a drain still waits for, one sentence per replica.
+	// The conditions that still block a drain, one sentence per replica.
 	DrainBlockers []string `protobuf:"bytes,42,rep,name=drain_blockers,json=drainBlockers,proto3" json:"drain_blockers,omitempty"`
-	// What would end a lease at this moment, by the host's last report; weaker than
-	// fence_class when something is out of order.
+	// The fence class in effect according to the host's last report. It is weaker than fence_class while
+	// a fencing mechanism is out of order.
 	FenceClassNow FenceClass `protobuf:"varint,43,opt,name=fence_class_now,json=fenceClassNow,proto3,enum=tarn.v1.FenceClass" json:"fence_class_now,omitempty"`
-	// Why it is weaker.
+	// Why fence_class_now is weaker than fence_class.
 	FenceTrouble string `protobuf:"bytes,44,opt,name=fence_trouble,json=fenceTrouble,proto3" json:"fence_trouble,omitempty"`
-	// When a second life of the host, which had to stop, was last heard of; unset if none was
-	// since this leader leads.
+	// When a duplicate of the host's agent, which was told to stop, last made contact. Unset if none has
+	// since the current leader was elected.
 	AnotherLifeAt *timestamppb.Timestamp `protobuf:"bytes,45,opt,name=another_life_at,json=anotherLifeAt,proto3" json:"another_life_at,omitempty"`
-	// The last registration as this host that the leader refused, if none was taken since.
+	// The last registration under this host's id that the leader refused, unless one was accepted since.
 	Refused *RefusedRegistration `protobuf:"bytes,150,opt,name=refused,proto3" json:"refused,omitempty"`
-	// When the leader found that the host's gossip port does not answer; unset if the host has
-	// reported since. It comes before state is down, and proves nothing.
+	// When the leader found that the host's gossip port does not answer; unset if the host has reported
+	// since. It is an early hint before state becomes down, and no proof that the host has stopped.
 	UnreachableAt *timestamppb.Timestamp `protobuf:"bytes,46,opt,name=unreachable_at,json=unreachableAt,proto3" json:"unreachable_at,omitempty"`
-	// What the host's configuration says and what is not in force yet, because the host has
-	// replicas: it goes on as before.
+	// Changed settings in the host's configuration that are not in force yet because the host has
+	// replicas. The host keeps using the previous values.
 	HeldSettings []*HeldSetting `protobuf:"bytes,140,rep,name=held_settings,json=heldSettings,proto3" json:"held_settings,omitempty"`
 	// An operator has agreed that the drain moves shares away from their service addresses.
 	DrainEndsAddresses bool `protobuf:"varint,270,opt,name=drain_ends_addresses,json=drainEndsAddresses,proto3" json:"drain_ends_addresses,omitempty"`
@@ -6522,14 +6547,14 @@ func (x *Host) GetDrainEndsAddresses() bool {
 	return false
 }
 
-// HeldSetting is a key of a host's configuration that waits.
+// HeldSetting is a setting of a host whose configured value is not in force yet.
 type HeldSetting struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// As in agent.toml.
+	// The key in agent.toml.
 	Key        string `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	InForce    string `protobuf:"bytes,2,opt,name=in_force,json=inForce,proto3" json:"in_force,omitempty"`
 	Configured string `protobuf:"bytes,3,opt,name=configured,proto3" json:"configured,omitempty"`
-	// What has to be done for the configured value to come into force.
+	// The step that is required before the configured value comes into force.
 	First         string `protobuf:"bytes,4,opt,name=first,proto3" json:"first,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6602,7 +6627,7 @@ type Pool struct {
 	ReplicationDomain string            `protobuf:"bytes,3,opt,name=replication_domain,json=replicationDomain,proto3" json:"replication_domain,omitempty"`
 	ReplicationTypes  []ReplicationType `protobuf:"varint,4,rep,packed,name=replication_types,json=replicationTypes,proto3,enum=tarn.v1.ReplicationType" json:"replication_types,omitempty"`
 	TotalCapacityGib  float64           `protobuf:"fixed64,5,opt,name=total_capacity_gib,json=totalCapacityGib,proto3" json:"total_capacity_gib,omitempty"`
-	// At registration; reports keep the leader's copy fresh.
+	// Free space at registration. Reports update the value in the leader's memory.
 	FreeCapacityGib float64 `protobuf:"fixed64,6,opt,name=free_capacity_gib,json=freeCapacityGib,proto3" json:"free_capacity_gib,omitempty"`
 	// Percent of the total kept free, 0-100.
 	ReservedPercentage int32 `protobuf:"varint,7,opt,name=reserved_percentage,json=reservedPercentage,proto3" json:"reserved_percentage,omitempty"`
@@ -6614,7 +6639,7 @@ type Pool struct {
 	Capabilities map[string]string `protobuf:"bytes,11,rep,name=capabilities,proto3" json:"capabilities,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// ONLINE, DEGRADED, SUSPENDED, ...
 	Health string `protobuf:"bytes,12,opt,name=health,proto3" json:"health,omitempty"`
-	// Empty: the host's.
+	// If empty, the pool is in its host's zone.
 	AvailabilityZone string `protobuf:"bytes,140,opt,name=availability_zone,json=availabilityZone,proto3" json:"availability_zone,omitempty"`
 	// Output only.
 	ProvisionedCapacityGib float64 `protobuf:"fixed64,40,opt,name=provisioned_capacity_gib,json=provisionedCapacityGib,proto3" json:"provisioned_capacity_gib,omitempty"`
@@ -6831,9 +6856,10 @@ func (x *AvailabilityZone) GetCreatedAt() *timestamppb.Timestamp {
 // snapshot_gigabytes, share_replicas, replica_gigabytes, per_share_gigabytes.
 type QuotaLimits struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// "" is the class default; otherwise a project.
+	// The project; empty for the default limits.
 	ProjectId string `protobuf:"bytes,1,opt,name=project_id,json=projectId,proto3" json:"project_id,omitempty"`
-	// At most one of the two narrows the project's limits.
+	// At most one of user_id and share_type_id may be set. It narrows the limits to that user or type
+	// within the project.
 	UserId      string           `protobuf:"bytes,2,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
 	ShareTypeId string           `protobuf:"bytes,3,opt,name=share_type_id,json=shareTypeId,proto3" json:"share_type_id,omitempty"`
 	Limits      map[string]int64 `protobuf:"bytes,4,rep,name=limits,proto3" json:"limits,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
@@ -6975,7 +7001,7 @@ type UserMessage struct {
 	ProjectId string                 `protobuf:"bytes,2,opt,name=project_id,json=projectId,proto3" json:"project_id,omitempty"`
 	ActionId  string                 `protobuf:"bytes,3,opt,name=action_id,json=actionId,proto3" json:"action_id,omitempty"`
 	DetailId  string                 `protobuf:"bytes,4,opt,name=detail_id,json=detailId,proto3" json:"detail_id,omitempty"`
-	// ERROR.
+	// Always ERROR.
 	MessageLevel string                 `protobuf:"bytes,5,opt,name=message_level,json=messageLevel,proto3" json:"message_level,omitempty"`
 	CreatedAt    *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	ExpiresAt    *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`
@@ -6984,7 +7010,8 @@ type UserMessage struct {
 	ResourceType string `protobuf:"bytes,9,opt,name=resource_type,json=resourceType,proto3" json:"resource_type,omitempty"`
 	ResourceId   string `protobuf:"bytes,10,opt,name=resource_id,json=resourceId,proto3" json:"resource_id,omitempty"`
 	UserMessage  string `protobuf:"bytes,11,opt,name=user_message,json=userMessage,proto3" json:"user_message,omitempty"`
-	// Stored: user_message for those who are no operators, where it differs. Answers have it there.
+	// Stored only: the text for users who are not operators, if it differs. Responses to such users
+	// carry it in user_message.
 	MemberMessage string `protobuf:"bytes,12,opt,name=member_message,json=memberMessage,proto3" json:"member_message,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7255,20 +7282,21 @@ func (*IdentityRevoked) Descriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
-// OwnerSilent is attached when a planned promotion is refused because nothing comes from
-// the host of the active replica: nobody there can stop and send the last changes.
+// OwnerSilent is attached when a planned promotion is refused because the active replica's host sends
+// no reports, and so cannot stop and send its last changes.
 type OwnerSilent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Name of that host; operators only.
 	Host string `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
-	// How long ago it was last heard of, at the least.
+	// Lower bound of the time since the last contact with that host.
 	SilentFor *durationpb.Duration `protobuf:"bytes,2,opt,name=silent_for,json=silentFor,proto3" json:"silent_for,omitempty"`
-	// How long a forced promotion that begins now takes, at the most, beside what is missing.
+	// Upper bound of the duration of a forced promotion that begins now, not counting the wait for
+	// missing_proof.
 	TakeoverIn   *durationpb.Duration `protobuf:"bytes,3,opt,name=takeover_in,json=takeoverIn,proto3" json:"takeover_in,omitempty"`
 	MissingProof MissingProof         `protobuf:"varint,4,opt,name=missing_proof,json=missingProof,proto3,enum=tarn.v1.MissingProof" json:"missing_proof,omitempty"`
-	// How far the replica was behind when the host was last heard of, at the most; unset when unknown.
+	// Upper bound of the replica's lag at the last contact with the host; unset if unknown.
 	Behind *durationpb.Duration `protobuf:"bytes,5,opt,name=behind,proto3" json:"behind,omitempty"`
-	// What a forced promotion that begins now would report; unset when unknown.
+	// The loss that a forced promotion would report if it began now; unset if unknown.
 	Loss          *LossReport `protobuf:"bytes,6,opt,name=loss,proto3" json:"loss,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7463,7 +7491,7 @@ func (x *PoolRefusal) GetReason() string {
 	return ""
 }
 
-// QuotaExceeded says which limit stood in the way.
+// QuotaExceeded names the limit that a request would exceed.
 type QuotaExceeded struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -7532,14 +7560,14 @@ func (x *QuotaExceeded) GetRequested() int64 {
 	return 0
 }
 
-// AuditRecord is one decision of the cluster: who asked for what, and what came of it.
-// Each record's hash covers the one before it.
+// AuditRecord is one decision of the cluster, with its actor, action and result. Each record's hash
+// covers the previous record's hash.
 type AuditRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1 for the first; without gaps.
 	Seq uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
 	At  *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=at,proto3" json:"at,omitempty"`
-	// Certificate URI or user token of who asked, or "leader" for the cluster itself.
+	// The caller, identified by certificate URI or user token, or "leader" for the cluster itself.
 	Actor     string `protobuf:"bytes,3,opt,name=actor,proto3" json:"actor,omitempty"`
 	ProjectId string `protobuf:"bytes,4,opt,name=project_id,json=projectId,proto3" json:"project_id,omitempty"`
 	// Verb of the command, as in promote_replica.
@@ -7558,7 +7586,7 @@ type AuditRecord struct {
 	Reason  string `protobuf:"bytes,14,opt,name=reason,proto3" json:"reason,omitempty"`
 	// JSON of the command without its secrets, cut at 1 KiB.
 	Details string `protobuf:"bytes,15,opt,name=details,proto3" json:"details,omitempty"`
-	// Entry of the log.
+	// Index of the entry in the Raft log.
 	Index    uint64 `protobuf:"varint,16,opt,name=index,proto3" json:"index,omitempty"`
 	PrevHash []byte `protobuf:"bytes,17,opt,name=prev_hash,json=prevHash,proto3" json:"prev_hash,omitempty"`
 	// SHA-256 over prev_hash and all other fields.
@@ -7723,8 +7751,8 @@ func (x *AuditRecord) GetHash() []byte {
 	return nil
 }
 
-// AuditLink ties an audit record that is kept for longer to the one of the same actor that
-// is kept before it: the records between them are gone, and with them the chain of all.
+// AuditLink chains a long-term audit record to the previous long-term record of the same actor. It is
+// needed because the records between them are dropped, which breaks the main hash chain.
 type AuditLink struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Seq   uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
@@ -7795,7 +7823,7 @@ func (x *AuditLink) GetHash() []byte {
 	return nil
 }
 
-// User is somebody with a token, or the holder of a certificate that was revoked.
+// User is the holder of a bearer token, or of a certificate that was revoked.
 type User struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -7809,7 +7837,8 @@ type User struct {
 	RevokedAt     *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=revoked_at,json=revokedAt,proto3" json:"revoked_at,omitempty"`
 	RevokedBy     string                 `protobuf:"bytes,9,opt,name=revoked_by,json=revokedBy,proto3" json:"revoked_by,omitempty"`
 	RevokedReason string                 `protobuf:"bytes,10,opt,name=revoked_reason,json=revokedReason,proto3" json:"revoked_reason,omitempty"`
-	// The name was another user's before: rules of a policy that have it do not mean this one.
+	// The name belonged to another user before. Policy rules that mention the name do not apply to this
+	// user.
 	FormerName    bool `protobuf:"varint,170,opt,name=former_name,json=formerName,proto3" json:"former_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -7932,9 +7961,9 @@ type Lock struct {
 	Action       LockAction `protobuf:"varint,4,opt,name=action,proto3,enum=tarn.v1.LockAction" json:"action,omitempty"`
 	// At most 1,023 characters.
 	LockReason string `protobuf:"bytes,5,opt,name=lock_reason,json=lockReason,proto3" json:"lock_reason,omitempty"`
-	// The share's.
+	// The project of the share.
 	ProjectId string `protobuf:"bytes,6,opt,name=project_id,json=projectId,proto3" json:"project_id,omitempty"`
-	// Who made it.
+	// The user who created the lock.
 	UserId        string                 `protobuf:"bytes,7,opt,name=user_id,json=userId,proto3" json:"user_id,omitempty"`
 	ByOperator    bool                   `protobuf:"varint,8,opt,name=by_operator,json=byOperator,proto3" json:"by_operator,omitempty"`
 	CreatedAt     *timestamppb.Timestamp `protobuf:"bytes,9,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
@@ -8048,7 +8077,7 @@ type ServiceAddress struct {
 	// The address pool, or the subnet of a share network.
 	PoolId  string `protobuf:"bytes,1,opt,name=pool_id,json=poolId,proto3" json:"pool_id,omitempty"`
 	Address string `protobuf:"bytes,2,opt,name=address,proto3" json:"address,omitempty"`
-	// What clients mount, as in /web. It stays when the share is renamed.
+	// The path that clients mount, as in /web. It stays the same when the share is renamed.
 	Path          string `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -8108,7 +8137,7 @@ func (x *ServiceAddress) GetPath() string {
 // ReplicaServer is the share server of a replica.
 type ReplicaServer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// For operators.
+	// Id of the share server; for operators.
 	Id             string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	ShareNetworkId string                 `protobuf:"bytes,2,opt,name=share_network_id,json=shareNetworkId,proto3" json:"share_network_id,omitempty"`
 	SubnetId       string                 `protobuf:"bytes,3,opt,name=subnet_id,json=subnetId,proto3" json:"subnet_id,omitempty"`

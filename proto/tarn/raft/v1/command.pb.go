@@ -27,22 +27,24 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// Command is one decision. The proposer stamps times and ids; Apply is pure.
+// Command is one entry of the Raft log. The proposer fills in all times and ids, so that applying it
+// is deterministic.
 type Command struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	ProposedAt *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=proposed_at,json=proposedAt,proto3" json:"proposed_at,omitempty"`
-	// Certificate URI of who asked, or "leader" for its own loops.
+	// Certificate URI of the caller, or "leader" for the leader's own loops.
 	Actor     string `protobuf:"bytes,2,opt,name=actor,proto3" json:"actor,omitempty"`
 	RequestId string `protobuf:"bytes,3,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
-	// Node that proposed and the term it led; in a log entry of another term the command is refused.
+	// The proposing node and the term in which it led. The command is refused if its log entry has
+	// another term.
 	ProposerId   string `protobuf:"bytes,4,opt,name=proposer_id,json=proposerId,proto3" json:"proposer_id,omitempty"`
 	ProposerTerm uint64 `protobuf:"varint,5,opt,name=proposer_term,json=proposerTerm,proto3" json:"proposer_term,omitempty"`
-	// Command version that the verb needs; above the cluster's minimum it is not proposed.
+	// The command version that the verb needs. A command above the cluster's version is not proposed.
 	Version uint32 `protobuf:"varint,6,opt,name=version,proto3" json:"version,omitempty"`
-	// What the audit log says of the command; without it there is no record.
+	// Data for the command's audit record. Without it no record is made.
 	Audit *AuditNote `protobuf:"bytes,7,opt,name=audit,proto3" json:"audit,omitempty"`
-	// Key that the caller gave to the request; a command under a key that was seen before
-	// changes nothing and has the first one's outcome. From command version 6 on.
+	// The caller's idempotency key. A command with a key that was seen before changes nothing and
+	// returns the first command's outcome. From command version 6 on.
 	Key *RequestKey `protobuf:"bytes,8,opt,name=key,proto3" json:"key,omitempty"`
 	// Types that are valid to be assigned to Verb:
 	//
@@ -999,7 +1001,7 @@ type Command_DeleteLock struct {
 }
 
 type Command_PutAddressPool struct {
-	// Both have the revision of the record that they replace; 0 for a new one.
+	// These two carry the revision of the record that they replace; 0 for a new record.
 	PutAddressPool *v1.AddressPool `protobuf:"bytes,250,opt,name=put_address_pool,json=putAddressPool,proto3,oneof"`
 }
 
@@ -1143,9 +1145,7 @@ func (*Command_DeleteShareNetwork) isCommand_Verb() {}
 
 func (*Command_SetReplicaKeep) isCommand_Verb() {}
 
-// AuditNote is what the proposer knows for the audit record; the state machine adds the
-// number, the epochs, the result and the hash.
-// RequestKey names one change that a caller asked for, however often it is asked.
+// RequestKey identifies one change that a caller requested, across all retries of the request.
 type RequestKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A UUID that the caller made, unique among that actor's requests.
@@ -1209,19 +1209,19 @@ func (x *RequestKey) GetDigest() []byte {
 	return nil
 }
 
-// KeptOutcome is what the command of a key came to.
+// KeptOutcome is the stored result of a command with a RequestKey. It is returned to retries.
 type KeptOutcome struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Actor  string                 `protobuf:"bytes,1,opt,name=actor,proto3" json:"actor,omitempty"`
 	Key    string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	Step   uint32                 `protobuf:"varint,3,opt,name=step,proto3" json:"step,omitempty"`
 	Digest []byte                 `protobuf:"bytes,4,opt,name=digest,proto3" json:"digest,omitempty"`
-	// Of the log entry, by the log's clock.
+	// Index of the log entry, and its time by the log's clock.
 	Index uint64                 `protobuf:"varint,5,opt,name=index,proto3" json:"index,omitempty"`
 	At    *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=at,proto3" json:"at,omitempty"`
 	// Counts the actor's outcomes without a gap.
 	Number uint64 `protobuf:"varint,7,opt,name=number,proto3" json:"number,omitempty"`
-	// Bytes of the actor's outcomes up to this one, those that are forgotten included.
+	// Total size of the actor's outcomes up to this one, including those that were dropped.
 	BytesSoFar uint64   `protobuf:"varint,170,opt,name=bytes_so_far,json=bytesSoFar,proto3" json:"bytes_so_far,omitempty"`
 	Refusal    *Refusal `protobuf:"bytes,10,opt,name=refusal,proto3" json:"refusal,omitempty"`
 	// Types that are valid to be assigned to Record:
@@ -1527,7 +1527,7 @@ func (*KeptOutcome_AddressPool) isKeptOutcome_Record() {}
 
 func (*KeptOutcome_ShareNetwork) isKeptOutcome_Record() {}
 
-// Refusal is raftfsm.Error.
+// Refusal is the stored form of raftfsm.Error.
 type Refusal struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Code          uint32                 `protobuf:"varint,1,opt,name=code,proto3" json:"code,omitempty"`
@@ -1596,6 +1596,8 @@ func (x *Refusal) GetQuota() *v1.QuotaExceeded {
 	return nil
 }
 
+// AuditNote is the proposer's part of an audit record. The state machine adds the sequence number,
+// the epochs, the result and the hash.
 type AuditNote struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ObjectId      string                 `protobuf:"bytes,1,opt,name=object_id,json=objectId,proto3" json:"object_id,omitempty"`
@@ -1769,8 +1771,8 @@ func (x *DeleteShareType) GetId() string {
 	return ""
 }
 
-// CreateShare makes the share and its first replica, already placed. With
-// managed_from in the replica a dataset is taken over; only then the size may be 0.
+// CreateShare creates the share and its first replica, which is already placed. If the replica has
+// managed_from, a dataset is adopted; only then may the size be 0.
 type CreateShare struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Share         *v1.Share              `protobuf:"bytes,1,opt,name=share,proto3" json:"share,omitempty"`
@@ -1923,14 +1925,14 @@ func (x *UpdateShare) GetReplaceMetadata() bool {
 	return false
 }
 
-// SetShareSpecs replaces all that a share is promised. From command version 7 on.
+// SetShareSpecs replaces all extra specs of a share. From command version 7 on.
 type SetShareSpecs struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Always set: the promise was made of the share as it was then.
+	// Always set: the revision of the share from which promise was computed.
 	ExpectedRevision uint64 `protobuf:"varint,2,opt,name=expected_revision,json=expectedRevision,proto3" json:"expected_revision,omitempty"`
-	// As in CreateShare: extra_specs, own_spec_keys, and what follows from them. Other
-	// fields are not looked at.
+	// The new extra_specs, own_spec_keys and the fields derived from them, as in CreateShare. Other
+	// fields are ignored.
 	Promise       *v1.Share `protobuf:"bytes,3,opt,name=promise,proto3" json:"promise,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2047,8 +2049,8 @@ func (x *DeleteShare) GetForce() bool {
 	return false
 }
 
-// SoftDeleteShare keeps a share from its clients for a time, after which the leader deletes
-// it. From command version 7 on.
+// SoftDeleteShare makes a share inaccessible to clients. The leader deletes it after the time keep.
+// From command version 7 on.
 type SoftDeleteShare struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Id               string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2109,7 +2111,7 @@ func (x *SoftDeleteShare) GetKeep() *durationpb.Duration {
 	return nil
 }
 
-// RestoreShare takes SoftDeleteShare back. From command version 7 on.
+// RestoreShare undoes SoftDeleteShare. From command version 7 on.
 type RestoreShare struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2154,7 +2156,7 @@ func (x *RestoreShare) GetId() string {
 	return ""
 }
 
-// RevertShare begins an epoch of the same owner at a snapshot. From command version 7 on.
+// RevertShare begins a new epoch with the same owner, based on a snapshot. From command version 7 on.
 type RevertShare struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Id         string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2293,7 +2295,7 @@ func (x *ResizeShare) GetShrink() bool {
 	return false
 }
 
-// UnmanageShare marks the only replica of a share to be given back.
+// UnmanageShare marks the only replica of a share to be released from tarn.
 type UnmanageShare struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Id               string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2633,7 +2635,7 @@ func (x *DeleteReplica) GetForce() bool {
 	return false
 }
 
-// UnmanageReplica marks a secondary to be given back.
+// UnmanageReplica marks a secondary to be released from tarn.
 type UnmanageReplica struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Id               string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2696,23 +2698,24 @@ type PromoteReplica struct {
 	Consent       *v1.Consent            `protobuf:"bytes,5,opt,name=consent,proto3" json:"consent,omitempty"`
 	// An operator may promote out_of_sync and error replicas.
 	AllowOutOfSync bool `protobuf:"varint,6,opt,name=allow_out_of_sync,json=allowOutOfSync,proto3" json:"allow_out_of_sync,omitempty"`
-	// Of the leader's own accord, by the share's extra spec. Only forced.
+	// The leader began the promotion because of the share's extra spec tarn:auto_failover. Only in
+	// forced mode.
 	Automatic bool `protobuf:"varint,7,opt,name=automatic,proto3" json:"automatic,omitempty"`
-	// Who vouches that the owner's host is off, and why. Only forced; by an operator.
+	// The operator who attests that the owner's host is off, and the reason. Only in forced mode.
 	Attestation string `protobuf:"bytes,8,opt,name=attestation,proto3" json:"attestation,omitempty"`
-	// Prepare it, and stop nothing before BeginPromotion. Without this the owner is stopped at
-	// once. From command version 6 on; with mode forced from 7 on: it begins as a planned one
-	// that carries the consent.
+	// Only prepare the promotion, and stop nothing before BeginPromotion. Without this the owner is
+	// stopped at once. From command version 6 on. From version 7 on also in forced mode: the promotion
+	// then begins as a planned one that carries the consent.
 	CatchUp bool `protobuf:"varint,9,opt,name=catch_up,json=catchUp,proto3" json:"catch_up,omitempty"`
-	// Only forced: nothing may be lost before another actor has sent the same. From
+	// Only in forced mode: no data may be lost until a second actor has sent the same command. From
 	// command version 6 on.
 	SecondRequired bool `protobuf:"varint,10,opt,name=second_required,json=secondRequired,proto3" json:"second_required,omitempty"`
-	// Only planned: how long after this command it may take until the owner has stopped
-	// (with catch_up: the catching up, too), before the leader takes it back. Up to 1 h;
-	// absent: the leader's own measure. From command version 6 on.
+	// Only in planned mode: the leader cancels the promotion if the owner has not stopped within this
+	// time after the command. With catch_up the time includes catching up. Up to 1 h; if absent, the
+	// leader's default applies. From command version 6 on.
 	Wait *durationpb.Duration `protobuf:"bytes,11,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Only forced, by the leader: the planned promotion of this op_id cannot end, and goes on
-	// with the consent that it carries. From command version 7 on.
+	// Only in forced mode, set by the leader: the planned promotion with this op_id cannot finish, and
+	// continues as a forced one with the consent that it carries. From command version 7 on.
 	LastResort    bool `protobuf:"varint,120,opt,name=last_resort,json=lastResort,proto3" json:"last_resort,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2838,7 +2841,7 @@ type BeginPromotion struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	ShareId string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
 	OpId    string                 `protobuf:"bytes,2,opt,name=op_id,json=opId,proto3" json:"op_id,omitempty"`
-	// How long the owner may take to stop; absent: the leader's own measure.
+	// How long the owner may take to stop. If absent, the leader's default applies.
 	Wait          *durationpb.Duration `protobuf:"bytes,3,opt,name=wait,proto3" json:"wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2900,8 +2903,8 @@ type CancelPromotion struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	ShareId string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
 	OpId    string                 `protobuf:"bytes,2,opt,name=op_id,json=opId,proto3" json:"op_id,omitempty"`
-	// The leader's, which saw a planned promotion or an automatic failover: refused where
-	// somebody has forced it meanwhile. From command version 6 on.
+	// Set by the leader when it cancels a planned promotion or an automatic failover: the command is
+	// refused if a person has forced the promotion meanwhile. From command version 6 on.
 	UnlessForced  bool `protobuf:"varint,3,opt,name=unless_forced,json=unlessForced,proto3" json:"unless_forced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3458,7 +3461,7 @@ func (x *AllowAccess) GetLocks() []*v1.Lock {
 type UpdateAccess struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Unset: only the metadata change.
+	// If unspecified, only the metadata change.
 	AccessLevel v1.AccessLevel `protobuf:"varint,2,opt,name=access_level,json=accessLevel,proto3,enum=tarn.v1.AccessLevel" json:"access_level,omitempty"`
 	// From command version 7 on.
 	Metadata      *v1.MetadataChange `protobuf:"bytes,3,opt,name=metadata,proto3" json:"metadata,omitempty"`
@@ -3609,7 +3612,7 @@ func (x *CreateLock) GetLock() *v1.Lock {
 type UpdateLock struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	// Unset: it stays.
+	// Unspecified leaves the action unchanged.
 	Action        v1.LockAction `protobuf:"varint,2,opt,name=action,proto3,enum=tarn.v1.LockAction" json:"action,omitempty"`
 	LockReason    *string       `protobuf:"bytes,3,opt,name=lock_reason,json=lockReason,proto3,oneof" json:"lock_reason,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4073,7 +4076,7 @@ func (x *PurgeDivergentCopy) GetOrder() *v1.PurgeOrder {
 
 type JoinToken struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// SHA-256 of the secret, hex: the key.
+	// SHA-256 of the secret in hex. It is the record's key.
 	Hash        string                 `protobuf:"bytes,1,opt,name=hash,proto3" json:"hash,omitempty"`
 	Role        string                 `protobuf:"bytes,2,opt,name=role,proto3" json:"role,omitempty"`
 	ExpiresAt   *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`
@@ -4085,7 +4088,7 @@ type JoinToken struct {
 	UsedKey   string                 `protobuf:"bytes,7,opt,name=used_key,json=usedKey,proto3" json:"used_key,omitempty"`
 	CreatedBy string                 `protobuf:"bytes,170,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
 	CreatedAt *timestamppb.Timestamp `protobuf:"bytes,171,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
-	// Whose identity it gives; empty: a new one.
+	// The identity that the token grants; empty for a new identity.
 	NodeId        string `protobuf:"bytes,200,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4302,7 +4305,7 @@ type PutUser struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	User      *v1.User               `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
 	TokenHash string                 `protobuf:"bytes,2,opt,name=token_hash,json=tokenHash,proto3" json:"token_hash,omitempty"`
-	// The user exists and gets another token and end.
+	// The user already exists, and gets a new token and expiry time.
 	Renew         bool `protobuf:"varint,170,opt,name=renew,proto3" json:"renew,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4359,7 +4362,7 @@ func (x *PutUser) GetRenew() bool {
 	return false
 }
 
-// RevokeUser refuses a user, or whoever shows a certificate of that id, from now on.
+// RevokeUser revokes the user or the certificate holder with this id.
 type RevokeUser struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -4619,7 +4622,8 @@ func (x *Transitions) GetRemovals() []*RemovalTransition {
 	return nil
 }
 
-// ReplicaTransition changes what is set, if the replica is still at expected_revision (0: any).
+// ReplicaTransition applies its set fields to a replica, if the replica is still at expected_revision.
+// 0 matches any revision.
 type ReplicaTransition struct {
 	state            protoimpl.MessageState `protogen:"open.v1"`
 	Id               string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -4637,13 +4641,13 @@ type ReplicaTransition struct {
 	HeadCreatedAt         *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=head_created_at,json=headCreatedAt,proto3" json:"head_created_at,omitempty"`
 	Error                 *v1.ReplicaError       `protobuf:"bytes,13,opt,name=error,proto3" json:"error,omitempty"`
 	ClearError            bool                   `protobuf:"varint,14,opt,name=clear_error,json=clearError,proto3" json:"clear_error,omitempty"`
-	// The host confirmed that nothing is left, or that it was given back: remove the record.
+	// The host confirmed that the dataset was destroyed or unmanaged: remove the record.
 	Gone               bool                `protobuf:"varint,15,opt,name=gone,proto3" json:"gone,omitempty"`
 	DivergentCopies    []*v1.DivergentCopy `protobuf:"bytes,16,rep,name=divergent_copies,json=divergentCopies,proto3" json:"divergent_copies,omitempty"`
 	SetDivergentCopies bool                `protobuf:"varint,17,opt,name=set_divergent_copies,json=setDivergentCopies,proto3" json:"set_divergent_copies,omitempty"`
 	// From command version 8 on. With a replica_state other than in_sync: Replica.behind_since.
 	BehindSince *timestamppb.Timestamp `protobuf:"bytes,18,opt,name=behind_since,json=behindSince,proto3" json:"behind_since,omitempty"`
-	// The time of a replica_state that was set by hand is over.
+	// The replica_state that was set by hand has expired.
 	EndManualState bool `protobuf:"varint,19,opt,name=end_manual_state,json=endManualState,proto3" json:"end_manual_state,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -4812,13 +4816,13 @@ func (x *ReplicaTransition) GetEndManualState() bool {
 	return false
 }
 
-// SnapshotTransition is what one replica's host said of one snapshot.
+// SnapshotTransition records a host's report about one snapshot on one replica.
 type SnapshotTransition struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	SnapshotId string                 `protobuf:"bytes,1,opt,name=snapshot_id,json=snapshotId,proto3" json:"snapshot_id,omitempty"`
 	ReplicaId  string                 `protobuf:"bytes,2,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
 	Status     v1.Status              `protobuf:"varint,3,opt,name=status,proto3,enum=tarn.v1.Status" json:"status,omitempty"`
-	// From the active replica, once.
+	// Set once, from the active replica's report.
 	Guid             uint64                 `protobuf:"fixed64,4,opt,name=guid,proto3" json:"guid,omitempty"`
 	TakenAt          *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=taken_at,json=takenAt,proto3" json:"taken_at,omitempty"`
 	Removed          bool                   `protobuf:"varint,6,opt,name=removed,proto3" json:"removed,omitempty"`
@@ -5020,8 +5024,8 @@ func (x *PurgeTransition) GetGuid() uint64 {
 	return 0
 }
 
-// RemovalTransition ends an order to destroy a replica's data: the host has confirmed that
-// nothing is left, or it keeps them because nobody else may have all of them.
+// RemovalTransition ends an order to destroy a replica's data. The host has either destroyed them, or
+// keeps them because no other replica may have all of them.
 type RemovalTransition struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ReplicaId     string                 `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
@@ -5073,18 +5077,18 @@ type ShareTransition struct {
 	Id                     string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	ExpectedPendingSizeGib int64                  `protobuf:"varint,2,opt,name=expected_pending_size_gib,json=expectedPendingSizeGib,proto3" json:"expected_pending_size_gib,omitempty"`
 	ResizeStatus           v1.Status              `protobuf:"varint,3,opt,name=resize_status,json=resizeStatus,proto3,enum=tarn.v1.Status" json:"resize_status,omitempty"`
-	// Take pending_size_gib over.
+	// Make pending_size_gib the share's size.
 	CommitSize bool         `protobuf:"varint,4,opt,name=commit_size,json=commitSize,proto3" json:"commit_size,omitempty"`
 	Found      *FoundEpochs `protobuf:"bytes,5,opt,name=found,proto3" json:"found,omitempty"`
-	// What was wanted of the root directory by this Share.root_revision is in force. From
-	// command version 7 on.
+	// The root directory's owner and mode of this Share.root_revision have been applied. From command
+	// version 7 on.
 	RootRevision uint64 `protobuf:"varint,130,opt,name=root_revision,json=rootRevision,proto3" json:"root_revision,omitempty"`
-	// The share is served under this epoch, so that a revert has ended. From command version 7 on.
+	// The share is served under this epoch, which completes a revert. From command version 7 on.
 	RevertedEpoch uint64 `protobuf:"varint,212,opt,name=reverted_epoch,json=revertedEpoch,proto3" json:"reverted_epoch,omitempty"`
 	// From command version 7 on.
 	Isolation *IsolationChange `protobuf:"bytes,240,opt,name=isolation,proto3" json:"isolation,omitempty"`
-	// A secondary has data of this epoch, which another control plane gave out after a takeover.
-	// The owner goes on above it. From command version 7 on.
+	// A secondary has data of this epoch, which another control plane issued after a takeover. The owner
+	// continues with a higher epoch. From command version 7 on.
 	ForeignEpoch  uint64 `protobuf:"varint,241,opt,name=foreign_epoch,json=foreignEpoch,proto3" json:"foreign_epoch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5183,17 +5187,17 @@ func (x *ShareTransition) GetForeignEpoch() uint64 {
 	return 0
 }
 
-// FoundEpochs is what hosts said after a restore.
+// FoundEpochs holds the epochs that hosts reported after a restore.
 type FoundEpochs struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Guard.
+	// Guard: applies only while the share has this epoch.
 	ExpectedEpoch uint64 `protobuf:"varint,1,opt,name=expected_epoch,json=expectedEpoch,proto3" json:"expected_epoch,omitempty"`
-	// Replicas that have spoken.
+	// Replicas whose hosts have reported.
 	HeardReplicaIds []string `protobuf:"bytes,2,rep,name=heard_replica_ids,json=heardReplicaIds,proto3" json:"heard_replica_ids,omitempty"`
-	// The newest epoch, if the state does not know it, and who has it.
+	// The newest reported epoch, if the state does not know it, and the replica that has it.
 	NewerEpoch     uint64 `protobuf:"varint,3,opt,name=newer_epoch,json=newerEpoch,proto3" json:"newer_epoch,omitempty"`
 	NewerReplicaId string `protobuf:"bytes,4,opt,name=newer_replica_id,json=newerReplicaId,proto3" json:"newer_replica_id,omitempty"`
-	// Of that replica: where its owner goes on if it is the owner itself.
+	// That replica's newest snapshot. If the replica is the owner, the new epoch is based on it.
 	HeadGuid uint64 `protobuf:"fixed64,5,opt,name=head_guid,json=headGuid,proto3" json:"head_guid,omitempty"`
 	// Later data of replicas that the state does not know. From command version 6 on.
 	Unknown       []*v1.UnknownReplica `protobuf:"bytes,6,rep,name=unknown,proto3" json:"unknown,omitempty"`
@@ -5273,8 +5277,8 @@ func (x *FoundEpochs) GetUnknown() []*v1.UnknownReplica {
 	return nil
 }
 
-// DismissUnknownReplica is an operator's word that a share goes on without it. The data stay
-// where they are. From command version 6 on.
+// DismissUnknownReplica records an operator's decision that a share continues without an unknown
+// replica. The data stay on their host. From command version 6 on.
 type DismissUnknownReplica struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ShareId       string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
@@ -5573,9 +5577,9 @@ type Activate struct {
 	ShareId string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
 	OpId    string                 `protobuf:"bytes,2,opt,name=op_id,json=opId,proto3" json:"op_id,omitempty"`
 	Epoch   uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	// What the target reported that it holds, verified and held.
+	// GUID of the target's newest snapshot, which it reported as verified and held.
 	HeadGuid uint64 `protobuf:"fixed64,4,opt,name=head_guid,json=headGuid,proto3" json:"head_guid,omitempty"`
-	// For the share's users if something is lost. From command version 7 on.
+	// A message for the share's users if data are lost. From command version 7 on.
 	Notice        *v1.UserMessage `protobuf:"bytes,120,opt,name=notice,proto3" json:"notice,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5646,7 +5650,7 @@ func (x *Activate) GetNotice() *v1.UserMessage {
 	return nil
 }
 
-// AcknowledgeLoss takes losses up to the one of this epoch_to from the share. From command
+// AcknowledgeLoss removes from the share the losses whose epoch_to is at most epoch. From command
 // version 7 on.
 type AcknowledgeLoss struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5841,13 +5845,15 @@ func (x *SetCommandVersion) GetVersion() uint32 {
 	return 0
 }
 
-// SetLeaseWait says how long whoever leads has to wait for leases that may be out. Raised
-// before a longer one is granted, lowered when none can be left. From command version 6 on.
+// SetLeaseWait sets how long any leader must wait for outstanding leases to expire. It is raised
+// before a longer lease is granted, and lowered when no such lease can be left. From command version 6
+// on.
 type SetLeaseWait struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Up to 1 h.
 	Wait *durationpb.Duration `protobuf:"bytes,1,opt,name=wait,proto3" json:"wait,omitempty"`
-	// To lower it: the term that the proposer has led for as long as it was before.
+	// Required to lower the wait: the term in which the proposer has been the leader for at least the
+	// previous wait.
 	LedTerm       uint64 `protobuf:"varint,2,opt,name=led_term,json=ledTerm,proto3" json:"led_term,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -6329,7 +6335,8 @@ func (*SnapshotRecord_AddressPool) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_ShareNetwork) isSnapshotRecord_Record() {}
 
-// KeptAudit is an audit record that outlasts the newest ones.
+// KeptAudit is a long-term audit record: it stays in the state after it has dropped out of the newest
+// records.
 type KeptAudit struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Record        *v1.AuditRecord        `protobuf:"bytes,1,opt,name=record,proto3" json:"record,omitempty"`
@@ -6382,8 +6389,8 @@ func (x *KeptAudit) GetLink() *v1.AuditLink {
 	return nil
 }
 
-// PurgeUnknownReplica orders the data of a replica destroyed that is none any more. Of the
-// order the log fills in who asked and when. From command version 7 on.
+// PurgeUnknownReplica orders a host to destroy the dataset of a replica that no longer exists. The
+// state machine fills in the order's requester and time. From command version 7 on.
 type PurgeUnknownReplica struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Order         *v1.PurgeOrder         `protobuf:"bytes,1,opt,name=order,proto3" json:"order,omitempty"`

@@ -46,17 +46,19 @@ const (
 
 // AgentServiceClient is a client for the tarn.v1.AgentService service.
 type AgentServiceClient interface {
-	// Register announces the host and its pools; idempotent, at every start and change.
+	// Register announces the host and its pools. It is idempotent; the agent calls it at every start and
+	// after every change.
 	Register(context.Context, *v1.RegisterRequest) (*v1.RegisterResponse, error)
-	// Assignments is a long poll: it answers with the host's whole desired set, or with what has
-	// changed in it, as soon as its revision differs from after_revision, or unchanged after
-	// max_wait. Any node answers.
+	// Assignments is a long poll for the host's desired state. It returns all assignments, or the
+	// changed ones, as soon as their revision differs from after_revision. After max_wait it returns
+	// with unchanged set. Any node can answer.
 	Assignments(context.Context, *v1.AssignmentsRequest) (*v1.AssignmentsResponse, error)
-	// Report gives the leader what is observed. On change and every few seconds.
+	// Report sends the host's observed state to the leader. The agent calls it after a change and every
+	// few seconds.
 	Report(context.Context, *v1.ReportRequest) (*v1.ReportResponse, error)
-	// RenewLease extends the agent's right to serve writes. Counted by the agent
-	// from when it SENT the request. Leader only, after a quorum round that began
-	// after the request arrived.
+	// RenewLease extends the agent's right to serve writes. The agent counts the lease from the time at
+	// which it SENT the request. Only the leader answers, after a quorum round that began after the
+	// request arrived.
 	RenewLease(context.Context, *v1.RenewLeaseRequest) (*v1.RenewLeaseResponse, error)
 }
 
@@ -144,17 +146,19 @@ func (c *agentServiceClient) RenewLease(ctx context.Context, req *v1.RenewLeaseR
 
 // AgentServiceHandler is an implementation of the tarn.v1.AgentService service.
 type AgentServiceHandler interface {
-	// Register announces the host and its pools; idempotent, at every start and change.
+	// Register announces the host and its pools. It is idempotent; the agent calls it at every start and
+	// after every change.
 	Register(context.Context, *v1.RegisterRequest) (*v1.RegisterResponse, error)
-	// Assignments is a long poll: it answers with the host's whole desired set, or with what has
-	// changed in it, as soon as its revision differs from after_revision, or unchanged after
-	// max_wait. Any node answers.
+	// Assignments is a long poll for the host's desired state. It returns all assignments, or the
+	// changed ones, as soon as their revision differs from after_revision. After max_wait it returns
+	// with unchanged set. Any node can answer.
 	Assignments(context.Context, *v1.AssignmentsRequest) (*v1.AssignmentsResponse, error)
-	// Report gives the leader what is observed. On change and every few seconds.
+	// Report sends the host's observed state to the leader. The agent calls it after a change and every
+	// few seconds.
 	Report(context.Context, *v1.ReportRequest) (*v1.ReportResponse, error)
-	// RenewLease extends the agent's right to serve writes. Counted by the agent
-	// from when it SENT the request. Leader only, after a quorum round that began
-	// after the request arrived.
+	// RenewLease extends the agent's right to serve writes. The agent counts the lease from the time at
+	// which it SENT the request. Only the leader answers, after a quorum round that began after the
+	// request arrived.
 	RenewLease(context.Context, *v1.RenewLeaseRequest) (*v1.RenewLeaseResponse, error)
 }
 

@@ -40,8 +40,9 @@ const (
 
 // EventServiceClient is a client for the tarn.v1.EventService service.
 type EventServiceClient interface {
-	// What MessageService.ListEvents answers, without end: at once, after each change, and every
-	// 30 s without one. After an interruption send the last index to any node.
+	// WatchEvents is the streaming form of MessageService.ListEvents. It sends a response at once, after
+	// each change, and every 30 s while nothing changes. After an interruption, call it on any node with
+	// the last index received.
 	WatchEvents(context.Context, *v1.WatchEventsRequest) (*connect.ServerStreamForClient[v1.ListEventsResponse], error)
 }
 
@@ -77,8 +78,9 @@ func (c *eventServiceClient) WatchEvents(ctx context.Context, req *v1.WatchEvent
 
 // EventServiceHandler is an implementation of the tarn.v1.EventService service.
 type EventServiceHandler interface {
-	// What MessageService.ListEvents answers, without end: at once, after each change, and every
-	// 30 s without one. After an interruption send the last index to any node.
+	// WatchEvents is the streaming form of MessageService.ListEvents. It sends a response at once, after
+	// each change, and every 30 s while nothing changes. After an interruption, call it on any node with
+	// the last index received.
 	WatchEvents(context.Context, *v1.WatchEventsRequest, *connect.ServerStream[v1.ListEventsResponse]) error
 }
 

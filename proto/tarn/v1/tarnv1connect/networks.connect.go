@@ -87,7 +87,8 @@ type AddressPoolServiceClient interface {
 	CreateAddressPool(context.Context, *v1.AddressPool) (*v1.AddressPool, error)
 	GetAddressPool(context.Context, *v1.GetRequest) (*v1.AddressPool, error)
 	ListAddressPools(context.Context, *v1.ListNetworksRequest) (*v1.ListAddressPoolsResponse, error)
-	// Replaces all but id and name. A change that would take its address from a share is refused.
+	// Replaces every field except id and name. A change that would remove an address that a share uses
+	// is refused.
 	UpdateAddressPool(context.Context, *v1.AddressPool) (*v1.AddressPool, error)
 	DeleteAddressPool(context.Context, *v1.GetRequest) (*v1.Empty, error)
 }
@@ -195,7 +196,8 @@ type AddressPoolServiceHandler interface {
 	CreateAddressPool(context.Context, *v1.AddressPool) (*v1.AddressPool, error)
 	GetAddressPool(context.Context, *v1.GetRequest) (*v1.AddressPool, error)
 	ListAddressPools(context.Context, *v1.ListNetworksRequest) (*v1.ListAddressPoolsResponse, error)
-	// Replaces all but id and name. A change that would take its address from a share is refused.
+	// Replaces every field except id and name. A change that would remove an address that a share uses
+	// is refused.
 	UpdateAddressPool(context.Context, *v1.AddressPool) (*v1.AddressPool, error)
 	DeleteAddressPool(context.Context, *v1.GetRequest) (*v1.Empty, error)
 }
@@ -288,10 +290,11 @@ type ShareNetworkServiceClient interface {
 	// Operators only: a subnet gives access to a VLAN.
 	AddSubnet(context.Context, *v1.AddSubnetRequest) (*v1.ShareNetwork, error)
 	RemoveSubnet(context.Context, *v1.RemoveSubnetRequest) (*v1.ShareNetwork, error)
-	// Operators only, as the next two.
+	// Operators only, like the next two methods.
 	GetShareServer(context.Context, *v1.GetRequest) (*v1.ShareServer, error)
 	ListShareServers(context.Context, *v1.ListNetworksRequest) (*v1.ListShareServersResponse, error)
-	// A server goes with its last replica, so this is refused with the replicas that it has.
+	// A share server is deleted together with its last replica, so this method always fails for an
+	// existing server, and the error lists its replicas.
 	DeleteShareServer(context.Context, *v1.GetRequest) (*v1.Empty, error)
 }
 
@@ -483,10 +486,11 @@ type ShareNetworkServiceHandler interface {
 	// Operators only: a subnet gives access to a VLAN.
 	AddSubnet(context.Context, *v1.AddSubnetRequest) (*v1.ShareNetwork, error)
 	RemoveSubnet(context.Context, *v1.RemoveSubnetRequest) (*v1.ShareNetwork, error)
-	// Operators only, as the next two.
+	// Operators only, like the next two methods.
 	GetShareServer(context.Context, *v1.GetRequest) (*v1.ShareServer, error)
 	ListShareServers(context.Context, *v1.ListNetworksRequest) (*v1.ListShareServersResponse, error)
-	// A server goes with its last replica, so this is refused with the replicas that it has.
+	// A share server is deleted together with its last replica, so this method always fails for an
+	// existing server, and the error lists its replicas.
 	DeleteShareServer(context.Context, *v1.GetRequest) (*v1.Empty, error)
 }
 

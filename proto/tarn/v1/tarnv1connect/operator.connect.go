@@ -126,18 +126,19 @@ const (
 
 // HostServiceClient is a client for the tarn.v1.HostService service.
 type HostServiceClient interface {
-	// By id or name.
+	// Returns a host by id or name.
 	GetHost(context.Context, *v1.GetRequest) (*v1.Host, error)
 	ListHosts(context.Context, *v1.ListHostsRequest) (*v1.ListHostsResponse, error)
 	EnableHost(context.Context, *v1.GetRequest) (*v1.Host, error)
-	// No new replicas come here; those that are here stay.
+	// Stops the placement of new replicas on the host. Existing replicas stay.
 	DisableHost(context.Context, *v1.DisableHostRequest) (*v1.Host, error)
-	// No new replicas come here; those that are here move elsewhere, actives by planned promotion.
+	// Stops the placement of new replicas on the host and moves its replicas elsewhere, the active ones
+	// by planned promotion.
 	DrainHost(context.Context, *v1.DisableHostRequest) (*v1.Host, error)
-	// What a forced failover of every share that is served by the host would do, share by
-	// share. It changes nothing; each share is then promoted by PromoteReplica.
+	// Returns, for each share that the host serves, the expected result of a forced failover. It changes
+	// nothing; call PromoteReplica for each share to fail over.
 	PreviewFailover(context.Context, *v1.PreviewFailoverRequest) (*v1.PreviewFailoverResponse, error)
-	// A host without replicas that will not come back.
+	// Removes a host that has no replicas and will not come back.
 	RemoveHost(context.Context, *v1.GetRequest) (*v1.Empty, error)
 	ListPools(context.Context, *v1.ListPoolsRequest) (*v1.ListPoolsResponse, error)
 	ListAvailabilityZones(context.Context, *v1.ListAvailabilityZonesRequest) (*v1.ListAvailabilityZonesResponse, error)
@@ -307,18 +308,19 @@ func (c *hostServiceClient) ListAvailabilityZones(ctx context.Context, req *v1.L
 
 // HostServiceHandler is an implementation of the tarn.v1.HostService service.
 type HostServiceHandler interface {
-	// By id or name.
+	// Returns a host by id or name.
 	GetHost(context.Context, *v1.GetRequest) (*v1.Host, error)
 	ListHosts(context.Context, *v1.ListHostsRequest) (*v1.ListHostsResponse, error)
 	EnableHost(context.Context, *v1.GetRequest) (*v1.Host, error)
-	// No new replicas come here; those that are here stay.
+	// Stops the placement of new replicas on the host. Existing replicas stay.
 	DisableHost(context.Context, *v1.DisableHostRequest) (*v1.Host, error)
-	// No new replicas come here; those that are here move elsewhere, actives by planned promotion.
+	// Stops the placement of new replicas on the host and moves its replicas elsewhere, the active ones
+	// by planned promotion.
 	DrainHost(context.Context, *v1.DisableHostRequest) (*v1.Host, error)
-	// What a forced failover of every share that is served by the host would do, share by
-	// share. It changes nothing; each share is then promoted by PromoteReplica.
+	// Returns, for each share that the host serves, the expected result of a forced failover. It changes
+	// nothing; call PromoteReplica for each share to fail over.
 	PreviewFailover(context.Context, *v1.PreviewFailoverRequest) (*v1.PreviewFailoverResponse, error)
-	// A host without replicas that will not come back.
+	// Removes a host that has no replicas and will not come back.
 	RemoveHost(context.Context, *v1.GetRequest) (*v1.Empty, error)
 	ListPools(context.Context, *v1.ListPoolsRequest) (*v1.ListPoolsResponse, error)
 	ListAvailabilityZones(context.Context, *v1.ListAvailabilityZonesRequest) (*v1.ListAvailabilityZonesResponse, error)
@@ -452,45 +454,54 @@ func (UnimplementedHostServiceHandler) ListAvailabilityZones(context.Context, *v
 
 // OperatorServiceClient is a client for the tarn.v1.OperatorService service.
 type OperatorServiceClient interface {
-	// Any authenticated role.
+	// Returns the cluster's status. Any authenticated role.
 	GetStatus(context.Context, *v1.GetStatusRequest) (*v1.ClusterStatus, error)
 	ListRaftServers(context.Context, *v1.ListRaftServersRequest) (*v1.ListRaftServersResponse, error)
-	// Joins as non-voter; the leader makes it a voter when it has caught up. Roles: operator, control.
+	// Adds a server as a non-voter. The leader makes it a voter when it has caught up. Roles: operator,
+	// control.
 	AddRaftServer(context.Context, *v1.AddRaftServerRequest) (*v1.ListRaftServersResponse, error)
 	RemoveRaftServer(context.Context, *v1.RemoveRaftServerRequest) (*v1.ListRaftServersResponse, error)
 	CreateJoinToken(context.Context, *v1.CreateJoinTokenRequest) (*v1.CreateJoinTokenResponse, error)
-	// Tokens that have not expired. What is known of them is not enough to join.
+	// Lists the tokens that have not expired, without their secrets.
 	ListJoinTokens(context.Context, *v1.ListJoinTokensRequest) (*v1.ListJoinTokensResponse, error)
-	// Withdraws a token that nobody has used yet.
+	// Withdraws an unused token.
 	RevokeJoinToken(context.Context, *v1.GetRequest) (*v1.Empty, error)
-	// A copy of the whole state, piece by piece: the file that `tarn operator snapshot` keeps.
+	// Returns a backup of the whole state, one piece per call. The pieces form the file that `tarn
+	// operator snapshot` saves.
 	ReadBackup(context.Context, *v1.ReadBackupRequest) (*v1.ReadBackupResponse, error)
-	// The cluster's audit log in the order of its numbers. The newest 10,000 records are kept here, and as many older ones that matter for longer; all are on the nodes' disks.
+	// Lists the cluster's audit log in the order of its sequence numbers. The replicated state has the
+	// newest 10,000 records and up to as many older ones of lasting importance. The nodes' disks have
+	// all records.
 	ListAuditRecords(context.Context, *v1.ListAuditRecordsRequest) (*v1.ListAuditRecordsResponse, error)
-	// Users with a token of their own, beside those with a certificate.
+	// Creates a user who authenticates with a bearer token instead of a certificate.
 	CreateUser(context.Context, *v1.CreateUserRequest) (*v1.CreateUserResponse, error)
 	ListUsers(context.Context, *v1.ListUsersRequest) (*v1.ListUsersResponse, error)
-	// Gives a user another token and another end. The token before it is good for nothing from then on.
+	// Gives a user a new token and a new expiry time. The previous token becomes invalid.
 	RenewUser(context.Context, *v1.RenewUserRequest) (*v1.CreateUserResponse, error)
-	// Whether the policy lets somebody take an action, and by which rule.
+	// Returns whether the policy allows a user or role to take an action, and which rule decides.
 	TestPolicy(context.Context, *v1.TestPolicyRequest) (*v1.TestPolicyResponse, error)
-	// Whose token or certificate the request has. Everybody may ask.
+	// Returns the user to whom the request's token or certificate belongs. Any authenticated role.
 	GetCurrentUser(context.Context, *v1.GetCurrentUserRequest) (*v1.User, error)
-	// A user, or the holder of a certificate, agents included: refused from now on.
+	// Revokes a user or the holder of a certificate, including an agent. Its requests are refused from
+	// now on.
 	RevokeUser(context.Context, *v1.RevokeUserRequest) (*v1.User, error)
-	// Role control: how nodes that know one address find each other before there is a leader.
+	// Lets control-plane nodes that know one address discover each other before there is a leader. Role:
+	// control.
 	Hello(context.Context, *v1.HelloRequest) (*v1.HelloResponse, error)
-	// How far all members are with the keys of the gossip ring. The leader answers.
+	// Returns the state of the gossip ring's keys on all members. The leader answers.
 	GetGossipKeys(context.Context, *v1.GetGossipKeysRequest) (*v1.GossipKeys, error)
-	// Begins a rotation: a new key is added, used, and the others are retired, each step
-	// when all members have confirmed the one before. One that is under way goes on.
+	// Begins a key rotation: a new key is added, then used, then the other keys are retired. Each step
+	// starts when all members have confirmed the previous one. A rotation that is already under way
+	// continues.
 	RotateGossipKey(context.Context, *v1.RotateGossipKeyRequest) (*v1.GossipKeys, error)
-	// Role control: keys of the ring and its members, between control-plane nodes.
+	// Exchanges the ring's keys and roster between control-plane nodes. Role: control.
 	ExchangeGossip(context.Context, *v1.ExchangeGossipRequest) (*v1.ExchangeGossipResponse, error)
-	// What the node that is asked knows of itself. It answers without a leader. Roles: operator, control, agent.
+	// Returns the local state of the node that receives the call. It works without a leader. Roles:
+	// operator, control, agent.
 	GetNode(context.Context, *v1.GetNodeRequest) (*v1.ControlNode, error)
-	// Lets one of two nodes go on alone, on the caller's word that the other server is off. It
-	// changes nothing while the other node answers, or where there are not two.
+	// Lets one of two control-plane nodes continue alone, on the caller's assurance that the other
+	// server is off. It changes nothing while the other node answers, or if the cluster does not have
+	// exactly two nodes.
 	TakeOver(context.Context, *v1.TakeOverRequest) (*v1.ControlNode, error)
 }
 
@@ -850,45 +861,54 @@ func (c *operatorServiceClient) TakeOver(ctx context.Context, req *v1.TakeOverRe
 
 // OperatorServiceHandler is an implementation of the tarn.v1.OperatorService service.
 type OperatorServiceHandler interface {
-	// Any authenticated role.
+	// Returns the cluster's status. Any authenticated role.
 	GetStatus(context.Context, *v1.GetStatusRequest) (*v1.ClusterStatus, error)
 	ListRaftServers(context.Context, *v1.ListRaftServersRequest) (*v1.ListRaftServersResponse, error)
-	// Joins as non-voter; the leader makes it a voter when it has caught up. Roles: operator, control.
+	// Adds a server as a non-voter. The leader makes it a voter when it has caught up. Roles: operator,
+	// control.
 	AddRaftServer(context.Context, *v1.AddRaftServerRequest) (*v1.ListRaftServersResponse, error)
 	RemoveRaftServer(context.Context, *v1.RemoveRaftServerRequest) (*v1.ListRaftServersResponse, error)
 	CreateJoinToken(context.Context, *v1.CreateJoinTokenRequest) (*v1.CreateJoinTokenResponse, error)
-	// Tokens that have not expired. What is known of them is not enough to join.
+	// Lists the tokens that have not expired, without their secrets.
 	ListJoinTokens(context.Context, *v1.ListJoinTokensRequest) (*v1.ListJoinTokensResponse, error)
-	// Withdraws a token that nobody has used yet.
+	// Withdraws an unused token.
 	RevokeJoinToken(context.Context, *v1.GetRequest) (*v1.Empty, error)
-	// A copy of the whole state, piece by piece: the file that `tarn operator snapshot` keeps.
+	// Returns a backup of the whole state, one piece per call. The pieces form the file that `tarn
+	// operator snapshot` saves.
 	ReadBackup(context.Context, *v1.ReadBackupRequest) (*v1.ReadBackupResponse, error)
-	// The cluster's audit log in the order of its numbers. The newest 10,000 records are kept here, and as many older ones that matter for longer; all are on the nodes' disks.
+	// Lists the cluster's audit log in the order of its sequence numbers. The replicated state has the
+	// newest 10,000 records and up to as many older ones of lasting importance. The nodes' disks have
+	// all records.
 	ListAuditRecords(context.Context, *v1.ListAuditRecordsRequest) (*v1.ListAuditRecordsResponse, error)
-	// Users with a token of their own, beside those with a certificate.
+	// Creates a user who authenticates with a bearer token instead of a certificate.
 	CreateUser(context.Context, *v1.CreateUserRequest) (*v1.CreateUserResponse, error)
 	ListUsers(context.Context, *v1.ListUsersRequest) (*v1.ListUsersResponse, error)
-	// Gives a user another token and another end. The token before it is good for nothing from then on.
+	// Gives a user a new token and a new expiry time. The previous token becomes invalid.
 	RenewUser(context.Context, *v1.RenewUserRequest) (*v1.CreateUserResponse, error)
-	// Whether the policy lets somebody take an action, and by which rule.
+	// Returns whether the policy allows a user or role to take an action, and which rule decides.
 	TestPolicy(context.Context, *v1.TestPolicyRequest) (*v1.TestPolicyResponse, error)
-	// Whose token or certificate the request has. Everybody may ask.
+	// Returns the user to whom the request's token or certificate belongs. Any authenticated role.
 	GetCurrentUser(context.Context, *v1.GetCurrentUserRequest) (*v1.User, error)
-	// A user, or the holder of a certificate, agents included: refused from now on.
+	// Revokes a user or the holder of a certificate, including an agent. Its requests are refused from
+	// now on.
 	RevokeUser(context.Context, *v1.RevokeUserRequest) (*v1.User, error)
-	// Role control: how nodes that know one address find each other before there is a leader.
+	// Lets control-plane nodes that know one address discover each other before there is a leader. Role:
+	// control.
 	Hello(context.Context, *v1.HelloRequest) (*v1.HelloResponse, error)
-	// How far all members are with the keys of the gossip ring. The leader answers.
+	// Returns the state of the gossip ring's keys on all members. The leader answers.
 	GetGossipKeys(context.Context, *v1.GetGossipKeysRequest) (*v1.GossipKeys, error)
-	// Begins a rotation: a new key is added, used, and the others are retired, each step
-	// when all members have confirmed the one before. One that is under way goes on.
+	// Begins a key rotation: a new key is added, then used, then the other keys are retired. Each step
+	// starts when all members have confirmed the previous one. A rotation that is already under way
+	// continues.
 	RotateGossipKey(context.Context, *v1.RotateGossipKeyRequest) (*v1.GossipKeys, error)
-	// Role control: keys of the ring and its members, between control-plane nodes.
+	// Exchanges the ring's keys and roster between control-plane nodes. Role: control.
 	ExchangeGossip(context.Context, *v1.ExchangeGossipRequest) (*v1.ExchangeGossipResponse, error)
-	// What the node that is asked knows of itself. It answers without a leader. Roles: operator, control, agent.
+	// Returns the local state of the node that receives the call. It works without a leader. Roles:
+	// operator, control, agent.
 	GetNode(context.Context, *v1.GetNodeRequest) (*v1.ControlNode, error)
-	// Lets one of two nodes go on alone, on the caller's word that the other server is off. It
-	// changes nothing while the other node answers, or where there are not two.
+	// Lets one of two control-plane nodes continue alone, on the caller's assurance that the other
+	// server is off. It changes nothing while the other node answers, or if the cluster does not have
+	// exactly two nodes.
 	TakeOver(context.Context, *v1.TakeOverRequest) (*v1.ControlNode, error)
 }
 
@@ -1165,8 +1185,8 @@ func (UnimplementedOperatorServiceHandler) TakeOver(context.Context, *v1.TakeOve
 // JoinServiceClient is a client for the tarn.v1.JoinService service.
 type JoinServiceClient interface {
 	Join(context.Context, *v1.JoinRequest) (*v1.JoinResponse, error)
-	// Renew gives the caller a new certificate for the identity it already has, before
-	// the old one runs out. Any authenticated role.
+	// Renew issues a new certificate for the caller's identity, to be called before the old one expires.
+	// Any authenticated role.
 	Renew(context.Context, *v1.RenewRequest) (*v1.RenewResponse, error)
 }
 
@@ -1223,8 +1243,8 @@ func (c *joinServiceClient) Renew(ctx context.Context, req *v1.RenewRequest) (*v
 // JoinServiceHandler is an implementation of the tarn.v1.JoinService service.
 type JoinServiceHandler interface {
 	Join(context.Context, *v1.JoinRequest) (*v1.JoinResponse, error)
-	// Renew gives the caller a new certificate for the identity it already has, before
-	// the old one runs out. Any authenticated role.
+	// Renew issues a new certificate for the caller's identity, to be called before the old one expires.
+	// Any authenticated role.
 	Renew(context.Context, *v1.RenewRequest) (*v1.RenewResponse, error)
 }
 

@@ -284,7 +284,7 @@ const (
 type ShareTypeServiceClient interface {
 	// Operators only. driver_handles_share_servers is required among the extra specs.
 	CreateShareType(context.Context, *v1.CreateShareTypeRequest) (*v1.ShareType, error)
-	// By id or name.
+	// Returns a share type by id or name.
 	GetShareType(context.Context, *v1.GetRequest) (*v1.ShareType, error)
 	ListShareTypes(context.Context, *v1.ListShareTypesRequest) (*v1.ListShareTypesResponse, error)
 	UpdateShareType(context.Context, *v1.UpdateShareTypeRequest) (*v1.ShareType, error)
@@ -294,8 +294,8 @@ type ShareTypeServiceClient interface {
 	UnsetExtraSpecs(context.Context, *v1.UnsetExtraSpecsRequest) (*v1.ShareType, error)
 	AddProjectAccess(context.Context, *v1.ProjectAccessRequest) (*v1.ShareType, error)
 	RemoveProjectAccess(context.Context, *v1.ProjectAccessRequest) (*v1.ShareType, error)
-	// Operators only. What SetShareSpecs with follow_type would change in the type's shares,
-	// and what stands in the way.
+	// Operators only. Returns the changes that SetShareSpecs with follow_type would make to the type's
+	// shares, and the obstacles to them.
 	ApplyShareTypePreview(context.Context, *v1.ApplyShareTypePreviewRequest) (*v1.ApplyShareTypePreviewResponse, error)
 }
 
@@ -481,7 +481,7 @@ func (c *shareTypeServiceClient) ApplyShareTypePreview(ctx context.Context, req 
 type ShareTypeServiceHandler interface {
 	// Operators only. driver_handles_share_servers is required among the extra specs.
 	CreateShareType(context.Context, *v1.CreateShareTypeRequest) (*v1.ShareType, error)
-	// By id or name.
+	// Returns a share type by id or name.
 	GetShareType(context.Context, *v1.GetRequest) (*v1.ShareType, error)
 	ListShareTypes(context.Context, *v1.ListShareTypesRequest) (*v1.ListShareTypesResponse, error)
 	UpdateShareType(context.Context, *v1.UpdateShareTypeRequest) (*v1.ShareType, error)
@@ -491,8 +491,8 @@ type ShareTypeServiceHandler interface {
 	UnsetExtraSpecs(context.Context, *v1.UnsetExtraSpecsRequest) (*v1.ShareType, error)
 	AddProjectAccess(context.Context, *v1.ProjectAccessRequest) (*v1.ShareType, error)
 	RemoveProjectAccess(context.Context, *v1.ProjectAccessRequest) (*v1.ShareType, error)
-	// Operators only. What SetShareSpecs with follow_type would change in the type's shares,
-	// and what stands in the way.
+	// Operators only. Returns the changes that SetShareSpecs with follow_type would make to the type's
+	// shares, and the obstacles to them.
 	ApplyShareTypePreview(context.Context, *v1.ApplyShareTypePreviewRequest) (*v1.ApplyShareTypePreviewResponse, error)
 }
 
@@ -641,38 +641,39 @@ type ShareServiceClient interface {
 	GetShare(context.Context, *v1.GetRequest) (*v1.Share, error)
 	ListShares(context.Context, *v1.ListSharesRequest) (*v1.ListSharesResponse, error)
 	UpdateShare(context.Context, *v1.UpdateShareRequest) (*v1.Share, error)
-	// Changes what the share is promised (its extra specs), or says what would change.
+	// Changes the share's extra specs. With dry_run it only returns the changes.
 	SetShareSpecs(context.Context, *v1.SetShareSpecsRequest) (*v1.SetShareSpecsResponse, error)
-	// FAILED_PRECONDITION while it has more than one replica or snapshots.
+	// Deletes a share. FAILED_PRECONDITION while it has snapshots or more than one replica.
 	DeleteShare(context.Context, *v1.DeleteShareRequest) (*v1.Empty, error)
-	// Takes the share away from its clients and out of lists. It keeps its data, replicas,
-	// snapshots, rules and quota until scheduled_to_be_deleted_at; then all of it is deleted.
+	// Makes the share inaccessible to clients and hides it from lists. It keeps its data, replicas,
+	// snapshots, rules and quota until scheduled_to_be_deleted_at; then all of these are deleted.
 	SoftDeleteShare(context.Context, *v1.SoftDeleteShareRequest) (*v1.Share, error)
-	// Takes SoftDeleteShare back.
+	// Undoes SoftDeleteShare.
 	RestoreShare(context.Context, *v1.GetRequest) (*v1.Share, error)
-	// Takes the share back to its latest snapshot, or to a time: status reverting, then available.
-	// Clients have to mount it again. Newer data are kept aside on each replica (ListDivergentCopies).
+	// Reverts the share to its latest snapshot, or to a point in time. Its status is reverting, then
+	// available. Clients have to mount it again. Newer data are kept aside on each replica (see
+	// ListDivergentCopies).
 	RevertShare(context.Context, *v1.RevertShareRequest) (*v1.Share, error)
 	ExtendShare(context.Context, *v1.ResizeShareRequest) (*v1.Share, error)
-	// Refused by the agent where the data would no longer fit; then status
-	// shrinking_possible_data_loss_error and the size unchanged.
+	// Reduces the share's size. If the data would no longer fit, the agent refuses: the size stays, and
+	// the status becomes shrinking_possible_data_loss_error.
 	ShrinkShare(context.Context, *v1.ResizeShareRequest) (*v1.Share, error)
 	SetShareMetadata(context.Context, *v1.SetMetadataRequest) (*v1.Share, error)
 	UnsetShareMetadata(context.Context, *v1.UnsetMetadataRequest) (*v1.Share, error)
-	// Operators only. Takes over a dataset with its snapshots as the active replica of
-	// a new share: MANAGE_STARTING, then AVAILABLE or MANAGE_ERROR.
+	// Operators only. Adopts an existing dataset with its snapshots as the active replica of a new
+	// share. The status is MANAGE_STARTING, then AVAILABLE or MANAGE_ERROR.
 	ManageShare(context.Context, *v1.ManageShareRequest) (*v1.Share, error)
-	// Operators only. Says what ManageShare would do; the dataset's host is asked, and
-	// nothing is changed anywhere.
+	// Operators only. Returns the expected result of ManageShare. It queries the dataset's host and
+	// changes nothing.
 	ManageSharePreview(context.Context, *v1.ManageSharePreviewRequest) (*v1.ManagePreview, error)
-	// Operators only. Gives the dataset back under its former name, without anything of
-	// tarn's. FAILED_PRECONDITION while it has other replicas or snapshots.
+	// Operators only. Releases the dataset from tarn: it gets its former name back, and tarn's metadata
+	// are removed from it. FAILED_PRECONDITION while the share has other replicas or snapshots.
 	UnmanageShare(context.Context, *v1.UnmanageShareRequest) (*v1.Share, error)
 	// Operators only.
 	ResetShareStatus(context.Context, *v1.ResetStatusRequest) (*v1.Share, error)
-	// Says that somebody has seen what a forced promotion lost: it leaves Share.losses.
+	// Acknowledges the data loss of a forced promotion, which removes it from Share.losses.
 	AcknowledgeLoss(context.Context, *v1.AcknowledgeLossRequest) (*v1.Share, error)
-	// Locations of active replicas; those of secondaries are on the replica.
+	// Lists the export locations of the active replicas. For a secondary use ListReplicaExportLocations.
 	ListShareExportLocations(context.Context, *v1.GetRequest) (*v1.ListExportLocationsResponse, error)
 	// Asks the hosts of all replicas which replication snapshots their retention keeps
 	// and why, under the share's policy or another one. Nothing is changed.
@@ -1042,38 +1043,39 @@ type ShareServiceHandler interface {
 	GetShare(context.Context, *v1.GetRequest) (*v1.Share, error)
 	ListShares(context.Context, *v1.ListSharesRequest) (*v1.ListSharesResponse, error)
 	UpdateShare(context.Context, *v1.UpdateShareRequest) (*v1.Share, error)
-	// Changes what the share is promised (its extra specs), or says what would change.
+	// Changes the share's extra specs. With dry_run it only returns the changes.
 	SetShareSpecs(context.Context, *v1.SetShareSpecsRequest) (*v1.SetShareSpecsResponse, error)
-	// FAILED_PRECONDITION while it has more than one replica or snapshots.
+	// Deletes a share. FAILED_PRECONDITION while it has snapshots or more than one replica.
 	DeleteShare(context.Context, *v1.DeleteShareRequest) (*v1.Empty, error)
-	// Takes the share away from its clients and out of lists. It keeps its data, replicas,
-	// snapshots, rules and quota until scheduled_to_be_deleted_at; then all of it is deleted.
+	// Makes the share inaccessible to clients and hides it from lists. It keeps its data, replicas,
+	// snapshots, rules and quota until scheduled_to_be_deleted_at; then all of these are deleted.
 	SoftDeleteShare(context.Context, *v1.SoftDeleteShareRequest) (*v1.Share, error)
-	// Takes SoftDeleteShare back.
+	// Undoes SoftDeleteShare.
 	RestoreShare(context.Context, *v1.GetRequest) (*v1.Share, error)
-	// Takes the share back to its latest snapshot, or to a time: status reverting, then available.
-	// Clients have to mount it again. Newer data are kept aside on each replica (ListDivergentCopies).
+	// Reverts the share to its latest snapshot, or to a point in time. Its status is reverting, then
+	// available. Clients have to mount it again. Newer data are kept aside on each replica (see
+	// ListDivergentCopies).
 	RevertShare(context.Context, *v1.RevertShareRequest) (*v1.Share, error)
 	ExtendShare(context.Context, *v1.ResizeShareRequest) (*v1.Share, error)
-	// Refused by the agent where the data would no longer fit; then status
-	// shrinking_possible_data_loss_error and the size unchanged.
+	// Reduces the share's size. If the data would no longer fit, the agent refuses: the size stays, and
+	// the status becomes shrinking_possible_data_loss_error.
 	ShrinkShare(context.Context, *v1.ResizeShareRequest) (*v1.Share, error)
 	SetShareMetadata(context.Context, *v1.SetMetadataRequest) (*v1.Share, error)
 	UnsetShareMetadata(context.Context, *v1.UnsetMetadataRequest) (*v1.Share, error)
-	// Operators only. Takes over a dataset with its snapshots as the active replica of
-	// a new share: MANAGE_STARTING, then AVAILABLE or MANAGE_ERROR.
+	// Operators only. Adopts an existing dataset with its snapshots as the active replica of a new
+	// share. The status is MANAGE_STARTING, then AVAILABLE or MANAGE_ERROR.
 	ManageShare(context.Context, *v1.ManageShareRequest) (*v1.Share, error)
-	// Operators only. Says what ManageShare would do; the dataset's host is asked, and
-	// nothing is changed anywhere.
+	// Operators only. Returns the expected result of ManageShare. It queries the dataset's host and
+	// changes nothing.
 	ManageSharePreview(context.Context, *v1.ManageSharePreviewRequest) (*v1.ManagePreview, error)
-	// Operators only. Gives the dataset back under its former name, without anything of
-	// tarn's. FAILED_PRECONDITION while it has other replicas or snapshots.
+	// Operators only. Releases the dataset from tarn: it gets its former name back, and tarn's metadata
+	// are removed from it. FAILED_PRECONDITION while the share has other replicas or snapshots.
 	UnmanageShare(context.Context, *v1.UnmanageShareRequest) (*v1.Share, error)
 	// Operators only.
 	ResetShareStatus(context.Context, *v1.ResetStatusRequest) (*v1.Share, error)
-	// Says that somebody has seen what a forced promotion lost: it leaves Share.losses.
+	// Acknowledges the data loss of a forced promotion, which removes it from Share.losses.
 	AcknowledgeLoss(context.Context, *v1.AcknowledgeLossRequest) (*v1.Share, error)
-	// Locations of active replicas; those of secondaries are on the replica.
+	// Lists the export locations of the active replicas. For a secondary use ListReplicaExportLocations.
 	ListShareExportLocations(context.Context, *v1.GetRequest) (*v1.ListExportLocationsResponse, error)
 	// Asks the hosts of all replicas which replication snapshots their retention keeps
 	// and why, under the share's policy or another one. Nothing is changed.
@@ -1357,43 +1359,48 @@ type ReplicaServiceClient interface {
 	CreateReplica(context.Context, *v1.CreateReplicaRequest) (*v1.Replica, error)
 	GetReplica(context.Context, *v1.GetRequest) (*v1.Replica, error)
 	ListReplicas(context.Context, *v1.ListReplicasRequest) (*v1.ListReplicasResponse, error)
-	// Planned: zero loss, both sides read-only between demotion and activation.
-	// force: the same, and if that cannot end, without the active one, after the end of its
-	// lease and with a report of the loss. FAILED_PRECONDITION, and nothing is stopped, when
-	// the consent does not allow what would be lost.
-	// On the active replica: answers it unchanged.
+	// Makes a replica the active one. A planned promotion loses nothing; both sides are read-only
+	// between demotion and activation. With force it starts the same way, but if it cannot finish, it
+	// continues without the active replica after that replica's lease has expired, and reports the loss.
+	// If the consent does not cover the expected loss, the call fails with FAILED_PRECONDITION and
+	// nothing is stopped. A replica that is already active is returned unchanged.
 	PromoteReplica(context.Context, *v1.PromoteReplicaRequest) (*v1.PromoteReplicaResponse, error)
-	// Before the demotion is acknowledged: gives writes back to the same owner under a new epoch.
+	// Cancels a promotion whose demotion has not been acknowledged yet. The same owner accepts writes
+	// again under a new epoch.
 	CancelPromotion(context.Context, *v1.CancelPromotionRequest) (*v1.Replica, error)
 	// Operators only.
 	ResyncReplica(context.Context, *v1.GetRequest) (*v1.Replica, error)
 	ResetReplicaStatus(context.Context, *v1.ResetStatusRequest) (*v1.Replica, error)
 	ResetReplicaState(context.Context, *v1.ResetReplicaStateRequest) (*v1.Replica, error)
-	// Never the last active one, forced or not. force (operators): does not wait for the host.
+	// Deletes a replica, but never the last active one, even with force. With force (operators only) it
+	// does not wait for the host.
 	DeleteReplica(context.Context, *v1.DeleteReplicaRequest) (*v1.Empty, error)
-	// Operators only. Says what CreateReplica with from_dataset would do.
+	// Operators only. Returns the expected result of CreateReplica with from_dataset.
 	ManageReplicaPreview(context.Context, *v1.ManageReplicaPreviewRequest) (*v1.ManagePreview, error)
-	// Operators only. Gives a secondary's dataset back; the share goes on without it.
+	// Operators only. Releases a secondary's dataset from tarn. The share continues without this
+	// replica.
 	UnmanageReplica(context.Context, *v1.UnmanageReplicaRequest) (*v1.Replica, error)
 	SetReplicaMetadata(context.Context, *v1.SetMetadataRequest) (*v1.Replica, error)
 	UnsetReplicaMetadata(context.Context, *v1.UnsetMetadataRequest) (*v1.Replica, error)
-	// Gives a replica a retention policy of its own, which stays with it through promotions.
+	// Sets a retention policy for one replica. The policy stays with that replica across promotions.
 	SetReplicaKeep(context.Context, *v1.SetReplicaKeepRequest) (*v1.Replica, error)
 	ListReplicaExportLocations(context.Context, *v1.GetRequest) (*v1.ListExportLocationsResponse, error)
-	// Data that were put aside when histories parted. For operators with all_projects
-	// also those of replicas that are gone, as their hosts tell.
+	// Lists the data that were kept aside when histories forked. For operators with all_projects it
+	// includes the copies of deleted replicas, as reported by their hosts.
 	ListDivergentCopies(context.Context, *v1.ListDivergentCopiesRequest) (*v1.ListDivergentCopiesResponse, error)
-	// Asks the copy's host for everything about it.
+	// Fetches the details of a divergent copy from its host.
 	GetDivergentCopy(context.Context, *v1.GetDivergentCopyRequest) (*v1.DivergentDetail, error)
-	// Operators only. Destroys the copy: the decision is kept until its host has confirmed.
+	// Operators only. Orders the copy to be destroyed. The order is stored until the host has confirmed
+	// it.
 	PurgeDivergentCopy(context.Context, *v1.PurgeDivergentCopyRequest) (*v1.DivergentCopy, error)
-	// Operators only. Replicas' data that hosts have and the state does not know of.
+	// Operators only. Lists datasets of replicas that exist on hosts but not in the cluster's state.
 	ListUnknownReplicas(context.Context, *v1.ListUnknownReplicasRequest) (*v1.ListUnknownReplicasResponse, error)
-	// Operators only. Makes one a replica of its share again, as it lies there.
+	// Operators only. Makes an unknown replica a replica of its share again, with the data that it has.
 	AdoptUnknownReplica(context.Context, *v1.UnknownReplicaRequest) (*v1.Replica, error)
-	// Operators only. The share goes on without it; its data stay where they are.
+	// Operators only. Lets the share continue without the unknown replica, whose data stay on its host.
 	DismissUnknownReplica(context.Context, *v1.UnknownReplicaRequest) (*v1.Share, error)
-	// Operators only. Destroys its data: the decision is kept until the host has confirmed.
+	// Operators only. Orders the unknown replica's data to be destroyed. The order is stored until the
+	// host has confirmed it.
 	PurgeUnknownReplica(context.Context, *v1.PurgeUnknownReplicaRequest) (*v1.UnknownReplica, error)
 }
 
@@ -1772,43 +1779,48 @@ type ReplicaServiceHandler interface {
 	CreateReplica(context.Context, *v1.CreateReplicaRequest) (*v1.Replica, error)
 	GetReplica(context.Context, *v1.GetRequest) (*v1.Replica, error)
 	ListReplicas(context.Context, *v1.ListReplicasRequest) (*v1.ListReplicasResponse, error)
-	// Planned: zero loss, both sides read-only between demotion and activation.
-	// force: the same, and if that cannot end, without the active one, after the end of its
-	// lease and with a report of the loss. FAILED_PRECONDITION, and nothing is stopped, when
-	// the consent does not allow what would be lost.
-	// On the active replica: answers it unchanged.
+	// Makes a replica the active one. A planned promotion loses nothing; both sides are read-only
+	// between demotion and activation. With force it starts the same way, but if it cannot finish, it
+	// continues without the active replica after that replica's lease has expired, and reports the loss.
+	// If the consent does not cover the expected loss, the call fails with FAILED_PRECONDITION and
+	// nothing is stopped. A replica that is already active is returned unchanged.
 	PromoteReplica(context.Context, *v1.PromoteReplicaRequest) (*v1.PromoteReplicaResponse, error)
-	// Before the demotion is acknowledged: gives writes back to the same owner under a new epoch.
+	// Cancels a promotion whose demotion has not been acknowledged yet. The same owner accepts writes
+	// again under a new epoch.
 	CancelPromotion(context.Context, *v1.CancelPromotionRequest) (*v1.Replica, error)
 	// Operators only.
 	ResyncReplica(context.Context, *v1.GetRequest) (*v1.Replica, error)
 	ResetReplicaStatus(context.Context, *v1.ResetStatusRequest) (*v1.Replica, error)
 	ResetReplicaState(context.Context, *v1.ResetReplicaStateRequest) (*v1.Replica, error)
-	// Never the last active one, forced or not. force (operators): does not wait for the host.
+	// Deletes a replica, but never the last active one, even with force. With force (operators only) it
+	// does not wait for the host.
 	DeleteReplica(context.Context, *v1.DeleteReplicaRequest) (*v1.Empty, error)
-	// Operators only. Says what CreateReplica with from_dataset would do.
+	// Operators only. Returns the expected result of CreateReplica with from_dataset.
 	ManageReplicaPreview(context.Context, *v1.ManageReplicaPreviewRequest) (*v1.ManagePreview, error)
-	// Operators only. Gives a secondary's dataset back; the share goes on without it.
+	// Operators only. Releases a secondary's dataset from tarn. The share continues without this
+	// replica.
 	UnmanageReplica(context.Context, *v1.UnmanageReplicaRequest) (*v1.Replica, error)
 	SetReplicaMetadata(context.Context, *v1.SetMetadataRequest) (*v1.Replica, error)
 	UnsetReplicaMetadata(context.Context, *v1.UnsetMetadataRequest) (*v1.Replica, error)
-	// Gives a replica a retention policy of its own, which stays with it through promotions.
+	// Sets a retention policy for one replica. The policy stays with that replica across promotions.
 	SetReplicaKeep(context.Context, *v1.SetReplicaKeepRequest) (*v1.Replica, error)
 	ListReplicaExportLocations(context.Context, *v1.GetRequest) (*v1.ListExportLocationsResponse, error)
-	// Data that were put aside when histories parted. For operators with all_projects
-	// also those of replicas that are gone, as their hosts tell.
+	// Lists the data that were kept aside when histories forked. For operators with all_projects it
+	// includes the copies of deleted replicas, as reported by their hosts.
 	ListDivergentCopies(context.Context, *v1.ListDivergentCopiesRequest) (*v1.ListDivergentCopiesResponse, error)
-	// Asks the copy's host for everything about it.
+	// Fetches the details of a divergent copy from its host.
 	GetDivergentCopy(context.Context, *v1.GetDivergentCopyRequest) (*v1.DivergentDetail, error)
-	// Operators only. Destroys the copy: the decision is kept until its host has confirmed.
+	// Operators only. Orders the copy to be destroyed. The order is stored until the host has confirmed
+	// it.
 	PurgeDivergentCopy(context.Context, *v1.PurgeDivergentCopyRequest) (*v1.DivergentCopy, error)
-	// Operators only. Replicas' data that hosts have and the state does not know of.
+	// Operators only. Lists datasets of replicas that exist on hosts but not in the cluster's state.
 	ListUnknownReplicas(context.Context, *v1.ListUnknownReplicasRequest) (*v1.ListUnknownReplicasResponse, error)
-	// Operators only. Makes one a replica of its share again, as it lies there.
+	// Operators only. Makes an unknown replica a replica of its share again, with the data that it has.
 	AdoptUnknownReplica(context.Context, *v1.UnknownReplicaRequest) (*v1.Replica, error)
-	// Operators only. The share goes on without it; its data stay where they are.
+	// Operators only. Lets the share continue without the unknown replica, whose data stay on its host.
 	DismissUnknownReplica(context.Context, *v1.UnknownReplicaRequest) (*v1.Share, error)
-	// Operators only. Destroys its data: the decision is kept until the host has confirmed.
+	// Operators only. Orders the unknown replica's data to be destroyed. The order is stored until the
+	// host has confirmed it.
 	PurgeUnknownReplica(context.Context, *v1.PurgeUnknownReplicaRequest) (*v1.UnknownReplica, error)
 }
 
@@ -2101,10 +2113,10 @@ type SnapshotServiceClient interface {
 	ListSnapshots(context.Context, *v1.ListSnapshotsRequest) (*v1.ListSnapshotsResponse, error)
 	UpdateSnapshot(context.Context, *v1.UpdateSnapshotRequest) (*v1.Snapshot, error)
 	DeleteSnapshot(context.Context, *v1.DeleteSnapshotRequest) (*v1.Empty, error)
-	// Operators only. Makes a snapshot that the share's dataset has a user's one.
+	// Operators only. Adopts an existing ZFS snapshot of the share's dataset as a user snapshot.
 	// FAILED_PRECONDITION while the share has more than one replica.
 	ManageSnapshot(context.Context, *v1.ManageSnapshotRequest) (*v1.Snapshot, error)
-	// Operators only. Gives it its former name back.
+	// Operators only. Releases the snapshot from tarn and restores its former name.
 	UnmanageSnapshot(context.Context, *v1.UnmanageSnapshotRequest) (*v1.Snapshot, error)
 	// Operators only.
 	ResetSnapshotStatus(context.Context, *v1.ResetStatusRequest) (*v1.Snapshot, error)
@@ -2297,10 +2309,10 @@ type SnapshotServiceHandler interface {
 	ListSnapshots(context.Context, *v1.ListSnapshotsRequest) (*v1.ListSnapshotsResponse, error)
 	UpdateSnapshot(context.Context, *v1.UpdateSnapshotRequest) (*v1.Snapshot, error)
 	DeleteSnapshot(context.Context, *v1.DeleteSnapshotRequest) (*v1.Empty, error)
-	// Operators only. Makes a snapshot that the share's dataset has a user's one.
+	// Operators only. Adopts an existing ZFS snapshot of the share's dataset as a user snapshot.
 	// FAILED_PRECONDITION while the share has more than one replica.
 	ManageSnapshot(context.Context, *v1.ManageSnapshotRequest) (*v1.Snapshot, error)
-	// Operators only. Gives it its former name back.
+	// Operators only. Releases the snapshot from tarn and restores its former name.
 	UnmanageSnapshot(context.Context, *v1.UnmanageSnapshotRequest) (*v1.Snapshot, error)
 	// Operators only.
 	ResetSnapshotStatus(context.Context, *v1.ResetStatusRequest) (*v1.Snapshot, error)
@@ -2838,7 +2850,8 @@ func (UnimplementedLockServiceHandler) DeleteLock(context.Context, *v1.GetReques
 type QuotaServiceClient interface {
 	// Effective limits and use of a project.
 	GetQuota(context.Context, *v1.GetQuotaRequest) (*v1.QuotaSet, error)
-	// Operators only. Limits of a project, user or share type; "" is the class default.
+	// Operators only. Sets the limits of a project, user or share type. An empty project_id sets the
+	// defaults.
 	UpdateQuota(context.Context, *v1.QuotaLimits) (*v1.QuotaSet, error)
 	ResetQuota(context.Context, *v1.GetQuotaRequest) (*v1.Empty, error)
 }
@@ -2913,7 +2926,8 @@ func (c *quotaServiceClient) ResetQuota(ctx context.Context, req *v1.GetQuotaReq
 type QuotaServiceHandler interface {
 	// Effective limits and use of a project.
 	GetQuota(context.Context, *v1.GetQuotaRequest) (*v1.QuotaSet, error)
-	// Operators only. Limits of a project, user or share type; "" is the class default.
+	// Operators only. Sets the limits of a project, user or share type. An empty project_id sets the
+	// defaults.
 	UpdateQuota(context.Context, *v1.QuotaLimits) (*v1.QuotaSet, error)
 	ResetQuota(context.Context, *v1.GetQuotaRequest) (*v1.Empty, error)
 }
@@ -2977,8 +2991,8 @@ type MessageServiceClient interface {
 	GetMessage(context.Context, *v1.GetRequest) (*v1.UserMessage, error)
 	ListMessages(context.Context, *v1.ListMessagesRequest) (*v1.ListMessagesResponse, error)
 	DeleteMessage(context.Context, *v1.GetRequest) (*v1.Empty, error)
-	// Changes of shares, replicas, snapshots and messages, and for operators of hosts. Any node
-	// answers, from its own state.
+	// Lists changes of shares, replicas, snapshots and messages; operators also get changes of hosts.
+	// Any node answers from its local state.
 	ListEvents(context.Context, *v1.ListEventsRequest) (*v1.ListEventsResponse, error)
 }
 
@@ -3069,8 +3083,8 @@ type MessageServiceHandler interface {
 	GetMessage(context.Context, *v1.GetRequest) (*v1.UserMessage, error)
 	ListMessages(context.Context, *v1.ListMessagesRequest) (*v1.ListMessagesResponse, error)
 	DeleteMessage(context.Context, *v1.GetRequest) (*v1.Empty, error)
-	// Changes of shares, replicas, snapshots and messages, and for operators of hosts. Any node
-	// answers, from its own state.
+	// Lists changes of shares, replicas, snapshots and messages; operators also get changes of hosts.
+	// Any node answers from its local state.
 	ListEvents(context.Context, *v1.ListEventsRequest) (*v1.ListEventsResponse, error)
 }
 
