@@ -80,7 +80,7 @@ func (s *locks) asHolder(ctx context.Context, id string, cmd *raftv1.Command) (p
 	who := gate.From(ctx)
 	return s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		l, err := who.Lock(v, id)
-		if err == nil && !who.Holds(l) {
+		if err == nil && !who.OwnsLock(l) {
 			err = gate.Denied("lock %s is of user %s: only that user or an operator may change it", id, l.GetUserId())
 		}
 		return cmd, err

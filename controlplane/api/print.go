@@ -106,7 +106,7 @@ func visibleLocations(who gate.Caller, all []*tarnv1.ExportLocation) []*tarnv1.E
 func printRule(v *raftfsm.View, who gate.Caller, r *tarnv1.AccessRule) *tarnv1.AccessRule {
 	out := v.ExpandRule(r)
 	for l := range v.LocksOfRule(r) {
-		if l.GetAction() == tarnv1.LockAction_LOCK_ACTION_SHOW && !who.Holds(l) {
+		if l.GetAction() == tarnv1.LockAction_LOCK_ACTION_SHOW && !who.OwnsLock(l) {
 			out.AccessTo, out.AccessToGiven = "******", ""
 		}
 	}

@@ -16,18 +16,19 @@ import (
 
 // Auditor is this node's audit file. *audit.File implements it.
 type Auditor interface {
-	// Intend returns when the intent is on disk. After an error the call is refused.
+	// Intend records that a destructive call is about to run, and returns when the entry is on disk.
+	// If it fails, the call is refused.
 	Intend(audit.Entry) error
-	// Denied records a refusal. Its error is logged only, and the call stays refused.
+	// Denied records a refused call. An error is only logged; the call stays refused.
 	Denied(audit.Entry) error
 }
 
-// destructive tells which procedures take something away for good, or give rights
-// away. They need an intent on disk before anything is proposed.
-func destructive(procedure string) bool {
+// isDestructive reports whether a procedure removes something permanently or grants rights. Such a
+// call needs an intent in the audit file before any command is proposed.
+func isDestructive(procedure string) bool {
 	switch procedure {
 	case tarnv1connect.MessageServiceDeleteMessageProcedure:
-		return false // it expires by itself
+		return false // messages expire anyway
 	case tarnv1connect.OperatorServiceCreateJoinTokenProcedure, tarnv1connect.AccessRuleServiceDenyAccessProcedure,
 		tarnv1connect.OperatorServiceRotateGossipKeyProcedure, tarnv1connect.OperatorServiceRenewUserProcedure:
 		return true
@@ -41,7 +42,8 @@ func destructive(procedure string) bool {
 	return false
 }
 
-// auditing writes the intent of a destructive call before its handler runs.
+// auditing is the interceptor that writes the intent of a destructive call to the audit file before
+// the handler runs.
 type auditing struct {
 	UnaryOnly
 	auditor Auditor
@@ -52,7 +54,7 @@ type auditing struct {
 func (a auditing) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
 		procedure := req.Spec().Procedure
-		if !destructive(procedure) {
+		if !isDestructive(procedure) {
 			return next(ctx, req)
 		}
 		e := entryOf(From(ctx), procedure)
@@ -69,7 +71,7 @@ func (a auditing) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 
 func entryOf(who Caller, procedure string) audit.Entry {
 	actor := who.Actor()
-	if who.Grant == nobody {
+	if who.Grant == anonymous {
 		actor = "nobody"
 	}
 	return audit.Entry{
@@ -78,7 +80,7 @@ func entryOf(who Caller, procedure string) audit.Entry {
 	}
 }
 
-// deny notes a refusal for lack of rights.
+// deny writes a refusal to the audit file if its cause is missing authentication or permission.
 func (l logging) deny(ctx context.Context, who Caller, procedure string, refusal *connect.Error) {
 	if c := refusal.Code(); c != connect.CodePermissionDenied && c != connect.CodeUnauthenticated {
 		return
@@ -90,7 +92,8 @@ func (l logging) deny(ctx context.Context, who Caller, procedure string, refusal
 	}
 }
 
-// reasonOf reads the reason that a caller gives for the audit log.
+// reasonOf returns the reason that the caller gave in a header for the audit log, or an error if it is
+// too long or not printable.
 func reasonOf(header http.Header) (string, error) {
 	reason := header.Get(reasonHeader)
 	if len(reason) > maxName {

@@ -11,16 +11,16 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// grant is the set of callers that may use a method.
+// grant is a bit set of caller roles. A Caller has exactly one bit.
 type grant uint8
 
 const (
-	Reader      grant = 1 << iota // client that reads its project
-	Member                        // client that changes its project too
+	Reader      grant = 1 << iota // client that may read its project
+	Member                        // client that may also change its project
 	Operator                      // administrator of the cluster
 	agent                         // storage host
 	ControlNode                   // control-plane node
-	nobody                        // caller without a certificate
+	anonymous                     // caller without a certificate or token
 )
 
 const (
@@ -28,7 +28,8 @@ const (
 	authenticated = readers | agent | ControlNode
 )
 
-// methods is the whole table procedure -> who. What is not in it nobody may call.
+// methods returns the authorization table, keyed by procedure. Calls of a procedure that is not in it
+// are denied.
 func methods() map[string]method {
 	table := map[string]method{}
 	for _, r := range catalogue() {
@@ -37,7 +38,7 @@ func methods() map[string]method {
 	return table
 }
 
-// grantOf returns the one bit that a caller has.
+// grantOf returns the role bit of an identity.
 func grantOf(id identity.Identity) grant {
 	switch id.Role {
 	case identity.RoleControl:
@@ -52,15 +53,16 @@ func grantOf(id identity.Identity) grant {
 		}
 		return Reader
 	}
-	return nobody
+	return anonymous
 }
 
-// Policies returns the rules that are in force now.
+// Policies provides the authorization policy that is currently in force.
 type Policies interface {
 	Policy() *policy.Policy
 }
 
-// authorize is the interceptor that asks the table of machines, or the policy for people.
+// authorize is the interceptor that checks permissions: by role for machines, and by the policy for
+// people.
 type authorize struct {
 	UnaryOnly
 	table    map[string]method
@@ -92,7 +94,7 @@ func (a authorize) allow(who Caller, req connect.AnyRequest) error {
 		return nil
 	}
 	p := a.policies.Policy()
-	for _, way := range append([]use{{action: m.action}}, ways(req.Any())...) {
+	for _, way := range append([]use{{action: m.action}}, fieldActions(req.Any())...) {
 		switch {
 		case p.Allows(way.action, who.subject()):
 		case way.field == "":
@@ -100,16 +102,16 @@ func (a authorize) allow(who Caller, req connect.AnyRequest) error {
 		default:
 			return Denied("field %s is for operators, or whom the policy gives %s to", way.field, way.action)
 		}
-		if err := justified(p, way.action, who, req.Any()); err != nil {
+		if err := requireReason(p, way.action, who, req.Any()); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// justified refuses an action that needs a reason and has none, neither in the request
-// nor in the header.
-func justified(p *policy.Policy, action string, who Caller, msg any) error {
+// requireReason returns an error if the policy requires a reason for action, and the caller gave none
+// in the request or in the header.
+func requireReason(p *policy.Policy, action string, who Caller, msg any) error {
 	if !p.NeedsReason(action) || who.Reason != "" {
 		return nil
 	}
@@ -125,10 +127,10 @@ func justified(p *policy.Policy, action string, who Caller, msg any) error {
 	return Invalid(reasonHeader, "is required: %s has to be justified for the audit log", action)
 }
 
-// May tells whether a policy gives an action to the caller.
+// May reports whether the policy p allows the caller to take action.
 func (c Caller) May(p *policy.Policy, action string) bool { return p.Allows(action, c.subject()) }
 
-// subject is the caller as policies see it.
+// subject returns the caller in the form that policy rules are evaluated against.
 func (c Caller) subject() policy.Subject {
 	s := policy.Subject{User: c.Identity.ID, Name: c.Name, Project: c.Project}
 	if c.formerName {
@@ -145,13 +147,13 @@ func (c Caller) subject() policy.Subject {
 	return s
 }
 
-func used[M any](msg any, test func(M) bool) bool {
+func matches[M any](msg any, test func(M) bool) bool {
 	m, ok := msg.(M)
 	return ok && test(m)
 }
 
-// publishes tells whether a share would become readable by all projects, which
-// Manila's default policy leaves to administrators.
+// publishes reports whether msg makes a share readable by all projects. Manila's default policy
+// reserves that for administrators.
 func publishes(msg any) bool {
 	switch m := msg.(type) {
 	case *tarnv1.CreateShareRequest:
@@ -162,7 +164,7 @@ func publishes(msg any) bool {
 	return false
 }
 
-// deniedError says which rule forbids a request to this caller.
+// deniedError is a lack of permission. Its text names the rule that forbids the request.
 type deniedError struct{ rule string }
 
 // Error implements error.

@@ -19,9 +19,9 @@ const (
 	projectHeader   = "Tarn-Project"
 	requestIDHeader = "Tarn-Request-Id"
 	LeaderHeader    = "Tarn-Leader"
-	// reasonHeader says why, for the audit log: 1 to 255 bytes of printable text.
+	// reasonHeader carries the caller's reason for the audit log: 1 to 255 bytes of printable text.
 	reasonHeader = client.ReasonHeader
-	// DefaultProject is the project of operators who name none.
+	// DefaultProject is the project in which operators work unless they name another.
 	DefaultProject = "default"
 )
 
@@ -30,20 +30,22 @@ type Caller struct {
 	Identity identity.Identity
 	Grant    grant
 	Project  string
-	// Name of a user with a token, the cluster's or Keystone's; empty for a certificate.
+	// Name is the user's name if the caller has a token of the cluster or of Keystone. It is empty for
+	// a certificate.
 	Name string
-	// Ends is when the user's token ends; zero for a certificate.
+	// Ends is the expiry time of the user's token; zero for a certificate.
 	Ends time.Time
-	// formerName: rules with that name mean somebody else.
+	// formerName is set if policy rules that mention Name refer to a different user.
 	formerName bool
 	RequestID  string
 	// Reason that the caller gave in a header, for the audit log.
 	Reason string
-	// remote address, for the audit log.
+	// remote is the caller's network address, for the audit log.
 	remote string
-	// via is the control-plane node that passed the request on; empty for none.
+	// via is the control-plane node that relayed the request; empty for a direct request.
 	via string
-	// anyNode says that the caller counts on an answer from any node, and looks for no leader.
+	// anyNode is set if the caller expects every node to answer or relay, and does not follow
+	// redirects to the leader.
 	anyNode bool
 }
 
@@ -58,25 +60,26 @@ func withCaller(ctx context.Context, who Caller) context.Context {
 func From(ctx context.Context) Caller {
 	who, ok := ctx.Value(callerKey{}).(Caller)
 	if !ok {
-		return Caller{Grant: nobody}
+		return Caller{Grant: anonymous}
 	}
 	return who
 }
 
-// told is what the caller hears of a node that does not lead: who leads, or to try again.
-func (c Caller) told(err *consensus.NotLeaderError) *consensus.NotLeaderError {
+// notLeaderError returns err as this caller should see it. For a caller that does not follow redirects
+// it omits the leader, which turns the error into a retryable one.
+func (c Caller) notLeaderError(err *consensus.NotLeaderError) *consensus.NotLeaderError {
 	if c.anyNode {
 		return &consensus.NotLeaderError{Term: err.Term}
 	}
 	return err
 }
 
-// IsOperator tells whether the caller administers the cluster.
+// IsOperator reports whether the caller administers the cluster.
 func (c Caller) IsOperator() bool { return c.Grant == Operator }
 
 func (c Caller) role() string {
 	switch c.Grant {
-	case nobody:
+	case anonymous:
 		return "nobody"
 	case Reader:
 		return "client (reader)"
@@ -88,7 +91,7 @@ func (c Caller) role() string {
 
 // Actor returns the name of the caller in the log and in audit records.
 func (c Caller) Actor() string {
-	if c.Grant == nobody {
+	if c.Grant == anonymous {
 		return "join token"
 	}
 	if c.Name != "" {
@@ -97,7 +100,7 @@ func (c Caller) Actor() string {
 	return c.Identity.URI()
 }
 
-// User describes the caller, who is a person.
+// User returns the caller, which must be a person, as an API record.
 func (c Caller) User() *tarnv1.User {
 	who := c.subject()
 	u := &tarnv1.User{Id: who.User, Name: c.Name, Role: who.Role, ProjectId: c.Identity.Project}
@@ -107,8 +110,8 @@ func (c Caller) User() *tarnv1.User {
 	return u
 }
 
-// inProject settles the project that the request works in: a client's own, an
-// operator's choice. A client that names another is told, not quietly corrected.
+// inProject returns the caller with Project set: a client's own project, or the one that an operator
+// names in the header. A client that names another project gets an error.
 func (c Caller) inProject(header http.Header) (Caller, error) {
 	wanted := header.Get(projectHeader)
 	switch c.Grant {
@@ -138,5 +141,6 @@ func validProject(name string) bool {
 	return true
 }
 
-// ClassDefaults is the project_id under which the limits of projects without their own are read.
+// ClassDefaults is the project_id that selects the default quota limits, which apply to projects
+// without limits of their own.
 const ClassDefaults = "defaults"

@@ -8,12 +8,12 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// strictJSON is Connect's JSON, but for fields that the request does not have: who
-// writes "size" for "size_gib" is told so, instead of believing that it was heeded.
+// strictJSON is a JSON codec that, unlike Connect's, rejects unknown fields. A caller who writes
+// "size" for "size_gib" gets an error instead of having the field ignored.
 type strictJSON struct{ name string }
 
-// Strict refuses JSON fields that a request does not have. It is for methods that people call.
-// Machines are upgraded one by one, and an older node has to accept the fields of a newer one.
+// Strict returns an option that rejects unknown JSON fields. Use it only for methods that people call:
+// machines are upgraded one by one, so an older node must accept a newer node's fields.
 func Strict() connect.HandlerOption {
 	return connect.WithHandlerOptions(
 		connect.WithCodec(strictJSON{"json"}),

@@ -8,9 +8,9 @@ import (
 	"strings"
 )
 
-// Cursor is a position in a sorted list. It has the sort key of the last record given, which is a
-// number or a text, and the id of that record, which makes the position unique. It stays valid
-// when the record is deleted.
+// Cursor is a position in a sorted list: the sort key (a number or a text) of the last record
+// returned, and that record's id, which makes the position unique. It stays valid when the record is
+// deleted.
 type Cursor struct {
 	Number int64
 	Text   string
@@ -22,8 +22,8 @@ func (c Cursor) Compare(other Cursor) int {
 	return cmp.Or(cmp.Compare(c.Number, other.Number), strings.Compare(c.Text, other.Text), strings.Compare(c.ID, other.ID))
 }
 
-// Token returns the position as a page token. It is not encrypted, because it has nothing that
-// the list did not show.
+// Token returns the position as a page token. It is not encrypted, because it contains only data that
+// the list has already shown.
 func (c Cursor) Token() string {
 	raw := c.ID + "\x00" + strconv.FormatInt(c.Number, 10) + "\x00" + c.Text
 	return base64.RawURLEncoding.EncodeToString([]byte(raw))

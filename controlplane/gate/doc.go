@@ -1,8 +1,7 @@
-// Package gate decides on every request before a service sees it: who asks, whether the
-// policy allows it, whether the caller's limit is used up, whether each field is valid, and
-// what the audit log records. It also turns errors into codes, and passes requests on to
-// the leader.
+// Package gate checks every request before a service sees it. It authenticates the caller, applies the
+// policy and the rate limit, validates each field, and writes to the audit file. It also translates
+// errors into Connect codes, and relays requests to the leader.
 //
-// It knows no service. A method that is missing in the catalogue of actions is refused, and
-// so is a request type without a rule.
+// It does not depend on the services. A method that is missing from the catalogue of actions is
+// refused, and so is a request type without a validation rule.
 package gate

@@ -17,8 +17,8 @@ import (
 	"tarn/raftfsm"
 )
 
-// ToConnect gives the error of a handler its code. An unknown error becomes internal: its text is
-// logged under the request id and never returned.
+// ToConnect translates a handler's error into a Connect error with the right code. An unknown error
+// becomes CodeInternal; its text is logged under the request id and never returned.
 func ToConnect(err error, requestID string) *connect.Error {
 	if rpc, ok := errors.AsType[*connect.Error](err); ok {
 		return rpc
@@ -44,13 +44,13 @@ func ToConnect(err error, requestID string) *connect.Error {
 	return fromCluster(err, requestID)
 }
 
-// detailedError is a refusal with a detail for programs.
+// detailedError is a refusal that carries a machine-readable error detail.
 type detailedError interface {
 	error
 	Detail() proto.Message
 }
 
-// fromState translates what the state machine answered.
+// fromState translates an error of the state machine.
 func fromState(err *raftfsm.Error) *connect.Error {
 	switch err.Code {
 	case raftfsm.NotFound:
@@ -74,14 +74,15 @@ func fromState(err *raftfsm.Error) *connect.Error {
 	return connect.NewError(connect.CodeInternal, fmt.Errorf("state refused the request: code %v", err.Code))
 }
 
-// shortlyUnavailable refuses a request that is worth repeating in a second.
+// shortlyUnavailable returns a CodeUnavailable error that tells the client to retry in a second.
 func shortlyUnavailable(err error) *connect.Error {
 	refusal := connect.NewError(connect.CodeUnavailable, err)
 	refusal.Meta().Set(client.RetryAfterHeader, "1")
 	return refusal
 }
 
-// fromCluster translates what the log and the clock answered.
+// fromCluster translates errors of Raft, of join tokens and of contexts. Any other error becomes
+// CodeInternal.
 func fromCluster(err error, requestID string) *connect.Error {
 	if other, ok := errors.AsType[*consensus.NotLeaderError](err); ok {
 		return notLeader(other)
@@ -98,18 +99,19 @@ func fromCluster(err error, requestID string) *connect.Error {
 	case errors.Is(err, context.DeadlineExceeded):
 		return connect.NewError(connect.CodeDeadlineExceeded, errors.New("request ran out of time"))
 	case errors.Is(err, context.Canceled):
-		// A caller that has gone hears nothing: who hears this was cut off by the node's end.
+		// A caller that cancelled never reads this. Any caller that does was cut off by the node's
+		// shutdown.
 		return shortlyUnavailable(errors.New("the node is stopping and the outcome unknown, retry with the same id"))
 	}
 	return connect.NewError(connect.CodeInternal, fmt.Errorf("internal error; the log has it under request id %s", requestID))
 }
 
-// notLeader names the leader in a detail for tarn's own client and in a header
-// for everything else.
+// notLeader returns the redirect to the leader. It names the leader in an error detail for tarn's own
+// client, and in a header for other clients.
 func notLeader(err *consensus.NotLeaderError) *connect.Error {
 	code := connect.CodeFailedPrecondition
 	if err.LeaderAddr == "" {
-		// Nobody leads: the same request may well succeed in a moment.
+		// There is no leader yet, so a retry may succeed in a moment.
 		code = connect.CodeUnavailable
 	}
 	rpc := withDetail(code, err, &tarnv1.NotLeader{LeaderId: err.LeaderID, LeaderAddress: err.LeaderAddr, Term: err.Term})
@@ -139,7 +141,7 @@ func withViolations(violations []*tarnv1.FieldViolation, cause error) *connect.E
 func withDetail(code connect.Code, cause error, details ...proto.Message) *connect.Error {
 	rpc := connect.NewError(code, cause)
 	for _, d := range details {
-		// A detail that cannot be encoded is one less; the sentence stays.
+		// Skip a detail that cannot be encoded; the error's message is still sent.
 		if detail, err := connect.NewErrorDetail(d); err == nil {
 			rpc.AddDetail(detail)
 		}
@@ -147,7 +149,7 @@ func withDetail(code connect.Code, cause error, details ...proto.Message) *conne
 	return rpc
 }
 
-// The refusals of handlers, in the state machine's own terms.
+// Constructors for the errors of handlers. They use the state machine's error type.
 
 // NotFound returns the error for a record that does not exist, or that belongs to another
 // project.

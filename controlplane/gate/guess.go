@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// guessing bounds the wrong secrets that callers at one address may show.
-func guessing() RateLimit { return RateLimit{PerSecond: 10, Burst: 100} }
+// guessLimit returns the rate limit for wrong secrets from one IP address.
+func guessLimit() RateLimit { return RateLimit{PerSecond: 10, Burst: 100} }
 
-// errGuesses is wrapped when there were too many.
+// errGuesses is the error for an address that has exceeded guessLimit.
 var errGuesses = errors.New("too many wrong logins from this address: wait")
 
-// Guess counts a secret that somebody at an address shows. An error is for one too many, with
-// the seconds after which the next may come. right says that the secret was good, and did not
-// count.
+// Guess counts one login attempt from the address remote. Above the limit it returns an error and the
+// number of seconds to wait. Otherwise the caller calls right if the secret turns out to be correct,
+// so that the attempt does not count.
 func (g *Gate) Guess(remote string) (right func(), wait int, err error) {
 	return g.guesses.guess(remote)
 }
@@ -25,7 +25,7 @@ func (l *limits) guess(remote string) (right func(), wait int, err error) {
 		remote = host
 	}
 	now := time.Now()
-	taken := l.of(remote, now).ReserveN(now, 1)
+	taken := l.bucketOf(remote, now).ReserveN(now, 1)
 	if pause := taken.DelayFrom(now); pause > 0 {
 		taken.CancelAt(now)
 		return nil, int(math.Ceil(pause.Seconds())), errGuesses

@@ -16,17 +16,17 @@ import (
 	"tarn/raftfsm"
 )
 
-// A caller can send a key with its request: a UUID that it has chosen. It may then repeat the
-// request for as long as the state remembers the key. The request is done once, and every
-// repetition has the first answer, also from another leader. A request can take several commands.
-// They are numbered, so that a repetition takes the same steps.
+// A caller can send an idempotency key, a UUID of its choice, with a request. It may then repeat the
+// request for as long as the state remembers the key. The request is executed once, and every
+// repetition gets the first response, even from another leader. If a request takes several commands,
+// they are numbered, so that a repetition takes the same steps.
 
 const (
 	keyHeader       = client.KeyHeader
 	keepsKeysHeader = client.KeepsKeysHeader
 )
 
-// requestKey is the key of a request under way.
+// requestKey is the idempotency key of a running request, with the count of its commands so far.
 type requestKey struct {
 	key    string
 	digest []byte
@@ -44,7 +44,8 @@ func NextKey(ctx context.Context) *raftv1.RequestKey {
 	return &raftv1.RequestKey{Key: k.key, Digest: k.digest, Step: k.steps.Add(1) - 1}
 }
 
-// keying reads the key of a request before its handler changes the message.
+// keying is the interceptor that puts a request's idempotency key and digest into the context. It
+// computes the digest before the handler can modify the message.
 type keying struct{ UnaryOnly }
 
 // WrapUnary implements connect.Interceptor.
@@ -76,9 +77,10 @@ func (keying) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	}
 }
 
-// tellKeys says with every answer, also with refusals, that keys are remembered: whoever
-// has read that once may repeat what it would not dare to without.
-func tellKeys(w http.ResponseWriter, v *raftfsm.View) {
+// announceKeySupport sets the header that says that the cluster remembers idempotency keys. It goes on
+// every response, including errors. A client that has seen it may retry requests that would otherwise
+// be unsafe to repeat.
+func announceKeySupport(w http.ResponseWriter, v *raftfsm.View) {
 	if v.CommandVersion() >= raftfsm.Version6 {
 		w.Header().Set(keepsKeysHeader, "yes")
 	}

@@ -18,52 +18,53 @@ import (
 // reflectionPath begins the paths of gRPC's reflection service.
 const reflectionPath = "/grpc.reflection."
 
-// identify is the outermost layer: it names the caller by its certificate and
-// turns away, body unread, those who have none and do not come to join.
+// identify is the outermost HTTP handler. It authenticates the caller by certificate or token, and
+// refuses anonymous requests other than Join without reading their body.
 type identify struct {
 	next   http.Handler
 	table  map[string]method
 	state  State
 	behind func() *consensus.NotLeaderError
-	relay  *relay // nil: nothing is passed on
+	relay  *relay // nil if requests are never relayed
 	person func(der []byte) (identity.Identity, error)
-	// keystone is asked for tokens that the cluster did not give out; nil: they are wrong.
-	keystone *told
+	// keystone validates tokens that the cluster did not issue. If it is nil, they are refused.
+	keystone *tokenCache
 	log      logging
 }
 
 // ServeHTTP implements http.Handler.
 func (i *identify) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	behind := i.behind() // before the state is looked at
+	behind := i.behind() // must be read before the state
 	who, err := i.callerOf(r)
-	if ending(r, time.Now()) {
-		// The next connection shows the certificate that the caller has by now.
+	if certificateEnding(r, time.Now()) {
+		// Make the client reconnect, so that it presents its renewed certificate.
 		w.Header().Set("Connection", "close")
 	}
 	v := i.state.View()
-	tellKeys(w, v)
+	announceKeySupport(w, v)
 	_, known := i.table[r.URL.Path]
-	who.anyNode = known && (err == nil || errors.Is(err, errUserToken) || errors.Is(err, errUnverified)) && i.relay.takes(v, r, who)
+	who.anyNode = known && (err == nil || errors.Is(err, errUserToken) || errors.Is(err, errUnverified)) && i.relay.mayRelay(v, r, who)
 	if who.anyNode && behind != nil && behind.LeaderAddr != "" {
-		if err == nil { // else the leader may know whose token it is
+		if err == nil { // otherwise the leader may still know the token
 			limitReading(w, who, known)
 		}
-		i.relay.pass(w, r, behind.LeaderAddr, func() { i.answer(w, r, who, err, behind) })
+		i.relay.pass(w, r, behind.LeaderAddr, func() { i.serveLocally(w, r, who, err, behind) })
 		return
 	}
-	i.answer(w, r, who, err, behind)
+	i.serveLocally(w, r, who, err, behind)
 }
 
-// answer lets the services answer who, or refuses for err. behind is nil on the leader.
-func (i *identify) answer(w http.ResponseWriter, r *http.Request, who Caller, err error, behind *consensus.NotLeaderError) {
+// serveLocally passes the request to this node's services, or refuses it. who and err are the result
+// of authentication. behind is nil on the leader.
+func (i *identify) serveLocally(w http.ResponseWriter, r *http.Request, who Caller, err error, behind *consensus.NotLeaderError) {
 	m, known := i.table[r.URL.Path]
 	switch {
 	case errors.Is(err, errUserToken) && behind != nil:
 		// The token may be so new that only the leader knows it.
-		refuseUnread(w, r, notLeader(who.told(behind)))
+		refuseUnread(w, r, notLeader(who.notLeaderError(behind)))
 	case err != nil:
-		i.refuse(w, r, Caller{Grant: nobody, remote: who.remote, via: who.via}, notIdentified(err))
-	case who.Grant == nobody && m.machines&nobody == 0:
+		i.refuse(w, r, Caller{Grant: anonymous, remote: who.remote, via: who.via}, notIdentified(err))
+	case who.Grant == anonymous && m.machines&anonymous == 0:
 		i.refuse(w, r, who, connect.NewError(connect.CodeUnauthenticated, errors.New("a client certificate of this cluster is required")))
 	case !known && !strings.HasPrefix(r.URL.Path, reflectionPath):
 		refuseUnread(w, r, connect.NewError(connect.CodeUnimplemented, fmt.Errorf("there is no method %s", r.URL.Path)))
@@ -75,7 +76,7 @@ func (i *identify) answer(w http.ResponseWriter, r *http.Request, who Caller, er
 	}
 }
 
-// notIdentified is the refusal of a caller of whom err says why nobody knows who it is.
+// notIdentified translates a failure of authentication into a Connect error.
 func notIdentified(err error) *connect.Error {
 	code, retry := connect.CodeUnauthenticated, false
 	switch {
@@ -96,15 +97,15 @@ func notIdentified(err error) *connect.Error {
 	return refusal
 }
 
-// limitReading bounds how long a body may take, so that no sender of single bytes holds
-// a connection. Reflection, which streams, is for operators.
+// limitReading sets a deadline for reading the request body, so that a slow sender cannot hold a
+// connection. Reflection gets none, because it streams; it is for operators only.
 func limitReading(w http.ResponseWriter, who Caller, known bool) {
 	limit := bodyTime
-	if who.Grant == nobody {
+	if who.Grant == anonymous {
 		limit = strangerBodyTime
 	}
 	if known {
-		// Not every writer of tests can; those of net/http do.
+		// Only test ResponseWriters lack deadlines; those of net/http support them.
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(limit))
 	}
 }
@@ -114,9 +115,9 @@ func (i *identify) refuse(w http.ResponseWriter, r *http.Request, who Caller, re
 	refuseUnread(w, r, refusal)
 }
 
-// ending says that a connection outlives, or soon will, the certificate that it was
-// opened with: TLS looks at it once.
-func ending(r *http.Request, now time.Time) bool {
+// certificateEnding reports whether the connection's client certificate has expired or is in the last
+// sixth of its lifetime. TLS checks it only once, in the handshake.
+func certificateEnding(r *http.Request, now time.Time) bool {
 	if r.TLS == nil || len(r.TLS.PeerCertificates) == 0 {
 		return false
 	}
@@ -124,17 +125,18 @@ func ending(r *http.Request, now time.Time) bool {
 	return now.After(leaf.NotAfter.Add(-leaf.NotAfter.Sub(leaf.NotBefore) / 6))
 }
 
-// callerOf names who asks, by certificate or by user token. Whoever is revoked is an
-// error, as is a token that is not good: saying less would only puzzle its owner.
+// callerOf authenticates a request by its certificate or user token. Without either it returns an
+// anonymous caller. A revoked identity or an invalid token is an error instead, so that its owner
+// learns why the request is refused.
 func (i *identify) callerOf(r *http.Request) (Caller, error) {
-	who := Caller{Grant: nobody, remote: r.RemoteAddr}
+	who := Caller{Grant: anonymous, remote: r.RemoteAddr}
 	if r.TLS == nil {
 		return who, nil
 	}
 	v, now := i.state.View(), time.Now()
 	if len(r.TLS.PeerCertificates) == 0 {
 		who, err := i.byToken(r.Context(), v, who, r.Header, now)
-		if err == nil && who.Grant != nobody {
+		if err == nil && who.Grant != anonymous {
 			err = identity.Claim(r.Context(), who.Identity.ID)
 		}
 		return who, err
@@ -147,7 +149,7 @@ func (i *identify) callerOf(r *http.Request) (Caller, error) {
 		return who, errRevoked
 	}
 	if id.Role == identity.RoleControl && r.Header.Get(relayedHeader) != "" {
-		return i.relayed(v, r, id, now)
+		return i.relayedCaller(v, r, id, now)
 	}
 	if r.Header.Get(authorizationHeader) != "" {
 		return who, errTwoIdentities
@@ -159,7 +161,7 @@ func (i *identify) callerOf(r *http.Request) (Caller, error) {
 func refuseUnread(w http.ResponseWriter, r *http.Request, refusal *connect.Error) {
 	writer := connect.NewErrorWriter()
 	if writer.IsSupported(r) {
-		// The connection is all that could fail here, and then nobody listens.
+		// Write fails only if the connection is broken, and then the client cannot be told.
 		_ = writer.Write(w, r, refusal)
 		return
 	}
@@ -173,8 +175,8 @@ func refuseUnread(w http.ResponseWriter, r *http.Request, refusal *connect.Error
 	http.Error(w, refusal.Message(), status)
 }
 
-// How long a request's body may take to arrive. Long polls are shorter than the first:
-// over HTTP/1.1 the end of reading ends them too.
+// Timeouts for reading a request's body. bodyTime must exceed the longest long poll, because over
+// HTTP/1.1 the read deadline also ends a poll.
 const (
 	bodyTime         = 90 * time.Second
 	strangerBodyTime = 5 * time.Second

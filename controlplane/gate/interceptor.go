@@ -15,8 +15,8 @@ import (
 	"tarn/controlplane/consensus"
 )
 
-// UnaryOnly is the streaming half of every interceptor here. It refuses streams. tarn.v1 has
-// none, and a new one must not pass unchecked.
+// UnaryOnly implements the streaming methods of connect.Interceptor for all interceptors here. It
+// refuses streams, so that a streaming method cannot pass through them unchecked.
 type UnaryOnly struct{}
 
 // WrapStreamingClient implements connect.Interceptor.
@@ -31,8 +31,8 @@ func (UnaryOnly) WrapStreamingHandler(connect.StreamingHandlerFunc) connect.Stre
 	}
 }
 
-// recovering turns a panic of what follows it into an internal error. It stands
-// behind logging and measuring, which would otherwise not see the call end.
+// recovering is the interceptor that turns a panic into an internal error. It runs inside logging and
+// measuring, so that these still see the call end.
 type recovering struct{ UnaryOnly }
 
 // WrapUnary implements connect.Interceptor.
@@ -55,7 +55,7 @@ type panicError struct {
 // Error implements error; the text is for the log only.
 func (e *panicError) Error() string { return fmt.Sprintf("handler panicked: %v\n%s", e.value, e.stack) }
 
-// logging gives each request an id, translates its error, and writes one line.
+// logging is the interceptor that gives each request an id, translates its error, and logs it.
 type logging struct {
 	UnaryOnly
 	logger  *slog.Logger
@@ -73,9 +73,9 @@ func (l logging) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 		if who.Reason, err = reasonOf(req.Header()); err == nil {
 			res, err = next(withCaller(ctx, who), req)
 		}
-		l.line(ctx, req.Spec().Procedure, who, time.Since(begun), err)
+		l.logCall(ctx, req.Spec().Procedure, who, time.Since(begun), err)
 		if other, elsewhere := errors.AsType[*consensus.NotLeaderError](err); elsewhere {
-			err = who.told(other)
+			err = who.notLeaderError(other)
 		}
 		if err != nil {
 			refusal := ToConnect(err, who.RequestID)
@@ -87,9 +87,9 @@ func (l logging) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	}
 }
 
-// line logs failures of the server as errors, everything else for debugging only:
-// agents call several times a second.
-func (l logging) line(ctx context.Context, procedure string, who Caller, took time.Duration, err error) {
+// logCall logs one finished call: an internal error at level Error, and everything else at level
+// Debug, because agents call several times a second.
+func (l logging) logCall(ctx context.Context, procedure string, who Caller, took time.Duration, err error) {
 	level := slog.LevelDebug
 	code := "ok"
 	if err != nil {
@@ -106,7 +106,8 @@ func (l logging) line(ctx context.Context, procedure string, who Caller, took ti
 		"actor", who.Actor(), "code", code, "took", took, "err", err)
 }
 
-// requestID keeps the caller's id if it is a UUID, so that a log line cannot be forged with it.
+// requestID returns the id that the caller sent if it is a UUID, and otherwise a new one. Arbitrary
+// text could be used to forge log lines.
 func requestID(given string) string {
 	if id, err := uuid.Parse(given); err == nil {
 		return id.String()

@@ -155,7 +155,7 @@ func FuzzRequest(f *testing.F) {
 		if err := proto.Unmarshal(data, msg); err != nil {
 			return
 		}
-		_ = ways(msg)
+		_ = fieldActions(msg)
 		if err := rules.check(procedures[i], msg); err != nil {
 			if ToConnect(err, "").Code() != connect.CodeInvalidArgument {
 				t.Errorf("%s: %v", procedures[i], err)
@@ -173,7 +173,7 @@ func FuzzRequest(f *testing.F) {
 func TestOldLeadersAreNotAsked(t *testing.T) {
 	v := raftfsm.New(raftfsm.Config{}).View()
 	r := httptest.NewRequest(http.MethodPost, "/", nil)
-	if new(relay).takes(v, r, Caller{Grant: Operator}) {
+	if new(relay).mayRelay(v, r, Caller{Grant: Operator}) {
 		t.Errorf("a request goes to a leader of a cluster at command version %d", v.CommandVersion())
 	}
 }

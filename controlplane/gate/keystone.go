@@ -18,44 +18,46 @@ import (
 	"tarn/raftfsm"
 )
 
-// Keystone knows whose tokens are that the cluster did not give out. *keystone.Client is one.
+// Keystone validates tokens that the cluster did not issue. *keystone.Client implements it.
 type Keystone interface {
-	// Person returns whose a token is. Errors that wrap keystone.ErrToken refuse it for good.
+	// Person returns the owner of a token. An error that wraps keystone.ErrToken means that the token
+	// is invalid; any other error is temporary.
 	Person(ctx context.Context, token string) (keystone.Person, error)
 }
 
-// errUnverified is wrapped when nobody knows whose a token is, since Keystone does not say it.
+// errUnverified means that a token could not be validated because Keystone did not answer.
 var errUnverified = errors.New("Keystone does not answer, and nobody else knows this token: try again")
 
-// maxTold bounds the answers of Keystone that are kept.
-const maxTold = 16_384
+// maxCachedTokens is the size limit of a tokenCache.
+const maxCachedTokens = 16_384
 
-// told keeps what Keystone says of tokens for a while, and asks it once for all who want to know
-// the same. Safe for concurrent use.
-type told struct {
+// tokenCache caches Keystone's answers for the time keep, and merges concurrent lookups of the same
+// token into one request. It is safe for concurrent use.
+type tokenCache struct {
 	Keystone
 	keep    time.Duration
 	guesses *limits
 	logger  *slog.Logger
 
 	asking singleflight.Group
-	silent atomic.Bool // the last question had no answer
+	silent atomic.Bool // the last request to Keystone failed
 	mu     sync.Mutex
-	kept   map[[sha256.Size]byte]answered
+	kept   map[[sha256.Size]byte]cachedAnswer
 }
 
-func newTold(k Keystone, keep time.Duration, guesses *limits, logger *slog.Logger) *told {
-	return &told{Keystone: k, keep: keep, guesses: guesses, logger: logger, kept: map[[sha256.Size]byte]answered{}}
+func newTokenCache(k Keystone, keep time.Duration, guesses *limits, logger *slog.Logger) *tokenCache {
+	return &tokenCache{Keystone: k, keep: keep, guesses: guesses, logger: logger, kept: map[[sha256.Size]byte]cachedAnswer{}}
 }
 
-type answered struct {
+type cachedAnswer struct {
 	person keystone.Person
 	err    error
 	until  time.Time
 }
 
-// person returns whose a token is that somebody at an address shows.
-func (t *told) person(ctx context.Context, token, remote string) (keystone.Person, error) {
+// person returns the owner of a token, from the cache or from Keystone. An invalid token that is not
+// cached counts as a wrong guess of the address remote.
+func (t *tokenCache) person(ctx context.Context, token, remote string) (keystone.Person, error) {
 	key := sha256.Sum256([]byte(token))
 	if a, ok := t.recall(key, time.Now()); ok {
 		return a.person, a.err
@@ -65,7 +67,7 @@ func (t *told) person(ctx context.Context, token, remote string) (keystone.Perso
 		return keystone.Person{}, err
 	}
 	answer := t.asking.DoChan(string(key[:]), func() (any, error) {
-		// Others may wait for it, too.
+		// Other callers may be waiting for this lookup, so this caller must not cancel it.
 		a := t.ask(context.WithoutCancel(ctx), token)
 		if !errors.Is(a.err, errUnverified) {
 			t.remember(key, a)
@@ -76,7 +78,7 @@ func (t *told) person(ctx context.Context, token, remote string) (keystone.Perso
 	case <-ctx.Done():
 		return keystone.Person{}, errUnverified
 	case r := <-answer:
-		a := r.Val.(answered)
+		a := r.Val.(cachedAnswer)
 		if !errors.Is(a.err, keystone.ErrToken) {
 			right()
 		}
@@ -84,23 +86,24 @@ func (t *told) person(ctx context.Context, token, remote string) (keystone.Perso
 	}
 }
 
-func (t *told) ask(ctx context.Context, token string) answered {
+func (t *tokenCache) ask(ctx context.Context, token string) cachedAnswer {
 	asked := time.Now()
 	p, err := t.Person(ctx, token)
 	if err != nil && !errors.Is(err, keystone.ErrToken) {
 		if !t.silent.Swap(true) {
 			t.logger.Warn("Keystone does not say whose a token is; until it does, people with its tokens are refused", "err", err)
 		}
-		return answered{err: errUnverified}
+		return cachedAnswer{err: errUnverified}
 	}
 	if t.silent.Swap(false) {
 		t.logger.Info("Keystone answers again")
 	}
-	return answered{person: p, err: err, until: asked.Add(t.keep)}
+	return cachedAnswer{person: p, err: err, until: asked.Add(t.keep)}
 }
 
-// recall returns what is still good. A token ends when it ends.
-func (t *told) recall(key [sha256.Size]byte, now time.Time) (answered, bool) {
+// recall returns the cached answer for key if it is still fresh. If the token itself has expired
+// meanwhile, the answer is a refusal.
+func (t *tokenCache) recall(key [sha256.Size]byte, now time.Time) (cachedAnswer, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	a, ok := t.kept[key]
@@ -109,21 +112,21 @@ func (t *told) recall(key [sha256.Size]byte, now time.Time) (answered, bool) {
 		return a, false
 	}
 	if a.err == nil && !now.Before(a.person.Ends) {
-		a = answered{err: fmt.Errorf("%w: it has expired", keystone.ErrToken)}
+		a = cachedAnswer{err: fmt.Errorf("%w: it has expired", keystone.ErrToken)}
 	}
 	return a, true
 }
 
-// remember makes room if there is none: first of what is old, then of anything.
-func (t *told) remember(key [sha256.Size]byte, a answered) {
+// remember caches an answer. A full cache first evicts stale entries, then arbitrary ones.
+func (t *tokenCache) remember(key [sha256.Size]byte, a cachedAnswer) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if len(t.kept) >= maxTold {
+	if len(t.kept) >= maxCachedTokens {
 		now := time.Now()
-		maps.DeleteFunc(t.kept, func(_ [sha256.Size]byte, old answered) bool { return !now.Before(old.until) })
+		maps.DeleteFunc(t.kept, func(_ [sha256.Size]byte, old cachedAnswer) bool { return !now.Before(old.until) })
 	}
 	for k := range t.kept {
-		if len(t.kept) < maxTold {
+		if len(t.kept) < maxCachedTokens {
 			break
 		}
 		delete(t.kept, k)
@@ -131,7 +134,7 @@ func (t *told) remember(key [sha256.Size]byte, a answered) {
 	t.kept[key] = a
 }
 
-// byKeystone names the caller by a token of Keystone.
+// byKeystone authenticates the caller by a Keystone token.
 func (i *identify) byKeystone(ctx context.Context, v *raftfsm.View, who Caller, token string) (Caller, error) {
 	p, err := i.keystone.person(ctx, token, who.remote)
 	if err != nil {
@@ -140,7 +143,7 @@ func (i *identify) byKeystone(ctx context.Context, v *raftfsm.View, who Caller, 
 	if v.Revoked(p.ID) {
 		return who, errRevoked
 	}
-	// Names in the rules of a policy are those of the cluster's own users.
+	// User names in policy rules refer to the cluster's own users, never to Keystone's.
 	who.Name, who.formerName, who.Ends = p.Name, true, p.Ends
 	who.Identity = identity.Identity{ID: p.ID, Project: p.Project}
 	return who.inRole(p.Role)

@@ -41,13 +41,13 @@ func (c *cloud) Person(_ context.Context, token string) (keystone.Person, error)
 func TestKeystoneIsAskedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cloud{ends: time.Now().Add(100 * time.Second)}
-		told := newTold(c, time.Minute, newLimits(guessing()), slog.New(slog.DiscardHandler))
+		cache := newTokenCache(c, time.Minute, newLimits(guessLimit()), slog.New(slog.DiscardHandler))
 		expect := func(token string, want error, asked int) {
 			t.Helper()
 			var all sync.WaitGroup
 			for range 20 {
 				all.Go(func() {
-					if p, err := told.person(t.Context(), token, "10.0.0.1:1"); !errors.Is(err, want) || (err == nil) != (p.Name == "kim") {
+					if p, err := cache.person(t.Context(), token, "10.0.0.1:1"); !errors.Is(err, want) || (err == nil) != (p.Name == "kim") {
 						t.Errorf("%s: %+v, %v, want %v", token, p, err, want)
 					}
 				})
@@ -75,29 +75,29 @@ func TestKeystoneIsAskedOnce(t *testing.T) {
 func TestWrongTokensAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &cloud{ends: time.Now().Add(time.Hour)}
-		told := newTold(c, time.Nanosecond, newLimits(guessing()), slog.New(slog.DiscardHandler))
+		cache := newTokenCache(c, time.Nanosecond, newLimits(guessLimit()), slog.New(slog.DiscardHandler))
 		for range 300 {
-			if _, err := told.person(t.Context(), "good", "10.0.0.1:1"); err != nil {
+			if _, err := cache.person(t.Context(), "good", "10.0.0.1:1"); err != nil {
 				t.Fatal(err)
 			}
 		}
 		var all sync.WaitGroup
 		for i := range 300 {
-			all.Go(func() { _, _ = told.person(t.Context(), fmt.Sprint("bad", i), "10.0.0.1:1") })
+			all.Go(func() { _, _ = cache.person(t.Context(), fmt.Sprint("bad", i), "10.0.0.1:1") })
 		}
 		all.Wait()
 		if c.asked != 400 {
 			t.Errorf("asked %d times", c.asked)
 		}
-		if _, err := told.person(t.Context(), "good", "10.0.0.2:1"); err != nil {
+		if _, err := cache.person(t.Context(), "good", "10.0.0.2:1"); err != nil {
 			t.Errorf("somebody else: %v", err)
 		}
-		told.keep = time.Hour
-		for i := range maxTold + 10 {
-			told.remember(sha256.Sum256(fmt.Append(nil, i)), answered{until: time.Now().Add(time.Hour)})
+		cache.keep = time.Hour
+		for i := range maxCachedTokens + 10 {
+			cache.remember(sha256.Sum256(fmt.Append(nil, i)), cachedAnswer{until: time.Now().Add(time.Hour)})
 		}
-		if len(told.kept) != maxTold {
-			t.Errorf("%d answers are kept", len(told.kept))
+		if len(cache.kept) != maxCachedTokens {
+			t.Errorf("%d answers are kept", len(cache.kept))
 		}
 	})
 }

@@ -15,9 +15,8 @@ import (
 	"tarn/controlplane/client"
 )
 
-// RateLimit bounds the requests of each person or program, so that none of them can take the
-// service from the others. Agents and control-plane nodes are exempt, because a lease must never
-// wait for a listing.
+// RateLimit bounds the requests of each person or program, so that none of them can starve the others.
+// Agents and control-plane nodes are exempt, because a lease renewal must never be throttled.
 type RateLimit struct {
 	// PerSecond is how many requests one identity may send per second, on average. 0: 2,000.
 	// Negative: no limit.
@@ -28,7 +27,7 @@ type RateLimit struct {
 
 const (
 	defaultPerSecond = 2000
-	// maxLimited identities have a limit of their own; what is beyond shares one.
+	// maxLimited is the number of identities that get their own bucket. Further ones share one.
 	maxLimited = 4096
 )
 
@@ -40,7 +39,7 @@ func (l RateLimit) withDefaults() RateLimit {
 	return l
 }
 
-// limits holds one bucket per identity. Safe for concurrent use.
+// limits holds one token bucket per identity. It is safe for concurrent use.
 type limits struct {
 	RateLimit
 
@@ -57,9 +56,9 @@ func newLimits(cfg RateLimit) *limits {
 
 func (l *limits) bucket() *rate.Limiter { return rate.NewLimiter(rate.Limit(l.PerSecond), l.Burst) }
 
-// take counts one request. If it is one too many it says when the next may come.
+// take counts one request of id. If that exceeds the limit, it returns false and the time to wait.
 func (l *limits) take(id string, now time.Time) (wait time.Duration, ok bool) {
-	b := l.of(id, now)
+	b := l.bucketOf(id, now)
 	if b.AllowN(now, 1) {
 		return 0, true
 	}
@@ -67,9 +66,9 @@ func (l *limits) take(id string, now time.Time) (wait time.Duration, ok bool) {
 	return time.Duration(math.Ceil(missing/l.PerSecond*1e3)) * time.Millisecond, false
 }
 
-// of returns the identity's bucket. A full table first loses the buckets that are
-// full: forgetting them changes nothing.
-func (l *limits) of(id string, now time.Time) *rate.Limiter {
+// bucketOf returns the token bucket of id, and creates it if needed. If the table is full, it first
+// drops the buckets that have refilled completely, since they equal new ones.
+func (l *limits) bucketOf(id string, now time.Time) *rate.Limiter {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if b := l.buckets[id]; b != nil {
@@ -94,7 +93,8 @@ func (l *limits) forgetIdle(now time.Time) {
 	}
 }
 
-// limiting refuses requests above the caller's limit before anything looks at them.
+// limiting is the interceptor that refuses requests above the caller's rate limit, before they are
+// authorized or validated.
 type limiting struct {
 	UnaryOnly
 	limits *limits

@@ -62,7 +62,7 @@ func TestLimitIsForPeopleOnly(t *testing.T) {
 		_, err := handler(ctx, connect.NewRequest(&tarnv1.GetRequest{}))
 		return err
 	}
-	for _, g := range []grant{agent, ControlNode, nobody} {
+	for _, g := range []grant{agent, ControlNode, anonymous} {
 		for range 3 {
 			if err := call(g); err != nil {
 				t.Errorf("grant %v: %v", g, err)

@@ -6,7 +6,7 @@ import (
 	"tarn/raftfsm"
 )
 
-// MayWrite reports that the project is the caller's own, or that the caller is an operator.
+// MayWrite reports whether project is the caller's own, or the caller is an operator.
 func (c Caller) MayWrite(project string) bool {
 	return c.IsOperator() || (c.Project != "" && c.Project == project)
 }
@@ -60,8 +60,9 @@ func (c Caller) Lock(v *raftfsm.View, id string) (*tarnv1.Lock, error) {
 	return nil, NotFound("lock", id)
 }
 
-// Holds reports that the caller may change a lock and see what it hides.
-func (c Caller) Holds(l *tarnv1.Lock) bool {
+// OwnsLock reports whether the caller may change the lock and see the fields that it hides: operators
+// may, and so may the user who created it.
+func (c Caller) OwnsLock(l *tarnv1.Lock) bool {
 	return c.IsOperator() || !l.GetByOperator() && l.GetUserId() == c.Identity.ID
 }
 
@@ -77,7 +78,7 @@ func (c Caller) ShareType(v *raftfsm.View, ref string) (*tarnv1.ShareType, error
 	return nil, NotFound("share type", ref)
 }
 
-// MayUse tells whether the caller's project may have shares of a type.
+// MayUse reports whether the caller's project may have shares of the type t.
 func (c Caller) MayUse(t *tarnv1.ShareType) bool {
 	if t.GetIsPublic() || c.IsOperator() {
 		return true
@@ -85,7 +86,7 @@ func (c Caller) MayUse(t *tarnv1.ShareType) bool {
 	return slices.Contains(t.GetProjectAccess(), c.Project)
 }
 
-// SpeaksFor refuses an agent that names another host than its certificate.
+// SpeaksFor returns an error unless hostID is the id in the calling agent's certificate.
 func (c Caller) SpeaksFor(hostID string) error {
 	if c.Identity.ID != hostID {
 		return Denied("field host_id: the certificate is of host %s", c.Identity.ID)
@@ -101,9 +102,9 @@ func (c Caller) Message(v *raftfsm.View, id string) (*tarnv1.UserMessage, error)
 	return nil, NotFound("message", id)
 }
 
-// QuotaProject returns the project whose quota a request means; wanted is the project_id that it
-// names. Without one it is the caller's project. For ClassDefaults it is "", under which the
-// state has the limits of projects without their own. Only operators may name other projects.
+// QuotaProject returns the project whose quota a request refers to, given the request's project_id as
+// wanted. An empty one means the caller's project. ClassDefaults yields "", the key under which the
+// state stores the default limits. Only operators may name other projects.
 func (c Caller) QuotaProject(wanted string) (string, error) {
 	switch {
 	case wanted == "":
@@ -116,7 +117,8 @@ func (c Caller) QuotaProject(wanted string) (string, error) {
 	return wanted, nil
 }
 
-// ShareNetwork finds one that the caller may see by id, or by a name that is unique in the project.
+// ShareNetwork finds a share network that the caller may see, by id or by a name that is unique in the
+// caller's project.
 func (c Caller) ShareNetwork(v *raftfsm.View, ref string) (found *tarnv1.ShareNetwork, _ error) {
 	if n, ok := v.ShareNetwork(ref); ok && c.MayWrite(n.GetProjectId()) {
 		return n, nil

@@ -17,19 +17,20 @@ import (
 	"tarn/raftfsm"
 )
 
-// relayTime bounds one request that is passed on, with its body and its answer.
+// relayTime is the timeout of a relayed request, including its body and its response.
 const relayTime = 2 * time.Minute
 
-// Headers of requests that control-plane nodes pass on. They mean nothing from anybody else.
+// Headers that a control-plane node adds to a relayed request. They are ignored in requests from any
+// other caller.
 const (
 	relayedHeader     = "Tarn-Relayed"             // address of the caller
-	relayedCertHeader = "Tarn-Relayed-Certificate" // of the caller, DER in base64; none if there is a token
+	relayedCertHeader = "Tarn-Relayed-Certificate" // the caller's, as base64 DER; absent with a token
 )
 
-// ErrUnreached is wrapped by the errors of Config.Nodes for a request of which nothing was sent.
+// ErrUnreached is wrapped by errors of Config.Nodes if no part of the request was sent.
 var ErrUnreached = errors.New("the node cannot be reached")
 
-// relay passes requests of people on to the leader, with their token or certificate.
+// relay forwards the requests of people to the leader, with their token or certificate.
 type relay struct{ proxy *httputil.ReverseProxy }
 
 var errNewLeader = errors.New("the leader has changed")
@@ -37,18 +38,18 @@ var errNewLeader = errors.New("the leader has changed")
 func newRelay(transport http.RoundTripper, log *slog.Logger) *relay {
 	return &relay{&httputil.ReverseProxy{
 		Transport: transport,
-		Rewrite:   func(r *httputil.ProxyRequest) { r.In.Context().Value(relayKey{}).(*passing).address(r) },
+		Rewrite:   func(r *httputil.ProxyRequest) { r.In.Context().Value(relayKey{}).(*relayedCall).address(r) },
 		ModifyResponse: func(r *http.Response) error {
 			if r.Header.Get(LeaderHeader) != "" {
 				return errNewLeader
 			}
-			r.Header.Del(keepsKeysHeader) // this node has said it
+			r.Header.Del(keepsKeysHeader) // this node has set it already
 			return nil
 		},
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
 			log.DebugContext(r.Context(), "request was not passed on", "procedure", r.URL.Path, "err", err)
 			if errors.Is(err, ErrUnreached) {
-				r.Context().Value(relayKey{}).(*passing).alone()
+				r.Context().Value(relayKey{}).(*relayedCall).fallback()
 				return
 			}
 			refuseUnread(w, r, noAnswer(err))
@@ -57,24 +58,24 @@ func newRelay(transport http.RoundTripper, log *slog.Logger) *relay {
 	}}
 }
 
-// noAnswer is the refusal of a request that was to be passed on.
+// noAnswer returns the error for a relayed request that got no response from the leader.
 func noAnswer(err error) *connect.Error {
 	return shortlyUnavailable(fmt.Errorf("no answer from the leader, repeat the request with the same ids: %w", err))
 }
 
 type relayKey struct{}
 
-// passing is one request on its way to the leader.
-type passing struct {
+// relayedCall is the state of one request that is being relayed to the leader.
+type relayedCall struct {
 	leader string
-	// alone answers the request here, since the leader has seen nothing of it.
-	alone func()
+	// fallback handles the request on this node. It is called only if nothing reached the leader.
+	fallback func()
 }
 
-func (p *passing) address(r *httputil.ProxyRequest) {
+func (p *relayedCall) address(r *httputil.ProxyRequest) {
 	r.Out.URL.Scheme, r.Out.URL.Host = "https", p.leader
 	r.Out.Host = p.leader
-	r.Out.Header.Set(client.DirectHeader, "yes") // is not passed on a second time
+	r.Out.Header.Set(client.DirectHeader, "yes") // prevents a second relay
 	r.Out.Header.Set(relayedHeader, r.In.RemoteAddr)
 	r.Out.Header.Del(relayedCertHeader)
 	if r.In.TLS != nil && len(r.In.TLS.PeerCertificates) > 0 {
@@ -82,26 +83,27 @@ func (p *passing) address(r *httputil.ProxyRequest) {
 	}
 }
 
-// takes tells whether a request may be passed on. Machines find the leader themselves. A leader of an older version would take the
-// request for the node's own, with its rights.
-func (p *relay) takes(v *raftfsm.View, r *http.Request, who Caller) bool {
+// mayRelay reports whether a request may be relayed. Only those of people are, because machines find
+// the leader themselves. It requires command version 7: an older leader would run the request with the
+// rights of the relaying node.
+func (p *relay) mayRelay(v *raftfsm.View, r *http.Request, who Caller) bool {
 	return p != nil && v.CommandVersion() >= raftfsm.Version7 && r.Header.Get(client.DirectHeader) == "" &&
 		(who.Grant&(Reader|Member|Operator) != 0 || r.Header.Get(authorizationHeader) != "")
 }
 
-func (p *relay) pass(w http.ResponseWriter, r *http.Request, leader string, alone func()) {
-	ctx, cancel := context.WithTimeout(context.WithValue(r.Context(), relayKey{}, &passing{leader, alone}), relayTime)
+func (p *relay) pass(w http.ResponseWriter, r *http.Request, leader string, fallback func()) {
+	ctx, cancel := context.WithTimeout(context.WithValue(r.Context(), relayKey{}, &relayedCall{leader, fallback}), relayTime)
 	defer cancel()
 	p.proxy.ServeHTTP(w, r.WithContext(ctx))
 }
 
-// relayed names the caller of a request that the control-plane node by has passed on. The
-// request has the rights of the caller's token or certificate, never those of the node.
+// relayedCaller authenticates the original caller of a request that the control-plane node by has
+// relayed. The request gets the rights of that caller's token or certificate, never the node's.
 //
-// That the caller had the certificate's key is the node's word. It needs no proof: each
-// control-plane node may become the leader, and could write any command itself.
-func (i *identify) relayed(v *raftfsm.View, r *http.Request, by identity.Identity, now time.Time) (Caller, error) {
-	who := Caller{Grant: nobody, remote: r.Header.Get(relayedHeader), via: by.URI()}
+// The node is trusted to have verified that the caller holds the certificate's key. This grants it
+// nothing new: any control-plane node may become the leader and write any command itself.
+func (i *identify) relayedCaller(v *raftfsm.View, r *http.Request, by identity.Identity, now time.Time) (Caller, error) {
+	who := Caller{Grant: anonymous, remote: r.Header.Get(relayedHeader), via: by.URI()}
 	encoded := r.Header.Get(relayedCertHeader)
 	if encoded == "" {
 		return i.byToken(r.Context(), v, who, r.Header, now)

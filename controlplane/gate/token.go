@@ -22,7 +22,8 @@ var (
 	errTwoIdentities = errors.New("a request has either a client certificate or a user token")
 )
 
-// byToken names the caller by the token in the header, a user's or Keystone's; without one, nobody.
+// byToken authenticates the caller by the bearer token in the header, which the cluster or Keystone
+// issued. Without a token it returns who unchanged, that is, anonymous.
 func (i *identify) byToken(ctx context.Context, v *raftfsm.View, who Caller, header http.Header, now time.Time) (Caller, error) {
 	text := header.Get(authorizationHeader)
 	if text == "" {
@@ -48,7 +49,7 @@ func (i *identify) byToken(ctx context.Context, v *raftfsm.View, who Caller, hea
 	return who.inRole(u.GetRole())
 }
 
-// inRole gives the caller the rights of a role.
+// inRole returns the caller with the rights of the given policy role.
 func (c Caller) inRole(role string) (Caller, error) {
 	switch role {
 	case policy.RoleOperator:

@@ -24,7 +24,7 @@ const (
 	maxList     = 10_000
 )
 
-// longFields are the strings that may be longer than a name, in bytes.
+// longFields returns the string fields that may be longer than maxName, with their limits in bytes.
 func longFields() map[protoreflect.Name]int {
 	return map[protoreflect.Name]int{
 		"page_token":        2048,
@@ -41,13 +41,13 @@ func longFields() map[protoreflect.Name]int {
 	}
 }
 
-// namingFields are what people type to name and describe things: their characters count.
-// All others are counted in bytes.
+// namingFields returns the fields whose length is counted in characters: names and descriptions that
+// people type. All other fields are measured in bytes.
 func namingFields() map[protoreflect.Name]bool {
 	return map[protoreflect.Name]bool{"name": true, "name_contains": true, "description": true}
 }
 
-// proseFields may contain line breaks and tabs.
+// proseFields returns the fields that may contain line breaks and tabs.
 func proseFields() map[protoreflect.Name]bool {
 	return map[protoreflect.Name]bool{"description": true, "message": true, "error": true, "reason": true, "policy": true}
 }
@@ -64,15 +64,14 @@ func (e *InvalidError) Error() string {
 	return strings.Join(parts, "; ")
 }
 
-// Invalid returns the error for one field that breaks a rule. The text says what the field must
-// be.
+// Invalid returns the error for one field that breaks a rule. The text should state the rule.
 func Invalid(field, format string, args ...any) error {
 	return &InvalidError{[]*tarnv1.FieldViolation{{Field: field, Rule: fmt.Sprintf(format, args...)}}}
 }
 
-// rules says of every request type what it must fulfil. What holds for every
-// message (lengths, control characters, known enum values) needs no entry, but a
-// type without an entry is refused: somebody forgot it.
+// rules holds the validation rule of every request type. Generic checks (lengths, control characters,
+// known enum values) apply to every message. A type without an entry is refused, so that a forgotten
+// rule is noticed.
 type rules struct {
 	byType map[protoreflect.FullName]rule
 	long   map[protoreflect.Name]int
@@ -104,7 +103,7 @@ func on[M proto.Message](r rules, f func(*checker, M)) {
 	}
 }
 
-// check returns an *invalidError naming each violation, or nil.
+// check validates msg. It returns an *InvalidError that lists each violation, or nil.
 func (r rules) check(procedure string, msg proto.Message) error {
 	f, known := r.byType[msg.ProtoReflect().Descriptor().FullName()]
 	if !known {
@@ -124,18 +123,18 @@ type checker struct {
 	rules
 	procedure  string
 	violations []*tarnv1.FieldViolation
-	// at leads to the value that is looked at. It becomes a name when that breaks a rule:
-	// some requests have thousands of values.
+	// at is the path to the value being checked. It is formatted only for a violation, because some
+	// requests have thousands of values.
 	at []step
 }
 
-// step is a field, and the place in it if that is a list.
+// step is one element of a path: a field, and an index if the field is a list.
 type step struct {
 	field protoreflect.Name
-	index int // -1: no list
+	index int // -1 if the field is not a list
 }
 
-func (c *checker) here() string {
+func (c *checker) path() string {
 	var out strings.Builder
 	for i, s := range c.at {
 		if i > 0 {
@@ -149,7 +148,7 @@ func (c *checker) here() string {
 	return out.String()
 }
 
-// fail records a violation. The first one of a field is enough.
+// fail records a violation, unless the field already has one.
 func (c *checker) fail(field, format string, args ...any) {
 	for _, v := range c.violations {
 		if v.GetField() == field {
@@ -159,9 +158,9 @@ func (c *checker) fail(field, format string, args ...any) {
 	c.violations = append(c.violations, &tarnv1.FieldViolation{Field: field, Rule: fmt.Sprintf(format, args...)})
 }
 
-// message checks what holds for every field of every message, at any depth.
+// message applies the generic checks to every field of m, recursively.
 func (c *checker) message(m protoreflect.Message) {
-	if len(c.at) == 0 && len(m.GetUnknown()) > 0 && c.knowsAll() {
+	if len(c.at) == 0 && len(m.GetUnknown()) > 0 && c.isStrict() {
 		c.fail("", "has fields that this version does not know")
 	}
 	m.Range(func(field protoreflect.FieldDescriptor, v protoreflect.Value) bool {
@@ -171,8 +170,8 @@ func (c *checker) message(m protoreflect.Message) {
 		case field.IsMap():
 			c.pairs(field, v.Map())
 		case field.IsList():
-			if v.List().Len() > maxList && c.knowsAll() {
-				c.fail(c.here(), "has %d entries, at most %d are allowed", v.List().Len(), maxList)
+			if v.List().Len() > maxList && c.isStrict() {
+				c.fail(c.path(), "has %d entries, at most %d are allowed", v.List().Len(), maxList)
 			}
 			for i := range v.List().Len() {
 				c.at[last].index = i
@@ -182,14 +181,15 @@ func (c *checker) message(m protoreflect.Message) {
 			c.value(field, v)
 		}
 		c.at = c.at[:last]
-		// A hundred violations help nobody and cost memory.
+		// Stop after many violations: more would only cost memory.
 		return len(c.violations) < maxPairs
 	})
 }
 
-// knowsAll tells whether a field from a newer version is an error: for people, who
-// would believe it was heeded. Machines are upgraded one by one and must get on.
-func (c *checker) knowsAll() bool {
+// isStrict reports whether unknown fields and overlong lists are errors in this procedure. They are
+// for people, who would believe that an ignored field took effect. Machines are upgraded one by one
+// and must accept the fields of newer versions.
+func (c *checker) isStrict() bool {
 	return !strings.HasPrefix(c.procedure, "/"+tarnv1connect.AgentServiceName+"/") &&
 		!strings.HasPrefix(c.procedure, "/"+tarnv1connect.OperatorServiceName+"/")
 }
@@ -198,13 +198,13 @@ func (c *checker) value(field protoreflect.FieldDescriptor, v protoreflect.Value
 	switch field.Kind() {
 	case protoreflect.StringKind:
 		if n := utf8.RuneCountInString(v.String()); c.naming[field.Name()] && n > maxName {
-			c.fail(c.here(), "has %d characters, at most %d are allowed", n, maxName)
+			c.fail(c.path(), "has %d characters, at most %d are allowed", n, maxName)
 			return
 		}
 		c.text(v.String(), c.limitOf(field), c.prose[field.Name()])
 	case protoreflect.EnumKind:
 		if field.Enum().Values().ByNumber(v.Enum()) == nil {
-			c.fail(c.here(), "is not one of %s", enumNames(field.Enum()))
+			c.fail(c.path(), "is not one of %s", enumNames(field.Enum()))
 		}
 	case protoreflect.MessageKind:
 		c.nested(v.Message())
@@ -221,12 +221,12 @@ func (c *checker) limitOf(field protoreflect.FieldDescriptor) int {
 	return maxName
 }
 
-// nested checks a message within a request; of the well-known ones, that they
-// denote a moment or a span at all.
+// nested checks a message within a request. For a Timestamp or Duration it checks only that the value
+// is valid.
 func (c *checker) nested(m protoreflect.Message) {
 	if valid, ok := m.Interface().(interface{ CheckValid() error }); ok {
 		if valid.CheckValid() != nil {
-			c.fail(c.here(), "is not a valid %s", m.Descriptor().Name())
+			c.fail(c.path(), "is not a valid %s", m.Descriptor().Name())
 		}
 		return
 	}
@@ -235,22 +235,22 @@ func (c *checker) nested(m protoreflect.Message) {
 
 func (c *checker) text(s string, limit int, prose bool) {
 	if len(s) > limit {
-		c.fail(c.here(), "has %d bytes, at most %d are allowed", len(s), limit)
+		c.fail(c.path(), "has %d bytes, at most %d are allowed", len(s), limit)
 		return
 	}
 	if strings.ContainsFunc(s, func(r rune) bool { return unicode.IsControl(r) && (!prose || (r != '\n' && r != '\t')) }) {
-		c.fail(c.here(), "contains control characters")
+		c.fail(c.path(), "contains control characters")
 	}
 }
 
 func (c *checker) pairs(field protoreflect.FieldDescriptor, m protoreflect.Map) {
 	if m.Len() > maxPairs {
-		c.fail(c.here(), "has %d pairs, at most %d are allowed", m.Len(), maxPairs)
+		c.fail(c.path(), "has %d pairs, at most %d are allowed", m.Len(), maxPairs)
 		return
 	}
 	m.Range(func(k protoreflect.MapKey, v protoreflect.Value) bool {
 		if key := k.String(); key == "" || len(key) > maxPairKey {
-			c.fail(c.here(), "has a key of %d bytes, 1 to %d are allowed", len(key), maxPairKey)
+			c.fail(c.path(), "has a key of %d bytes, 1 to %d are allowed", len(key), maxPairKey)
 		} else {
 			c.text(key, maxPairKey, false)
 		}

@@ -12,8 +12,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// The building blocks of the rules per request type. Each records at most one
-// violation of the field it is given.
+// The building blocks of the rules per request type. Each records at most one violation for the given
+// field.
 
 func (c *checker) required(field, v string) bool {
 	if v == "" {
@@ -29,7 +29,7 @@ func (c *checker) id(field, v string) {
 	}
 }
 
-// IsUUID reports that v is a UUID in lower-case canonical form, and not the nil UUID.
+// IsUUID reports whether v is a UUID in lower-case canonical form, other than the nil UUID.
 func IsUUID(v string) bool {
 	parsed, err := uuid.Parse(v)
 	return err == nil && len(v) == len("00000000-0000-0000-0000-000000000000") && strings.ToLower(v) == v && parsed != uuid.Nil
@@ -44,7 +44,7 @@ func (c *checker) optionalID(field, v string) {
 	}
 }
 
-// name checks a required name; surrounding blanks make records that nobody finds again.
+// name checks a required name. It refuses surrounding blanks, which make a record hard to look up.
 func (c *checker) name(field, v string) {
 	if c.required(field, v) && strings.TrimSpace(v) != v {
 		c.fail(field, "begins or ends with blanks")
@@ -106,7 +106,7 @@ func (c *checker) keys(keys []string) {
 	}
 }
 
-// span checks a duration that may be absent.
+// span checks that an optional duration lies between shortest and longest.
 func (c *checker) span(field string, d *durationpb.Duration, shortest, longest time.Duration) {
 	if d == nil {
 		return
@@ -129,9 +129,9 @@ func (c *checker) address(field, v string) {
 	}
 }
 
-// CanonicalClient returns the one spelling of access_to that is stored and exported: an address,
-// or a prefix without host bits. It returns false for host names and patterns. Everybody is
-// written as a prefix, too.
+// CanonicalClient returns the canonical form of access_to, which is stored and exported: an address,
+// or a prefix without host bits. It returns false for host names and patterns. A rule for all clients
+// is written as a prefix too (0.0.0.0/0).
 func CanonicalClient(v string) (string, bool) {
 	if addr, err := netip.ParseAddr(v); err == nil {
 		return addr.Unmap().String(), plainAddr(addr)
@@ -150,7 +150,8 @@ func plainAddr(a netip.Addr) bool {
 	return a.Zone() == "" && !a.IsUnspecified() && !a.IsMulticast()
 }
 
-// plainPrefix refuses IPv4-mapped prefixes: exporters disagree about what they mean.
+// plainPrefix reports whether p is neither multicast nor IPv4-mapped. NFS servers interpret
+// IPv4-mapped prefixes differently.
 func plainPrefix(p netip.Prefix) bool {
 	return !p.Addr().Is4In6() && !p.Addr().IsMulticast()
 }

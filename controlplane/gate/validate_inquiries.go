@@ -11,14 +11,14 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// How long a caller may want to wait for a host's answer.
+// Bounds of max_wait, the time that a caller waits for a host's answer.
 const (
 	longestInquiry  = 20 * time.Second
 	shortestInquiry = time.Second
 )
 
-// KeepOf reads the retention policy that a request wants to try; nil for "". An invalid one gives
-// an InvalidError.
+// KeepOf parses the retention policy in a request. It returns nil for "", and an InvalidError for
+// invalid text.
 func KeepOf(text string) (*tarnv1.KeepPolicy, error) {
 	if text == "" {
 		return nil, nil
@@ -30,17 +30,18 @@ func KeepOf(text string) (*tarnv1.KeepPolicy, error) {
 	return p.Message(), nil
 }
 
-// addInquiryRules adds requests that hosts are asked for.
+// addInquiryRules adds the rules for requests about retention, history, divergent copies and unknown
+// replicas. Most of them are answered by asking hosts.
 func addInquiryRules(r rules) {
 	on(r, func(c *checker, m *tarnv1.GetShareRetentionRequest) {
 		c.id("id", m.GetId())
 		c.keep(m.GetKeep())
-		c.patience(m.GetMaxWait())
+		c.maxWait(m.GetMaxWait())
 	})
 	on(r, func(c *checker, m *tarnv1.GetShareHistoryRequest) {
 		c.id("id", m.GetId())
 		c.moment(m.GetAt())
-		c.patience(m.GetMaxWait())
+		c.maxWait(m.GetMaxWait())
 	})
 	on(r, func(c *checker, m *tarnv1.SetReplicaKeepRequest) {
 		c.id("id", m.GetId())
@@ -52,7 +53,7 @@ func addInquiryRules(r rules) {
 	})
 	on(r, func(c *checker, m *tarnv1.GetDivergentCopyRequest) {
 		c.copy(m.GetGuid(), m.GetHostId())
-		c.patience(m.GetMaxWait())
+		c.maxWait(m.GetMaxWait())
 	})
 	on(r, func(c *checker, m *tarnv1.ListUnknownReplicasRequest) { c.optionalID("share_id", m.GetShareId()) })
 	on(r, func(c *checker, m *tarnv1.UnknownReplicaRequest) { c.id("replica_id", m.GetReplicaId()) })
@@ -66,7 +67,7 @@ func addInquiryRules(r rules) {
 	})
 }
 
-// maxKeep bounds the text of a retention policy, as that of an extra spec is bounded.
+// maxKeep is the maximum length of a retention policy in bytes, the same as for an extra spec.
 const maxKeep = 255
 
 func (c *checker) keep(text string) {
@@ -77,7 +78,7 @@ func (c *checker) keep(text string) {
 	}
 }
 
-// moment checks the optional field at.
+// moment checks the optional timestamp field "at".
 func (c *checker) moment(at *timestamppb.Timestamp) {
 	if at != nil && !at.IsValid() {
 		c.fail("at", "is not a time between the years 1 and 9999")
@@ -106,7 +107,7 @@ func (c *checker) revertTarget(m *tarnv1.RevertShareRequest) {
 	}
 }
 
-// copy checks what names a divergent copy.
+// copy checks the GUID and host id that identify a divergent copy.
 func (c *checker) copy(guid uint64, hostID string) {
 	if guid == 0 {
 		c.fail("guid", "is required: the number that tarn replica divergent list shows")
@@ -114,14 +115,14 @@ func (c *checker) copy(guid uint64, hostID string) {
 	c.optionalID("host_id", hostID)
 }
 
-// patience checks how long a caller waits for hosts.
-func (c *checker) patience(wait *durationpb.Duration) {
+// maxWait checks the field max_wait of a request that waits for hosts.
+func (c *checker) maxWait(wait *durationpb.Duration) {
 	if wait.AsDuration() != 0 {
 		c.span("max_wait", wait, shortestInquiry, longestInquiry)
 	}
 }
 
-// ruleOf is the rule that a single violation names.
+// ruleOf returns the rule of err's first violation, or the text of any other error.
 func ruleOf(err error) string {
 	if bad, ok := errors.AsType[*InvalidError](err); ok {
 		return bad.Violations[0].GetRule()

@@ -14,14 +14,15 @@ const (
 	longestPoll  = 60 * time.Second
 	shortestLife = time.Minute
 	longestLife  = 24 * time.Hour
-	// longestUserLife of a user's token.
+	// longestUserLife is the maximum lifetime of a user's token.
 	longestUserLife = 365 * 24 * time.Hour
 	maxCSR          = 16 << 10
-	// maxLifeToken leaves a later release room for longer ones.
+	// maxLifeToken bounds RenewLeaseRequest.echo in bytes. It leaves room for longer tokens in a later
+	// release.
 	maxLifeToken = 256
 )
 
-// addAgentRules adds what storage hosts send.
+// addAgentRules adds the rules for the requests of agents.
 func addAgentRules(r rules) {
 	on(r, (*checker).registration)
 	on(r, func(c *checker, m *tarnv1.AssignmentsRequest) {
@@ -95,7 +96,7 @@ func (c *checker) pool(p *tarnv1.Pool) {
 	}
 }
 
-// hostName checks a part of host@backend#pool, which must stay separable.
+// hostName checks one part of host@backend#pool. It must not contain the separators.
 func (c *checker) hostName(field, v string) {
 	if !c.required(field, v) {
 		return
@@ -109,7 +110,7 @@ func (c *checker) hostName(field, v string) {
 	}
 }
 
-// addOperatorRules adds hosts, Raft membership and joining.
+// addOperatorRules adds the rules for requests about hosts, Raft membership, users and joining.
 func addOperatorRules(r rules) {
 	on(r, func(*checker, *tarnv1.ListHostsRequest) {})
 	on(r, func(c *checker, m *tarnv1.DisableHostRequest) {
@@ -179,7 +180,7 @@ func (c *checker) csr(der []byte) {
 		c.fail("csr", "has %d bytes, 1 to %d are allowed", n, maxCSR)
 		return
 	}
-	// Before a token is spent on it: a broken request can be repeated.
+	// Check the request before a join token is spent on it, so that the caller can try again.
 	request, err := x509.ParseCertificateRequest(der)
 	if err != nil || request.CheckSignature() != nil {
 		c.fail("csr", "is not a certificate request in DER that signs itself")

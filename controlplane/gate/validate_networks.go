@@ -7,7 +7,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// addNetworkRules leaves prefixes and ranges to the state machine.
+// addNetworkRules adds the rules for address pools and share networks. Prefixes and ranges are checked
+// by the state machine.
 func addNetworkRules(r rules) {
 	on(r, func(c *checker, m *tarnv1.AddressPool) {
 		c.optionalID("id", m.GetId())

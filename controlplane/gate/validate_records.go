@@ -8,12 +8,12 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// quotaKeys are the limits that exist.
+// quotaKeys returns the names of all quota limits.
 func quotaKeys() []string {
 	return []string{"shares", "gigabytes", "snapshots", "snapshot_gigabytes", "share_replicas", "replica_gigabytes", "per_share_gigabytes"}
 }
 
-// addRecordRules adds share types, snapshots, access rules, quotas and messages.
+// addRecordRules adds the rules for share types, snapshots, access rules, quotas and messages.
 func addRecordRules(r rules) {
 	addTypeRules(r)
 	addSnapshotRules(r)
@@ -95,7 +95,7 @@ func addTypeRules(r rules) {
 	})
 }
 
-// specs checks lengths only; what each key means is checked against the whole set.
+// specs checks only the lengths of extra specs. Their meaning is checked later, on the complete set.
 func (c *checker) specs(specs map[string]string) {
 	for k, v := range specs {
 		if len(v) == 0 || len(v) > maxName {
@@ -104,7 +104,8 @@ func (c *checker) specs(specs map[string]string) {
 	}
 }
 
-// shareSpecs wants each key once: set, left out, or as the type has it.
+// shareSpecs checks a SetShareSpecsRequest. A key may appear only once across extra_specs, unset_keys
+// and reset_keys.
 func (c *checker) shareSpecs(m *tarnv1.SetShareSpecsRequest) {
 	c.id("id", m.GetId())
 	c.specs(m.GetExtraSpecs())

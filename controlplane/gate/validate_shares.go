@@ -15,7 +15,7 @@ const (
 	AccessIP = "ip"
 )
 
-// addShareRules adds the requests about shares and their replicas.
+// addShareRules adds the rules for requests about shares and their replicas.
 func addShareRules(r rules) {
 	on(r, func(c *checker, m *tarnv1.GetRequest) { c.reference(m.GetId()) })
 	on(r, func(c *checker, m *tarnv1.CreateShareRequest) {
@@ -78,20 +78,20 @@ func addShareRules(r rules) {
 		c.id("id", m.GetId())
 		c.resettable(m.GetStatus())
 	})
-	on(r, func(c *checker, m *tarnv1.ManageShareRequest) { c.managed("", m) })
+	on(r, func(c *checker, m *tarnv1.ManageShareRequest) { c.adoption("", m) })
 	on(r, func(c *checker, m *tarnv1.ManageSharePreviewRequest) {
-		c.managed("share.", m.GetShare())
+		c.adoption("share.", m.GetShare())
 		if m.GetCopyHost() != "" {
 			c.name("copy_host", m.GetCopyHost())
 		}
-		c.patience(m.GetMaxWait())
+		c.maxWait(m.GetMaxWait())
 	})
 	on(r, func(c *checker, m *tarnv1.UnmanageShareRequest) { c.id("id", m.GetId()) })
 	addReplicaRules(r)
 }
 
-// managed checks what is to be taken over; fields are named with a prefix.
-func (c *checker) managed(prefix string, m *tarnv1.ManageShareRequest) {
+// adoption checks a request to adopt a dataset. prefix is put before the field names in violations.
+func (c *checker) adoption(prefix string, m *tarnv1.ManageShareRequest) {
 	c.optionalID(prefix+"id", m.GetId())
 	c.dataset(prefix+"dataset", m.GetDataset())
 	c.name(prefix+"host", m.GetHost())
@@ -125,7 +125,7 @@ func (c *checker) dataset(field, v string) {
 	}
 }
 
-// snapshotName checks what follows the @ of a snapshot, with or without what precedes it.
+// snapshotName checks a ZFS snapshot name, given as name or as dataset@name.
 func (c *checker) snapshotName(field, v string) {
 	name := v[strings.LastIndexByte(v, '@')+1:]
 	switch {
@@ -158,7 +158,7 @@ func addReplicaRules(r rules) {
 		c.id("share_id", m.GetShareId())
 		c.name("only_host", m.GetOnlyHost())
 		c.dataset("from_dataset", m.GetFromDataset())
-		c.patience(m.GetMaxWait())
+		c.maxWait(m.GetMaxWait())
 	})
 	on(r, func(c *checker, m *tarnv1.ListReplicasRequest) {
 		c.page(m.GetLimit(), m.GetPageToken())
@@ -181,7 +181,7 @@ func addReplicaRules(r rules) {
 	})
 }
 
-// Bounds of a consent: it goes into the log.
+// Size limits of a consent, which is stored in the Raft log.
 const (
 	maxLostGuids = 1000
 	maxReason    = 1024
@@ -217,7 +217,7 @@ func (c *checker) promotion(m *tarnv1.PromoteReplicaRequest) {
 	}
 }
 
-// reference checks what a GetRequest names: types and hosts also go by name.
+// reference checks the id of a GetRequest. It must be a UUID unless the service also accepts names.
 func (c *checker) reference(id string) {
 	if c.namesAllowed() {
 		c.name("id", id)
@@ -232,7 +232,8 @@ func (c *checker) namesAllowed() bool {
 	}, func(service string) bool { return strings.HasPrefix(c.procedure, "/"+service+"/") })
 }
 
-// resettable allows what Manila's reset-state allows. Migration has no meaning here.
+// resettable checks that s is a status that Manila's reset-state allows. The statuses of migration are
+// left out, since tarn has none.
 func (c *checker) resettable(s tarnv1.Status) {
 	allowed := []tarnv1.Status{
 		tarnv1.Status_STATUS_CREATING, tarnv1.Status_STATUS_AVAILABLE, tarnv1.Status_STATUS_DELETING,
@@ -243,5 +244,5 @@ func (c *checker) resettable(s tarnv1.Status) {
 	}
 }
 
-// shareSorts are the orders of ListShares; "" is created_at.
+// shareSorts returns the sort keys of ListShares. "" means created_at.
 func shareSorts() []string { return []string{"", "created_at", "name", "size_gib"} }

@@ -12,10 +12,11 @@ import (
 	"tarn/internal/nearest"
 )
 
-// A project exists as soon as something belongs to it. So a name to which nothing belongs may be
+// A project exists as soon as a record belongs to it. A project name without records may therefore be
 // new or misspelt, and the caller gets a warning.
 
-// warning tells operators of projects that they name and that nothing belongs to.
+// warning is the interceptor that adds a warning header if an operator names a project that has no
+// records.
 type warning struct {
 	UnaryOnly
 	state State
@@ -28,16 +29,16 @@ func (w warning) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 		if !who.IsOperator() {
 			return next(ctx, req)
 		}
-		// Before the call, which may be what makes the project.
-		var told []string
+		// Check before the call, which may create the project's first record.
+		var warnings []string
 		for _, project := range []string{req.Header().Get(projectHeader), projectIn(req.Any())} {
-			if text := w.unknown(project); text != "" && !slices.Contains(told, text) {
-				told = append(told, text)
+			if text := w.unknown(project); text != "" && !slices.Contains(warnings, text) {
+				warnings = append(warnings, text)
 			}
 		}
 		res, err := next(ctx, req)
 		if err == nil {
-			for _, text := range told {
+			for _, text := range warnings {
 				res.Header().Add(client.WarningHeader, strconv.QuoteToASCII(text))
 			}
 		}
