@@ -20,7 +20,7 @@ func besideOpenStack(g *gate.Gate, state gate.State, services http.Handler) http
 	}})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
-		case identityv3.Takes(r.URL.Path):
+		case identityv3.Handles(r.URL.Path):
 			login.ServeHTTP(w, r)
 		case manila.Takes(r.URL.Path):
 			shares.ServeHTTP(w, r)

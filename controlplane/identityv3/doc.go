@@ -1,6 +1,6 @@
-// Package identityv3 serves the part of OpenStack's Identity API, version 3, that clients of
-// Manila log in with. Who runs a Keystone does not need it.
+// Package identityv3 serves the part of OpenStack's Identity API, version 3, that Manila's clients use
+// to log in. A site that runs Keystone does not need it.
 //
-// The password of a user is the user's token, and so is the token that a login gives. The
-// package asks the services of tarn.v1 whose it is: it keeps nothing, and decides nothing.
+// A user's tarn token serves both as the password and as the token that a login returns. The package
+// is stateless: it calls the services of tarn.v1 to find a token's owner.
 package identityv3

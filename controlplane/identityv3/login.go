@@ -15,14 +15,14 @@ import (
 )
 
 const (
-	// maxBody is Keystone's own limit.
+	// maxBody is the maximum size of a request body in bytes, the same as Keystone's.
 	maxBody  = 114_688
 	bodyTime = 5 * time.Second
-	// defaultProject is where operators work who name no project.
+	// defaultProject is the project of operators who do not name one.
 	defaultProject = "default"
 )
 
-// authentication is the body of a login. Domains are accepted and mean nothing: there is one.
+// authentication is the body of a login request. Domains are ignored, since there is only one.
 type authentication struct {
 	Auth struct {
 		Identity struct {
@@ -46,20 +46,20 @@ type authentication struct {
 	} `json:"auth"`
 }
 
-// named is what an id or a name means.
+// named refers to a user or project by id, by name or by both.
 type named struct {
 	ID   string `json:"id"`
 	Name string `json:"name"`
 }
 
-// means tells whether all that is given is of the user.
-func (n named) means(u *tarnv1.User) bool {
+// matches reports whether every non-empty field of n identifies u.
+func (n named) matches(u *tarnv1.User) bool {
 	return (n.ID == "" || n.ID == u.GetId() || n.ID == u.GetName()) && (n.Name == "" || n.Name == u.GetName())
 }
 
-// scope is the project that somebody wants to work in.
+// scope is the project for which a login requests a token.
 type scope struct {
-	// given: the client names a scope, or none on purpose.
+	// given is set if the client named a scope, or explicitly asked for an unscoped token.
 	given   bool
 	project named
 }
@@ -86,8 +86,9 @@ func (s *scope) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// of returns the project that a user gets, "" for a token without one.
-func (s scope) of(u *tarnv1.User) (string, error) {
+// projectFor returns the project that u's token gets, or "" for an unscoped token. Only operators may
+// choose a project other than their own.
+func (s scope) projectFor(u *tarnv1.User) (string, error) {
 	own := u.GetProjectId()
 	if u.GetRole() == policy.RoleOperator {
 		own = cmp.Or(own, defaultProject)
@@ -102,13 +103,14 @@ func (s scope) of(u *tarnv1.User) (string, error) {
 	return "", unauthorized(fmt.Sprintf("User %s works in project %q, and in no other.", u.GetName(), own))
 }
 
-// login gives the token to who shows a secret that is one.
+// login handles POST /v3/auth/tokens. If the secret is a valid token of the named user, it returns
+// that same token.
 func (s *Server) login(w http.ResponseWriter, r *http.Request) error {
 	right, wait, err := s.Guess(r.RemoteAddr)
 	if err != nil {
 		return &fault{code: http.StatusTooManyRequests, message: err.Error(), retry: strconv.Itoa(wait)}
 	}
-	// Not every writer of tests can; those of net/http do.
+	// Only test ResponseWriters lack deadlines; those of net/http support them.
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyTime))
 	var a authentication
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody)).Decode(&a); err != nil {
@@ -118,15 +120,15 @@ func (s *Server) login(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
-	u, err := s.holder(r, secret)
+	u, err := s.tokenOwner(r, secret)
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(of, func(n named) bool { return !n.means(u) }) {
-		return errWho
+	if slices.ContainsFunc(of, func(n named) bool { return !n.matches(u) }) {
+		return errBadLogin
 	}
 	right()
-	project, err := a.Auth.Scope.of(u)
+	project, err := a.Auth.Scope.projectFor(u)
 	if err != nil {
 		return err
 	}
@@ -134,7 +136,7 @@ func (s *Server) login(w http.ResponseWriter, r *http.Request) error {
 	return write(w, http.StatusCreated, tokenOf(r, u, project, a.Auth.Identity.Methods))
 }
 
-// secret returns what the client shows, and whose it says that it is.
+// secret returns the secret of the login, and the names and ids that the client gave for its owner.
 func (a *authentication) secret() (secret string, of []named, err error) {
 	i := a.Auth.Identity
 	if len(i.Methods) != 1 {

@@ -9,23 +9,23 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Config of a Server. All fields are required.
+// Config holds the dependencies of a Server. All fields are required.
 type Config struct {
 	// API serves tarn.v1.
 	API http.Handler
-	// Guess counts a login from an address, and right takes it back. An error is for too many,
-	// with the seconds to wait.
+	// Guess counts a login attempt from the address remote; calling right cancels the count. Above the
+	// limit it returns an error and the number of seconds to wait.
 	Guess func(remote string) (right func(), wait int, err error)
 }
 
-// Server is the API.
+// Server is the http.Handler of the Identity API.
 type Server struct {
 	Config
 	mux *http.ServeMux
 }
 
-// Takes tells whether a path belongs to this API.
-func Takes(path string) bool { return path == "/v3" || strings.HasPrefix(path, "/v3/") }
+// Handles reports whether path belongs to this API.
+func Handles(path string) bool { return path == "/v3" || strings.HasPrefix(path, "/v3/") }
 
 // New returns a server. It starts nothing.
 func New(cfg Config) *Server {
@@ -58,7 +58,7 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.mux.ServeHTTP(w, r)
 }
 
-// version is the discovery: clients take the address of the API from it.
+// version serves the discovery document, from which clients take the API's URL.
 func version(w http.ResponseWriter, r *http.Request) error {
 	return write(w, http.StatusOK, object{"version": object{
 		"id": "v3.14", "status": "stable", "updated": "2020-04-07T00:00:00Z",
@@ -67,10 +67,11 @@ func version(w http.ResponseWriter, r *http.Request) error {
 	}})
 }
 
-// forCaller answers whoever has a good token.
+// forCaller returns a handler that authenticates the request's token, calls answer with its user, and
+// writes the result as JSON.
 func (s *Server) forCaller(answer func(*http.Request, *tarnv1.User) (object, error)) func(http.ResponseWriter, *http.Request) error {
 	return func(w http.ResponseWriter, r *http.Request) error {
-		u, err := s.holder(r, r.Header.Get(authHeader))
+		u, err := s.tokenOwner(r, r.Header.Get(authHeader))
 		if err != nil {
 			return err
 		}
@@ -82,7 +83,7 @@ func (s *Server) forCaller(answer func(*http.Request, *tarnv1.User) (object, err
 	}
 }
 
-// object is one of JSON.
+// object is a JSON object.
 type object = map[string]any
 
 func write(w http.ResponseWriter, code int, body object) error {
@@ -92,16 +93,16 @@ func write(w http.ResponseWriter, code int, body object) error {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
-	// Nobody listens any more if this fails.
+	// Write fails only if the client has gone.
 	_, _ = w.Write(data)
 	return nil
 }
 
-// fault is a refusal with Keystone's code.
+// fault is an error with the HTTP status that Keystone would use.
 type fault struct {
 	code    int
 	message string
-	retry   string // of the header Retry-After
+	retry   string // value of the header Retry-After
 }
 
 // Error implements error.
@@ -130,5 +131,5 @@ func refuse(w http.ResponseWriter, r *http.Request, err error) {
 	_ = write(w, f.code, object{"error": object{"code": f.code, "title": http.StatusText(f.code), "message": f.message}})
 }
 
-// origin is the address under which the client has found this node.
+// origin returns the base URL under which the client reached this node.
 func origin(r *http.Request) string { return "https://" + r.Host }

@@ -10,18 +10,19 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// region of all endpoints: the name that clients expect where there is one.
+// region is the region of all endpoints. Clients expect this name on a site with one region.
 const region = "RegionOne"
 
 func domain() object { return object{"id": "default", "name": "Default"} }
 
-// tokenOf describes the token of a user who works in a project, "" for none.
+// tokenOf returns the response body that describes u's token, scoped to project unless that is "".
 func tokenOf(r *http.Request, u *tarnv1.User, project string, methods []string) object {
 	token := object{
 		"methods": methods, "is_domain": false, "audit_ids": []string{u.GetId()},
 		"user":      object{"id": u.GetId(), "name": cmp.Or(u.GetName(), u.GetId()), "domain": domain(), "password_expires_at": nil},
 		"issued_at": stamp(time.Now()),
-		// Certificates end, too, but every connection shows a new one.
+		// A user without an expiry time has a certificate. Certificates expire too, but are checked on
+		// every new connection.
 		"expires_at": stamp(time.Now().Add(time.Hour)),
 	}
 	if end := u.GetExpiresAt(); end != nil {
@@ -38,12 +39,12 @@ func tokenOf(r *http.Request, u *tarnv1.User, project string, methods []string) 
 
 func stamp(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000000Z") }
 
-// projectNamed is a project, whose id is its name.
+// projectNamed returns Keystone's description of a project. The name also serves as the id.
 func projectNamed(name string) object {
 	return object{"id": name, "name": name, "domain": domain(), "domain_id": "default", "enabled": true, "is_domain": false, "links": object{}}
 }
 
-// rolesOf names a user's role as Keystone does, with those that it implies.
+// rolesOf returns the Keystone roles for u's role, including the implied lower ones.
 func rolesOf(u *tarnv1.User) []object {
 	names := []string{"reader"}
 	switch u.GetRole() {
@@ -59,8 +60,8 @@ func rolesOf(u *tarnv1.User) []object {
 	return all
 }
 
-// catalog says where the APIs are: at the address by which the client has come. Operators
-// choose a project, and have nothing but the address to say it with.
+// catalog returns the service catalog, with endpoints at the address that the client used. For an
+// operator Manila's URL includes the project, because the token cannot carry that choice.
 func catalog(r *http.Request, u *tarnv1.User, project string) []object {
 	shares := origin(r) + "/v2"
 	if u.GetRole() == policy.RoleOperator {
@@ -81,19 +82,19 @@ func service(kind, name, address string) object {
 	return object{"id": kind, "type": kind, "name": name, "endpoints": endpoints}
 }
 
-// show describes the token in one header to who has the one in the other.
+// show describes the token in X-Subject-Token to a caller with a valid X-Auth-Token.
 func (s *Server) show(w http.ResponseWriter, r *http.Request) error {
-	if _, err := s.holder(r, r.Header.Get(authHeader)); err != nil {
+	if _, err := s.tokenOwner(r, r.Header.Get(authHeader)); err != nil {
 		return err
 	}
-	u, err := s.holder(r, r.Header.Get(subjectHeader))
-	if err == errWho { //nolint:errorlint // is that very one
+	u, err := s.tokenOwner(r, r.Header.Get(subjectHeader))
+	if err == errBadLogin { //nolint:errorlint // compares with this exact value
 		return missing("the token")
 	}
 	if err != nil {
 		return err
 	}
-	project, err := scope{}.of(u)
+	project, err := scope{}.projectFor(u)
 	if err != nil {
 		return err
 	}
@@ -101,7 +102,7 @@ func (s *Server) show(w http.ResponseWriter, r *http.Request) error {
 	return write(w, http.StatusOK, tokenOf(r, u, project, []string{"password"}))
 }
 
-// logout ends nothing: the token is the user's password as well.
+// logout refuses to revoke a token, because the token is also the user's password.
 func (s *Server) logout(http.ResponseWriter, *http.Request) error {
 	return &fault{code: http.StatusForbidden, message: "This token is the user's password as well: an operator ends it with `tarn user renew` or `tarn user revoke`."}
 }

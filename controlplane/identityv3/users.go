@@ -9,16 +9,17 @@ import (
 	"tarn/proto/tarn/v1/tarnv1connect"
 )
 
-// Clients look up the ids of projects and users that their own users name.
+// The handlers in this file let clients resolve the names of projects and users to ids.
+
 
 func catalogOf(r *http.Request, u *tarnv1.User) (object, error) {
-	project, err := scope{}.of(u)
+	project, err := scope{}.projectFor(u)
 	return object{"catalog": catalog(r, u, project), "links": links(r)}, err
 }
 
-// projectsOf lists the project of a user. For operators it is any that they name.
+// projectsOf lists the user's project. For an operator it lists any project that the query names.
 func projectsOf(r *http.Request, u *tarnv1.User) (object, error) {
-	own, err := scope{}.of(u)
+	own, err := scope{}.projectFor(u)
 	wanted := cmp.Or(r.URL.Query().Get("name"), own)
 	if wanted != own && u.GetRole() != policy.RoleOperator {
 		return object{"projects": []object{}, "links": links(r)}, err
@@ -38,7 +39,7 @@ func links(r *http.Request) object {
 	return object{"self": origin(r) + r.URL.Path, "next": nil, "previous": nil}
 }
 
-// users lists those whom the caller may see, or the one with a name.
+// users lists the users that the caller may see, filtered by the query parameter name.
 func (s *Server) users(w http.ResponseWriter, r *http.Request) error {
 	all, err := s.find(r, r.URL.Query().Get("name"))
 	if err != nil {
@@ -58,10 +59,10 @@ func (s *Server) user(w http.ResponseWriter, r *http.Request) error {
 	return write(w, http.StatusOK, object{"user": all[0]})
 }
 
-// find returns the valid users that a name or id means, all of them for "".
+// find returns the unrevoked users whose name or id is ref, or all of them if ref is "".
 func (s *Server) find(r *http.Request, ref string) ([]object, error) {
 	token := r.Header.Get(authHeader)
-	if _, err := s.holder(r, token); err != nil {
+	if _, err := s.tokenOwner(r, token); err != nil {
 		return nil, err
 	}
 	var list tarnv1.ListUsersResponse

@@ -21,25 +21,25 @@ const (
 	subjectHeader = "X-Subject-Token"
 )
 
-// errWho does not tell a wrong name from a wrong secret.
-var errWho = unauthorized("The request you have made requires authentication: the user or the secret is wrong, expired or revoked.")
+// errBadLogin deliberately does not distinguish a wrong name from a wrong secret.
+var errBadLogin = unauthorized("The request you have made requires authentication: the user or the secret is wrong, expired or revoked.")
 
-// holder asks whose a token is.
-func (s *Server) holder(r *http.Request, token string) (*tarnv1.User, error) {
-	// No token has other characters, and no header may.
+// tokenOwner returns the user to whom token belongs, or errBadLogin.
+func (s *Server) tokenOwner(r *http.Request, token string) (*tarnv1.User, error) {
+	// Tokens consist of visible ASCII characters; others must not get into a header.
 	if token == "" || strings.ContainsFunc(token, func(c rune) bool { return c <= ' ' || c > '~' }) {
-		return nil, errWho
+		return nil, errBadLogin
 	}
 	u := &tarnv1.User{}
 	err := s.call(r, token, tarnv1connect.OperatorServiceGetCurrentUserProcedure, &tarnv1.GetCurrentUserRequest{}, u)
 	if f, ok := errors.AsType[*fault](err); ok && f.code == http.StatusUnauthorized {
-		return nil, errWho
+		return nil, errBadLogin
 	}
 	return u, err
 }
 
-// call asks a service of tarn.v1 in this process, on the connection of r and with a token. Its
-// codes of HTTP are Keystone's.
+// call invokes a procedure of tarn.v1 in this process with the bearer token, as if it came over the
+// connection of r. A refusal becomes a fault with the same HTTP status, which matches Keystone's.
 func (s *Server) call(r *http.Request, token, procedure string, in, out proto.Message) error {
 	body, err := protojson.Marshal(in)
 	if err != nil {
