@@ -21,32 +21,33 @@ import (
 )
 
 const (
-	// patience with one request to Keystone.
-	patience = 10 * time.Second
-	// maxToken is longer than any token that Keystone gives out.
+	// requestTimeout is the timeout of one request to Keystone.
+	requestTimeout = 10 * time.Second
+	// maxToken is a length in bytes above that of any token that Keystone issues.
 	maxToken = 4096
 )
 
-// ErrToken is wrapped by the refusals of tokens. Other errors say that nobody knows.
+// ErrToken is wrapped by errors that mean that a token is invalid. After any other error its validity
+// is unknown.
 var ErrToken = errors.New("token of Keystone refused")
 
-// Person has a token of Keystone.
+// Person is the owner of a Keystone token.
 type Person struct {
 	ID      string // UUID
 	Name    string
-	Project string // its id
+	Project string // Keystone's project id
 	Role    string // reader, member or operator
 	Ends    time.Time
 }
 
-// Client asks a Keystone. Safe for concurrent use.
+// Client validates tokens with a Keystone server. It is safe for concurrent use.
 type Client struct {
 	cfg      Config
 	provider *gophercloud.ProviderClient
 	identity *gophercloud.ServiceClient
 }
 
-// New returns a client that has not asked anything yet. It expects a valid configuration.
+// New returns a client without contacting Keystone. cfg must be valid.
 func New(cfg Config) (*Client, error) {
 	transport := &http.Transport{TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12}, ForceAttemptHTTP2: true, MaxIdleConnsPerHost: 16, IdleConnTimeout: time.Minute}
 	if cfg.CAFile != "" {
@@ -67,14 +68,14 @@ func New(cfg Config) (*Client, error) {
 	if c.provider, err = openstack.NewClient(cfg.URL); err != nil {
 		return nil, fmt.Errorf("keystone.url: %w", err)
 	}
-	c.provider.HTTPClient = http.Client{Transport: transport, Timeout: patience}
-	// The first request is refused for lack of a token, and so begins with a login.
+	c.provider.HTTPClient = http.Client{Transport: transport, Timeout: requestTimeout}
+	// The first request is refused for lack of a token, which triggers the first login.
 	c.provider.ReauthFunc = c.login
 	c.identity, err = openstack.NewIdentityV3(c.provider, gophercloud.EndpointOpts{})
 	return c, err
 }
 
-// login gets a token for this client itself.
+// login obtains the service token with which this client authenticates to Keystone.
 func (c *Client) login(ctx context.Context) error {
 	password, err := os.ReadFile(c.cfg.PasswordFile)
 	if err != nil {
@@ -96,7 +97,7 @@ func (c *Client) login(ctx context.Context) error {
 	return nil
 }
 
-// Person returns whose a token is.
+// Person validates token with Keystone and returns its owner.
 func (c *Client) Person(ctx context.Context, token string) (Person, error) {
 	if len(token) > maxToken {
 		return Person{}, fmt.Errorf("%w: it is too long", ErrToken)
@@ -118,10 +119,10 @@ func (c *Client) Person(ctx context.Context, token string) (Person, error) {
 	case t.User.ID == "":
 		return Person{}, errors.New("ask Keystone for a token: the answer names nobody")
 	case t.Project == nil || t.Project.ID == "":
-		// The administrator of a domain is not the cluster's.
+		// Refuse domain-scoped tokens: a domain's administrator must not become an operator.
 		return Person{}, fmt.Errorf("%w: it is for no project", ErrToken)
 	}
-	// Who has no name would be taken for the holder of a certificate.
+	// The name must not be empty, or the caller would be mistaken for a certificate holder.
 	p := Person{ID: personID(t.User.ID), Name: cmp.Or(t.User.Name, t.User.ID), Project: t.Project.ID, Role: c.role(t.Roles), Ends: t.Ends}
 	if p.Role == "" {
 		return Person{}, fmt.Errorf("%w: none of its roles is one of %s", ErrToken,
@@ -130,14 +131,16 @@ func (c *Client) Person(ctx context.Context, token string) (Person, error) {
 	return p, nil
 }
 
-// unknownToken tells Keystone's 404 from that of another server or of a wrong path. Keystone asks
-// for this client's own token first, and describes its errors in JSON.
+// unknownToken reports whether err is Keystone's 404 for an unknown token, as opposed to a 404 from
+// another server or a wrong path. A real Keystone has made this client log in first, and sends its
+// errors as JSON.
 func (c *Client) unknownToken(err error) bool {
 	var answer gophercloud.ErrUnexpectedResponseCode
 	return errors.As(err, &answer) && answer.Actual == http.StatusNotFound && c.provider.Token() != "" && json.Valid(answer.Body)
 }
 
-// role returns the highest of tarn's roles that any of Keystone's gives. Keystone ignores letter case.
+// role returns the highest tarn role to which any of the Keystone roles in has is mapped, or "". Like
+// Keystone, it ignores letter case.
 func (c *Client) role(has []tokens.Role) string {
 	for _, r := range []struct {
 		name  string
@@ -152,7 +155,8 @@ func (c *Client) role(has []tokens.Role) string {
 	return ""
 }
 
-// personID is Keystone's id of a user as a UUID. Those of users in a directory have more digits.
+// personID converts Keystone's user id to a UUID. The longer ids of users from a directory (LDAP) are
+// hashed.
 func personID(id string) string {
 	if u, err := uuid.Parse(id); err == nil {
 		return u.String()

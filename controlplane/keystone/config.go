@@ -10,22 +10,23 @@ import (
 
 // Config is the table [keystone] of controlplane.toml.
 type Config struct {
-	// URL of the Identity API, https. Empty: no Keystone is asked.
+	// URL is the https address of the Identity API. If it is empty, Keystone is not used.
 	URL string `toml:"url"`
-	// Username of a user with the role service, or admin, who looks tokens up. Default tarn.
+	// Username is the user that validates tokens. It needs the role service or admin. Default tarn.
 	Username string `toml:"username"`
-	// PasswordFile has that user's password. It is read at each login.
+	// PasswordFile contains that user's password. It is read at each login.
 	PasswordFile string `toml:"password_file"`
 	// Project in which the user logs in. Default service.
 	Project string `toml:"project"`
 	// Domain of the user and the project. Default Default.
 	Domain string `toml:"domain"`
-	// CAFile has the authorities of Keystone's certificate. Default: the machine's.
+	// CAFile contains the CA certificates that verify Keystone. Default: the system's.
 	CAFile string `toml:"ca_file"`
-	// Cache is how long an answer holds: a revoked token is refused after it. Default 1 min.
+	// Cache is how long an answer is cached, and so how long a revoked token may still be accepted.
+	// Default 1 min.
 	Cache time.Duration `toml:"cache"`
-	// Readers, Members and Operators are Keystone's names of those roles. Default: reader,
-	// member, admin.
+	// Readers, Members and Operators list the Keystone roles that map to each of tarn's roles.
+	// Default: reader, member, admin.
 	Readers   []string `toml:"readers"`
 	Members   []string `toml:"members"`
 	Operators []string `toml:"operators"`
@@ -46,7 +47,7 @@ func (c Config) Defaults() Config {
 	return c
 }
 
-// Validate adds what is wrong with c.
+// Validate adds every invalid setting of c to p.
 func (c Config) Validate(p *config.Problems) {
 	if c.URL == "" {
 		return

@@ -1,4 +1,4 @@
-// Package keystone asks an OpenStack Keystone whose a token is, and what they may do.
+// Package keystone validates tokens with OpenStack Keystone, and returns their user, project and role.
 //
-// It keeps no answers and knows nothing of tarn but the names of its roles.
+// It caches nothing, and knows nothing of tarn except the names of its roles.
 package keystone
