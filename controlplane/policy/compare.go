@@ -10,10 +10,10 @@ import (
 	"strings"
 )
 
-// Rule is what decides on an action.
+// Rule describes the rule that decides on an action.
 type Rule struct {
 	Text string
-	// Line of the file; 0 for a built-in rule.
+	// Line is the rule's line in the policy file; 0 for a built-in rule.
 	Line           int
 	Reason, Second bool
 }
@@ -24,8 +24,8 @@ func (p *Policy) Rule(action string) (Rule, bool) {
 	return Rule{a.text, a.line, a.reason, a.second}, ok
 }
 
-// Hash is the SHA-256, in hex, over what differs from the built-in rules. Two nodes that
-// follow the same rules have the same, however their files are written.
+// Hash returns the SHA-256, in hex, of the rules that differ from the built-in ones. Two nodes with
+// the same rules get the same hash, however their files are formatted.
 func (p *Policy) Hash() string {
 	h := sha256.New()
 	for _, name := range slices.Sorted(maps.Keys(p.actions)) {
@@ -42,7 +42,7 @@ func (p *Policy) Hash() string {
 	return hex.EncodeToString(h.Sum(nil))
 }
 
-// write spells a rule out, with what it refers to in place of the names.
+// write prints e in a canonical form, with references to named rules expanded.
 func write(w io.Writer, e expr) {
 	switch e := e.(type) {
 	case constant:
@@ -51,7 +51,7 @@ func write(w io.Writer, e expr) {
 		fmt.Fprint(w, "role:", string(e))
 	case isUser:
 		fmt.Fprint(w, "user:", string(e))
-	case inside:
+	case inProject:
 		fmt.Fprint(w, "project:", string(e))
 	case *named:
 		write(w, e.rule)
@@ -70,7 +70,7 @@ func write(w io.Writer, e expr) {
 	}
 }
 
-// partsOf takes a rule apart that is made of others.
+// partsOf returns the operator and the operands of a compound rule, and nothing for a single check.
 func partsOf(e expr) (word string, parts []expr) {
 	switch e := e.(type) {
 	case negation:
@@ -88,7 +88,7 @@ func partsOf(e expr) (word string, parts []expr) {
 // Names are the users and projects that rules mention.
 type Names struct{ Users, Projects map[string]bool }
 
-// Names returns those of all rules that decide on an action.
+// Names returns the users and projects that the rules of any action mention.
 func (p *Policy) Names() Names {
 	n := Names{map[string]bool{}, map[string]bool{}}
 	for _, a := range p.actions {
@@ -101,7 +101,7 @@ func (n Names) collect(e expr) {
 	switch e := e.(type) {
 	case isUser:
 		n.Users[string(e)] = true
-	case inside:
+	case inProject:
 		n.Projects[string(e)] = true
 	}
 	_, parts := partsOf(e)
@@ -110,16 +110,17 @@ func (n Names) collect(e expr) {
 	}
 }
 
-// Change is how two policies differ about one action.
+// Change describes how two policies differ for one action.
 type Change struct {
 	Action string
 	// Old and New are the rules' texts.
 	Old, New string
-	// Given and Taken say to and from whom, as in "role member" or "user carol".
+	// Given and Taken list the subjects that gain and lose the action, as in "role member" or "user
+	// carol".
 	Given, Taken []string
 }
 
-// Compare returns the actions about which next decides otherwise than p, by their names.
+// Compare returns the actions that next decides differently from p, sorted by name.
 func (p *Policy) Compare(next *Policy) []Change {
 	var all []Change
 	for _, name := range slices.Sorted(maps.Keys(next.actions)) {
@@ -144,11 +145,12 @@ func (p *Policy) Compare(next *Policy) []Change {
 	return all
 }
 
-// maxCompared bounds how many kinds of people two rules are compared for.
+// maxCompared bounds the combinations of user and project for which two rules are evaluated.
 const maxCompared = 10_000
 
-// compareRules asks both rules about everybody whom they can tell apart.
-func compareRules(old, now settled) (given, taken []string) {
+// compareRules evaluates both rules for every role, and every user and project that they mention. It
+// returns the subjects that gain and lose the action.
+func compareRules(old, now actionRule) (given, taken []string) {
 	n := Names{map[string]bool{"": true}, map[string]bool{"": true}}
 	n.collect(old.rule)
 	n.collect(now.rule)

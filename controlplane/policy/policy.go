@@ -21,32 +21,32 @@ const maxFile = 1 << 20
 type Action struct {
 	// Name is resource:verb, as in share_replica:promote.
 	Name string
-	// Allow is the rule that holds when no file says otherwise.
+	// Allow is the built-in rule, which applies unless a file overrides it.
 	Allow string
-	// Ceiling are the roles that the action can be given to at all.
+	// Ceiling lists the only roles to which a policy can grant the action.
 	Ceiling []string
-	// Reason: a reason for the audit log is required, whatever a file says.
+	// Reason is set if the action always requires a reason for the audit log.
 	Reason bool
-	// Second: a file may require that a second person agrees.
+	// Second is set if a policy file may require a second person to agree.
 	Second bool
 }
 
 // Policy is a complete set of rules. It is immutable and safe for concurrent use.
 type Policy struct {
-	actions map[string]settled
+	actions map[string]actionRule
 	sum     string
 }
 
-type settled struct {
+type actionRule struct {
 	Action
 	rule   expr
 	text   string
-	line   int // of the file; 0 for a built-in rule
+	line   int // line in the file; 0 for a built-in rule
 	reason bool
 	second bool
 }
 
-func (a settled) allows(s Subject) bool {
+func (a actionRule) allows(s Subject) bool {
 	if !slices.Contains(a.Ceiling, s.Role) {
 		return false
 	}
@@ -54,10 +54,11 @@ func (a settled) allows(s Subject) bool {
 	return v.canHold && !v.canFail
 }
 
-// Default returns the policy without a file. An error is a mistake in actions.
+// Default returns the policy that consists of the built-in rules. An error means that one of them is
+// invalid.
 func Default(actions []Action) (*Policy, error) { return Parse(nil, actions) }
 
-// Load reads a file. Every problem is in the error, with its line.
+// Load reads and parses a policy file. The error lists every problem with its line number.
 func Load(path string, actions []Action) (*Policy, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -68,7 +69,7 @@ func Load(path string, actions []Action) (*Policy, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read policy: %w", err)
 	}
-	if blank(text) {
+	if isBlank(text) {
 		return nil, fmt.Errorf("%s: the file is empty, which would give back all that it closed; a comment in it says that the built-in rules are meant", path)
 	}
 	p, err := Parse(text, actions)
@@ -78,19 +79,19 @@ func Load(path string, actions []Action) (*Policy, error) {
 	return p, nil
 }
 
-// blank tells whether a file holds nothing that somebody wrote, as one does that was cut
-// off or never filled.
-func blank(text []byte) bool {
+// isBlank reports whether text has neither rules nor comments, as in a file that was truncated or
+// never filled.
+func isBlank(text []byte) bool {
 	return strings.Trim(string(bytes.ToValidUTF8(text, nil)), "\ufeff\x00 \t\r\n-.") == ""
 }
 
-// Parse is Load for the text itself.
+// Parse is like Load, but takes the file's text. Empty text yields the built-in rules.
 func Parse(text []byte, actions []Action) (*Policy, error) {
 	if len(text) > maxFile {
 		return nil, fmt.Errorf("policy is above %d bytes", maxFile)
 	}
 	sum := sha256.Sum256(text)
-	p := &Policy{actions: map[string]settled{}, sum: hex.EncodeToString(sum[:])}
+	p := &Policy{actions: map[string]actionRule{}, sum: hex.EncodeToString(sum[:])}
 	b := &builder{rules: map[string]*entry{}, actions: map[string]*entry{}, known: map[string]Action{}}
 	for _, a := range actions {
 		b.known[a.Name] = a
@@ -101,7 +102,7 @@ func Parse(text []byte, actions []Action) (*Policy, error) {
 	b.resolve()
 	for _, a := range actions {
 		e := b.actions[a.Name]
-		p.actions[a.Name] = settled{a, e.rule, e.text, e.line, a.Reason || e.reason, e.second}
+		p.actions[a.Name] = actionRule{a, e.rule, e.text, e.line, a.Reason || e.reason, e.second}
 		b.checkCeiling(a, e)
 	}
 	slices.SortStableFunc(b.problems, func(x, y problem) int { return x.line - y.line })
@@ -115,22 +116,22 @@ func Parse(text []byte, actions []Action) (*Policy, error) {
 	return p, nil
 }
 
-// Sum is the SHA-256 of the file, in hex, to tell whether nodes follow the same one.
+// Sum returns the SHA-256 of the file in hex, which shows whether nodes use the same file.
 func (p *Policy) Sum() string { return p.sum }
 
-// Allows says whether s may take the action; an action that does not exist nobody may.
+// Allows reports whether s may take the action. It returns false for an unknown action.
 func (p *Policy) Allows(action string, s Subject) bool {
 	a, ok := p.actions[action]
 	return ok && a.allows(s)
 }
 
-// NeedsReason says whether the action has to be justified for the audit log.
+// NeedsReason reports whether the action requires a reason for the audit log.
 func (p *Policy) NeedsReason(action string) bool { return p.actions[action].reason }
 
-// NeedsSecond says whether a second person has to agree to the action.
+// NeedsSecond reports whether a second person has to agree to the action.
 func (p *Policy) NeedsSecond(action string) bool { return p.actions[action].second }
 
-// problem is a mistake and its line; line 0 is a mistake in the program's own rules.
+// problem is an error in a policy, with its line number. Line 0 means a built-in rule.
 type problem struct {
 	line int
 	text string
@@ -144,7 +145,7 @@ func (p problem) Error() string {
 	return fmt.Sprintf("line %d: %s", p.line, p.text)
 }
 
-// entry is one rule on its way from text to tree.
+// entry is one rule while it is being parsed and resolved.
 type entry struct {
 	line   int
 	text   string
@@ -152,13 +153,13 @@ type entry struct {
 	second bool
 	rule   expr
 	refs   []*named
-	// 0 not seen, 1 being resolved, 2 done.
+	// mark detects cycles: 0 not visited, 1 being resolved, 2 resolved.
 	mark int
-	// weight is what one evaluation costs, references and all.
+	// weight estimates the cost of one evaluation, including all referenced rules.
 	weight int
 }
 
-// maxWeight keeps rules that refer to each other from multiplying without end.
+// maxWeight bounds the cost of a rule, which could grow exponentially through references.
 const maxWeight = 100_000
 
 type builder struct {
@@ -172,8 +173,8 @@ func (b *builder) fail(line int, format string, args ...any) {
 	b.problems = append(b.problems, problem{line, fmt.Sprintf(format, args...)})
 }
 
-// read takes the file apart: a mapping of names to rules. A name with a colon is an
-// action, one without a rule to be used as rule:NAME.
+// read parses the file's YAML, a mapping of names to rules. A name with a colon is an action. Any
+// other name defines a rule that can be referenced as rule:NAME.
 func (b *builder) read(text []byte) {
 	d := yaml.NewDecoder(strings.NewReader(string(text)))
 	var doc, more yaml.Node
@@ -233,7 +234,7 @@ func (b *builder) entry(key, value *yaml.Node) {
 	case value.Kind == yaml.ScalarNode && value.Tag == "!!str":
 		e.text = value.Value
 	case value.Kind == yaml.MappingNode && action:
-		b.detailed(e, b.known[key.Value], value)
+		b.readOptions(e, b.known[key.Value], value)
 	case action:
 		b.fail(value.Line, `%s: a rule in quotes is expected, or a mapping with "allow" and "reason"`, key.Value)
 		return
@@ -248,8 +249,8 @@ func (b *builder) entry(key, value *yaml.Node) {
 	b.rules[key.Value] = e
 }
 
-// detailed reads {allow: "RULE", reason: required, second: required}.
-func (b *builder) detailed(e *entry, a Action, m *yaml.Node) {
+// readOptions reads the long form {allow: "RULE", reason: required, second: required}.
+func (b *builder) readOptions(e *entry, a Action, m *yaml.Node) {
 	for key, value := range pairs(m) {
 		switch {
 		case key.Value == "allow" && value.Kind == yaml.ScalarNode && value.Tag == "!!str":
@@ -297,8 +298,8 @@ func (b *builder) parse() {
 
 func (b *builder) resolve() { b.each(b.follow) }
 
-// follow resolves the references of a rule, and those of what it refers to. A rule that
-// comes back to itself is nobody's.
+// follow resolves a rule's references recursively. An unknown or cyclic reference is reported as a
+// problem and evaluates to false.
 func (b *builder) follow(name string, e *entry) {
 	if e.mark != 0 {
 		return
@@ -327,8 +328,8 @@ func (b *builder) follow(name string, e *entry) {
 	e.mark = 2
 }
 
-// checkCeiling refuses a rule that would give an action to people who cannot have it:
-// ignoring that part in silence would let its author believe otherwise.
+// checkCeiling reports a problem if a rule could grant the action to a role outside its ceiling.
+// Silently ignoring that part of the rule would mislead its author.
 func (b *builder) checkCeiling(a Action, e *entry) {
 	if e.rule == nil {
 		return
@@ -342,7 +343,8 @@ func (b *builder) checkCeiling(a Action, e *entry) {
 	}
 }
 
-// lineOfYAML finds the line in the parser's message; it gives it in no other way.
+// lineOfYAML extracts the line number from the YAML parser's error message, the only place where the
+// parser gives it. The default is 1.
 func lineOfYAML(err error) int {
 	line := 1
 	_, rest, ok := strings.Cut(err.Error(), "line ")

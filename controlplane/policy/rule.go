@@ -19,7 +19,7 @@ func roles() []string { return []string{RoleReader, RoleMember, RoleOperator} }
 // maxRule bounds a rule's text, in bytes, and with it the depth of its tree.
 const maxRule = 4096
 
-// Subject is who asks.
+// Subject is the caller for which a rule is evaluated.
 type Subject struct {
 	Role    string
 	User    string // id
@@ -27,26 +27,27 @@ type Subject struct {
 	Project string
 }
 
-// verdict says if a rule holds for a subject of which only the role may be known.
+// verdict is the result of evaluating a rule. If only the subject's role is known, the rule may be
+// able both to hold and to fail.
 type verdict struct{ canHold, canFail bool }
 
 func sure(holds bool) verdict { return verdict{holds, !holds} }
 
 // expr is a parsed rule.
 type expr interface {
-	// eval with s nil for anybody of that role.
+	// eval evaluates the rule for s. If s is nil, it does so for an arbitrary subject with the role.
 	eval(role string, s *Subject) verdict
 }
 
 type (
-	constant bool
-	negation struct{ of expr }
-	anyOf    []expr
-	allOf    []expr
-	hasRole  string
-	isUser   string
-	inside   string // project
-	named    struct {
+	constant  bool
+	negation  struct{ of expr }
+	anyOf     []expr
+	allOf     []expr
+	hasRole   string
+	isUser    string
+	inProject string
+	named     struct {
 		name string
 		rule expr // set once all rules are read
 	}
@@ -86,7 +87,7 @@ func (u isUser) eval(_ string, s *Subject) verdict {
 	return sure(string(u) == s.User || s.Name != "" && string(u) == s.Name)
 }
 
-func (p inside) eval(_ string, s *Subject) verdict {
+func (p inProject) eval(_ string, s *Subject) verdict {
 	if s == nil {
 		return verdict{true, true}
 	}
@@ -101,7 +102,7 @@ type parser struct {
 	refs  []*named
 }
 
-// parseRule reads one rule. The references in it have to be resolved.
+// parseRule parses one rule. It also returns the rule's references, which the caller must resolve.
 func parseRule(text string) (expr, []*named, error) {
 	if len(text) > maxRule {
 		return nil, nil, fmt.Errorf("rule has %d bytes, %d are allowed", len(text), maxRule)
@@ -203,7 +204,7 @@ func (p *parser) check(word string) (expr, error) {
 	case "user":
 		return isUser(value), nil
 	case "project":
-		return inside(value), nil
+		return inProject(value), nil
 	case "rule":
 		ref := &named{name: value}
 		p.refs = append(p.refs, ref)
