@@ -1,15 +1,14 @@
-// Package audit says who did what to the cluster, where nobody can take it back unseen.
+// Package audit keeps a tamper-evident log of the actions taken on the cluster.
 //
-// Decisions are records of the replicated state: the command and its record are one
-// log entry, and each record's hash covers the one before. Every node also copies them
-// to a file of its own, along with what never becomes a decision: requests that were
-// refused at the door, and the intents that precede destructive calls. The file is a
-// hash chain too.
+// Decisions are records in the replicated state: a command and its record are one log entry, and each
+// record's hash covers the previous one. Every node also copies them to a local file, which is a hash
+// chain too. The file adds events that never become commands: requests refused for lack of rights, and
+// the intents that precede destructive calls.
 //
 // It hides redaction, the file's format and its repair after a crash.
 //
 // It may import raftfsm and proto.
 //
-// It promises that no field marked (tarn.v1.secret) reaches a record, and that Intend
-// returns only once the intent is on disk.
+// It guarantees that no field marked (tarn.v1.secret) reaches a record, and that Intend returns only
+// once the intent is on disk.
 package audit

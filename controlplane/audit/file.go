@@ -23,34 +23,35 @@ import (
 	"tarn/raftfsm"
 )
 
-// FileName is the file that a node is writing; full ones are named after their first line.
+// FileName is the name of the current audit file. Full files are renamed; see asideName.
 const FileName = "audit.log"
 
 // Kinds of an Entry.
 const (
-	KindOpened = "opened" // the node began to write here
+	KindOpened = "opened" // the node opened the file
 	KindRecord = "record" // a decision of the cluster
 	KindIntent = "intent" // a destructive call that is about to be proposed
-	KindDenied = "denied" // a call or connection that was refused at the door
-	KindPolicy = "policy" // the rules that the node follows from now on
-	KindForked = "forked" // the cluster has other records than the file: it was restored from a backup
+	KindDenied = "denied" // a call or connection that was refused for lack of rights
+	KindPolicy = "policy" // the node began to use another policy
+	KindForked = "forked" // the cluster's records differ from the file's, after a restore from a backup
 )
 
-// RefusedDir is where refusals are, below the directory of the decisions: what strangers can
-// cause takes no room from what is known of others.
+// RefusedDir is the subdirectory for the files of refusals. They are kept apart so that entries which
+// any stranger can cause do not push the other entries out.
 const RefusedDir = "refused"
 
 const (
-	// rotateAt is the size of a file, in bytes, from which a new one is begun.
+	// rotateAt is the size in bytes at which the file is rotated.
 	rotateAt = 64 << 20
-	// refusedRotateAt is that of files of refusals.
+	// refusedRotateAt is the same for files of refusals.
 	refusedRotateAt = 16 << 20
-	// keepFull is how many full files stay: a disk that the audit has filled stops the log.
+	// keepFull is the number of rotated files that are kept. It is bounded because a full disk would
+	// stop the Raft log.
 	keepFull = 16
 )
 
-// Entry is one line of a node's file, after its hash: hex(SHA-256(hash of the line
-// before, this JSON)).
+// Entry is the JSON part of one line of an audit file. The line begins with hex(SHA-256(hash of the
+// previous line, this JSON)).
 type Entry struct {
 	N    uint64    `json:"n"` // 1 for the node's first line, without gaps
 	At   time.Time `json:"at"`
@@ -61,7 +62,7 @@ type Entry struct {
 
 	Actor  string `json:"actor,omitempty"`
 	Remote string `json:"remote,omitempty"`
-	// Via is the control-plane node that passed the request on.
+	// Via is the control-plane node that relayed the request.
 	Via       string `json:"via,omitempty"`
 	Project   string `json:"project,omitempty"`
 	Action    string `json:"action,omitempty"`
@@ -72,28 +73,28 @@ type Entry struct {
 	Suppressed int `json:"suppressed,omitempty"`
 }
 
-// File is a node's audit file. Full ones are set aside, and the newest of them stay. Safe
-// for concurrent use.
+// File is a node's audit file. It is rotated when full, and the newest rotated files are kept. It is
+// safe for concurrent use.
 type File struct {
 	dir, node string
 	limit     int64
 	log       *slog.Logger
-	refused   *File // of refusals; they have none
+	refused   *File // the file of refusals; nil in that file itself
 
 	mu   sync.Mutex
 	f    *os.File
 	size int64
 	n    uint64
 	last [sha256.Size]byte
-	// Newest record in the file.
+	// record is the newest audit record in the file.
 	record *tarnv1.AuditRecord
 	denied suppressor
 }
 
-// Open continues the file in dir, which is made with mode 0700 if it is not there. A
-// line that a crash cut short is removed: nobody was told that it was written. A file
-// whose chain does not hold is set aside and said so in the log: somebody changed it.
-// Refusals are in a file of the same kind in RefusedDir.
+// Open opens the audit file in dir for appending, and creates dir with mode 0700 if needed. It removes
+// a last line that a crash cut short, since that write was never acknowledged. A file with a broken
+// hash chain has been tampered with: Open moves it aside and logs an error. Refusals go to a second
+// file of the same format in RefusedDir.
 func Open(dir, node string, log *slog.Logger) (*File, error) {
 	l, err := open(dir, node, log)
 	if err != nil {
@@ -131,7 +132,7 @@ func open(dir, node string, log *slog.Logger) (*File, error) {
 }
 
 func (l *File) resume(log *slog.Logger) error {
-	// A link in the place of the file would let somebody point the node elsewhere.
+	// O_NOFOLLOW: a symbolic link could redirect the node's writes to another file.
 	f, err := os.OpenFile(filepath.Join(l.dir, FileName), os.O_RDWR|os.O_CREATE|os.O_APPEND|syscall.O_NOFOLLOW, 0o600)
 	if err != nil {
 		return err
@@ -150,7 +151,7 @@ func (l *File) resume(log *slog.Logger) error {
 	return nil
 }
 
-// resumeAfterFull goes on where the last full file ended, if there is one.
+// resumeAfterFull continues the hash chain from the end of the last rotated file, if there is one.
 func (l *File) resumeAfterFull(log *slog.Logger) {
 	files, err := Files(l.dir)
 	if err != nil || len(files) < 2 {
@@ -164,7 +165,7 @@ func (l *File) resumeAfterFull(log *slog.Logger) {
 	l.n, l.last, l.record = before.n, before.last, before.record
 }
 
-// Close ends writing.
+// Close closes the audit file and the file of refusals.
 func (l *File) Close() error {
 	var err error
 	if l.refused != nil {
@@ -181,7 +182,7 @@ func (l *File) Intend(e Entry) error {
 	return l.write(e, true)
 }
 
-// Denied writes a refusal, unless there are too many of them.
+// Denied writes a refusal, unless the rate limit for refusals is exceeded.
 func (l *File) Denied(e Entry) error {
 	ok, before := l.denied.take(time.Now())
 	if !ok {
@@ -191,12 +192,12 @@ func (l *File) Denied(e Entry) error {
 	return l.refused.write(e, false)
 }
 
-// Policy writes which rules the node follows from now on.
+// Policy records that the node uses the policy described by details from now on.
 func (l *File) Policy(details string) error {
 	return l.write(Entry{Kind: KindPolicy, Details: details}, false)
 }
 
-// Copy writes the records that the file does not have yet; they come in order.
+// Copy appends those records that the file does not have yet. They must be in ascending order.
 func (l *File) Copy(records []*tarnv1.AuditRecord) error {
 	for _, r := range records {
 		if r.GetSeq() <= l.Newest() {
@@ -216,15 +217,15 @@ func (l *File) Copy(records []*tarnv1.AuditRecord) error {
 	return nil
 }
 
-// Newest is the number of the newest record in the file; 0 for none.
+// Newest returns the sequence number of the newest record in the file, or 0 if there is none.
 func (l *File) Newest() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.record.GetSeq()
 }
 
-// forked tells whether the cluster has another record under the number of the file's
-// newest one. What the cluster has let go of, or not applied yet, cannot be compared.
+// forked reports whether the cluster has a different record under the sequence number of the file's
+// newest record. It returns false if the cluster has dropped that record or not applied it yet.
 func (l *File) forked(v *raftfsm.View) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -234,7 +235,7 @@ func (l *File) forked(v *raftfsm.View) bool {
 	return false
 }
 
-// fork notes that the cluster's records begin anew.
+// fork writes a KindForked entry and forgets the newest record, so that copying starts over.
 func (l *File) fork() error {
 	if err := l.write(Entry{Kind: KindForked}, false); err != nil {
 		return err
@@ -254,7 +255,7 @@ func (l *File) write(e Entry, sync bool) error {
 		}
 	}
 	e.N, e.At, e.Node = l.n+1, time.Now().UTC(), l.node
-	e.bound()
+	e.truncateFields()
 	text, err := json.Marshal(e)
 	if err != nil {
 		return fmt.Errorf("encode audit entry: %w", err)
@@ -265,16 +266,16 @@ func (l *File) write(e Entry, sync bool) error {
 		err = l.f.Sync()
 	}
 	if err != nil {
-		// Half a line must not stay in front of the next one.
+		// Remove a partly written line, which would corrupt the next one.
 		return errors.Join(fmt.Errorf("write audit file: %w", err), l.f.Truncate(l.size))
 	}
 	l.size, l.n, l.last = l.size+int64(len(line)), e.N, hash
 	return nil
 }
 
-// bound cuts what strangers can make long: a path that they ask for, or what their
-// handshake offers. A line above maxLine would count as changed by somebody.
-func (e *Entry) bound() {
+// truncateFields shortens the fields whose length a stranger controls, such as a requested path or the
+// values offered in a TLS handshake. A line longer than maxLine would count as tampering.
+func (e *Entry) truncateFields() {
 	for _, text := range []*string{&e.Actor, &e.Remote, &e.Project, &e.Action, &e.RequestID, &e.Reason, &e.Details} {
 		*text = cut(*text)
 	}
@@ -285,7 +286,7 @@ func (l *File) rotate() error {
 	if err := l.f.Sync(); err != nil {
 		return err
 	}
-	// It is gone if an attempt before came no further than this.
+	// The file is missing if an earlier attempt failed just after this rename.
 	if err := os.Rename(path, filepath.Join(l.dir, asideName(l.n))); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
@@ -295,12 +296,12 @@ func (l *File) rotate() error {
 	}
 	old := l.f
 	l.f, l.size = next, 0
-	l.thin()
+	l.removeOldFiles()
 	return old.Close()
 }
 
-// thin removes the oldest full files when there are too many.
-func (l *File) thin() {
+// removeOldFiles removes the oldest rotated files until keepFull are left.
+func (l *File) removeOldFiles() {
 	files, err := Files(l.dir)
 	for ; err == nil && len(files) > keepFull+1; files = files[1:] {
 		l.log.Warn("the oldest audit file is removed: archive them to keep them for longer", "file", files[0])
@@ -311,7 +312,8 @@ func (l *File) thin() {
 	}
 }
 
-// asideName sorts by the number of the file's last line.
+// asideName returns the name for a rotated file whose last line has the number last. The names sort in
+// chronological order.
 func asideName(last uint64) string { return fmt.Sprintf("audit-%020d.log", last) }
 
 func link(before [sha256.Size]byte, text []byte) [sha256.Size]byte {
@@ -321,8 +323,8 @@ func link(before [sha256.Size]byte, text []byte) [sha256.Size]byte {
 	return [sha256.Size]byte(h.Sum(nil))
 }
 
-// suppressor lets a burst of refusals through, then ten a second, and so many a day:
-// whoever knocks all the time must not fill the disk.
+// suppressor rate-limits the entries for refusals, so that a persistent client cannot fill the disk.
+// It allows a burst, then deniedPerSec per second, and deniedPerDay per day.
 type suppressor struct {
 	mu          sync.Mutex
 	short, long *rate.Limiter

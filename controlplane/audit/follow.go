@@ -10,16 +10,16 @@ import (
 	"tarn/raftfsm"
 )
 
-// State gives the replicated state.
+// State provides the current view of the replicated state.
 type State interface {
 	View() *raftfsm.View
 }
 
-// retryWrite is how long a failed write waits for the next attempt.
+// retryWrite is the delay before a failed write is retried.
 const retryWrite = 5 * time.Second
 
-// Follow copies the cluster's records to the file as they are decided, until ctx ends,
-// and returns nil then. What cannot be written is tried again.
+// Follow copies the cluster's audit records to the file as they are applied, and retries failed
+// writes. It returns nil when ctx ends.
 func (l *File) Follow(ctx context.Context, state State, log *slog.Logger) error {
 	var complained error
 	for {
@@ -52,7 +52,8 @@ func (l *File) catchUp(v *raftfsm.View, log *slog.Logger) error {
 	if v.AuditHead().GetSeq() <= l.Newest() {
 		return nil
 	}
-	// A node that was away for long has at least what matters.
+	// A node that was down for long has missed records that the state has dropped. It still gets the
+	// long-term records of that period.
 	var missed []*tarnv1.AuditRecord
 	for r := range v.KeptAudit(l.Newest()) {
 		missed = append(missed, r)

@@ -15,9 +15,9 @@ import (
 // maxDetails bounds the details of a record, in bytes.
 const maxDetails = 1024
 
-// silent are the verbs that need no record: what hosts report of themselves, and what
-// the log does for itself. Nobody decides anything by them.
-func silent(cmd *raftv1.Command) bool {
+// needsNoRecord reports whether cmd is exempt from the audit log. That holds for the reports of hosts
+// and for the log's own bookkeeping, which are not decisions.
+func needsNoRecord(cmd *raftv1.Command) bool {
 	switch cmd.GetVerb().(type) {
 	case nil, *raftv1.Command_Transitions, *raftv1.Command_RegisterHost, *raftv1.Command_CheckHash, *raftv1.Command_InitCluster:
 		return true
@@ -25,10 +25,10 @@ func silent(cmd *raftv1.Command) bool {
 	return false
 }
 
-// Note returns what the record of a command shall say, starting from what the
-// proposer has noted already. Nil for commands that need no record.
+// Note returns the data for a command's audit record. It keeps the fields that the proposer has set in
+// cmd.Audit and fills in the others. It returns nil for a command that needs no record.
 func Note(cmd *raftv1.Command) *raftv1.AuditNote {
-	if silent(cmd) {
+	if needsNoRecord(cmd) {
 		return nil
 	}
 	out := &raftv1.AuditNote{}
@@ -48,8 +48,8 @@ func fill(into *string, value string) {
 	*into = cmp.Or(*into, value)
 }
 
-// objectID is the id that the command is about: its own, its record's, or its share's. A notice to
-// users is not its record.
+// objectID returns the id of the object that a command concerns: the command's own id, that of a
+// record in it, or else a replica, share, project or host id. A notice to users is skipped.
 func objectID(m protoreflect.Message) string {
 	if id := text(m, "id"); id != "" {
 		return id
@@ -70,7 +70,7 @@ func objectID(m protoreflect.Message) string {
 	return ""
 }
 
-// findText looks in the message, then one level below.
+// findText returns the string field name of m or, if that is empty, of a message directly in m.
 func findText(m protoreflect.Message, name protoreflect.Name) string {
 	if s := text(m, name); s != "" {
 		return s
@@ -94,17 +94,18 @@ func text(m protoreflect.Message, name protoreflect.Name) string {
 	return m.Get(f).String()
 }
 
-// Details is the JSON of a message without its secrets, cut at 1 KiB.
+// Details returns the JSON of a message without its secrets, cut at 1 KiB.
 func Details(m proto.Message) string {
 	data, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(Redact(m))
 	if err != nil {
-		// Nothing that came through the wire gets here; the record still has its ids.
+		// A message decoded from the wire always encodes. Without details the record still has its
+		// ids.
 		return ""
 	}
 	return cut(string(data))
 }
 
-// cut shortens a text to maxDetails, and says so. Twice is as once.
+// cut shortens text to maxDetails bytes and marks that with an ellipsis. It is idempotent.
 func cut(text string) string {
 	if len(text) <= maxDetails {
 		return text

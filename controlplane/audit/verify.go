@@ -25,36 +25,36 @@ var ErrChain = errors.New("audit file was changed")
 // maxLine bounds a line, in bytes.
 const maxLine = 64 << 10
 
-// chain is how far a file has been read.
+// chain is the state of a verification after the lines read so far.
 type chain struct {
 	n      uint64
 	last   [sha256.Size]byte
-	size   int64 // of the whole lines, in bytes
+	size   int64 // bytes in the complete lines of the current file
 	record *tarnv1.AuditRecord
 	counts Counts
-	// begun: the first line's predecessor is known.
+	// begun is set once the hash of the previous line is known.
 	begun bool
 }
 
-// Counts says what a verified file holds.
+// Counts summarizes the contents of verified audit files.
 type Counts struct {
 	Entries int `json:"lines"`
 	Records int `json:"records"`
 	Intents int `json:"intents"`
 	Denied  int `json:"refusals"`
-	// First is the number of the first line: above 1, earlier files are not there.
+	// First is the number of the first line. If it is above 1, earlier files are missing.
 	First uint64 `json:"first_line"`
-	// Gaps are records that are missing in the file because the node was away for so
-	// long that the cluster had let go of them.
+	// Gaps counts the records that the file lacks because the node was down for so long that the
+	// cluster had dropped them.
 	Gaps int `json:"missing_records"`
-	// Chains count how often the numbers begin at 1: more than once when a file was set
-	// aside or taken away.
+	// Chains counts how often the line numbers begin at 1. It is above 1 if a file was moved aside or
+	// removed.
 	Chains int `json:"chains"`
-	// Forks count how often the cluster was found restored from a backup.
+	// Forks counts how often the node found that the cluster had been restored from a backup.
 	Forks int `json:"restores"`
 }
 
-// Counts returns what was read.
+// Counts returns the summary of the lines read.
 func (c chain) Counts() Counts { return c.counts }
 
 // Head returns the newest record that was read; nil without one.
@@ -74,11 +74,11 @@ func Files(dir string) ([]string, error) {
 	return files, nil
 }
 
-// VerifyFile reads one file to its end. The first line's predecessor is taken on
-// trust unless the file is the node's first.
+// VerifyFile checks the hash chain of one file. The hash of its first line is trusted, unless the file
+// is the node's first.
 func VerifyFile(path string) (chain, error) { return verify(chain{}, path) }
 
-// VerifyDir reads all files of a node in order, as one chain.
+// VerifyDir checks all audit files in dir, oldest first, as one chain.
 func VerifyDir(dir string) (chain, error) {
 	files, err := Files(dir)
 	if err == nil && len(files) == 0 {
@@ -143,14 +143,14 @@ func (c *chain) add(line []byte) error {
 		return fmt.Errorf("after line %d: %v: %w", c.n, err, ErrChain)
 	}
 	if e.N == 1 {
-		// A new chain, after a file that was set aside or taken away: it counts.
+		// A new chain begins after a file was moved aside or removed. Count it, so that it is noticed.
 		c.n, c.last, c.begun = 0, [sha256.Size]byte{}, true
 		c.counts.Chains++
 	}
 	if c.counts.Entries == 0 {
 		c.counts.First = e.N
 	}
-	// Of a node's later files read alone the first line is the anchor.
+	// If a later file is read alone, its first line cannot be checked and anchors the chain.
 	if c.begun && (e.N != c.n+1 || said != link(c.last, text)) {
 		return fmt.Errorf("line %d: the hash does not follow from the lines before: %w", c.n+1, ErrChain)
 	}
@@ -192,8 +192,8 @@ func (c *chain) follow(e Entry) error {
 	return nil
 }
 
-// VerifyKept checks records that a cluster keeps from before its newest ones. Errors wrap
-// raftfsm.ErrAudit.
+// VerifyKept checks the long-term records, which the cluster keeps from before its newest ones,
+// against their links. Errors wrap raftfsm.ErrAudit.
 func VerifyKept(records []*tarnv1.AuditRecord, links []*tarnv1.AuditLink) error {
 	if len(records) != len(links) {
 		return fmt.Errorf("%d records have %d links: %w", len(records), len(links), raftfsm.ErrAudit)
@@ -207,8 +207,8 @@ func VerifyKept(records []*tarnv1.AuditRecord, links []*tarnv1.AuditLink) error 
 	return nil
 }
 
-// VerifyRecords checks that records follow from each other, the first one only in
-// itself. Errors wrap raftfsm.ErrAudit.
+// VerifyRecords checks that each record's hash follows from the previous record, starting with before.
+// If before is nil, only the first record's own hash is checked. Errors wrap raftfsm.ErrAudit.
 func VerifyRecords(before *tarnv1.AuditRecord, records []*tarnv1.AuditRecord) error {
 	for _, r := range records {
 		if err := raftfsm.FollowsAudit(before, r); err != nil {
