@@ -14,7 +14,7 @@ import (
 )
 
 var (
-	// ErrDamaged means that a file is no backup, or not what was once written.
+	// ErrDamaged means that a file is not a backup, or has changed since it was written.
 	ErrDamaged = errors.New("backup is damaged")
 	// ErrNewer means that a newer version of tarn wrote the file.
 	ErrNewer = errors.New("backup is of a newer version of tarn")
@@ -23,7 +23,7 @@ var (
 // maxHead bounds the two lines before the state, in bytes.
 const maxHead = 1 << 20
 
-// Summary is what Check found.
+// Summary describes a backup that Check has accepted.
 type Summary struct {
 	Info
 	Format int `json:"format"`
@@ -36,8 +36,8 @@ type Summary struct {
 	stateAt int64
 }
 
-// Check reads the whole of a backup and says what it holds. It gives ErrNewer for
-// what this version cannot read, and ErrDamaged for everything else that is wrong.
+// Check reads and verifies a whole backup, and returns its summary. The error wraps ErrNewer if a
+// newer version is needed to read the file, and ErrDamaged if its content is invalid.
 func Check(f io.ReadSeeker) (Summary, error) {
 	size, err := f.Seek(0, io.SeekEnd)
 	if err != nil {
@@ -68,8 +68,8 @@ func Check(f io.ReadSeeker) (Summary, error) {
 	return s, nil
 }
 
-// State returns the state in a file that Check has accepted, in raftfsm's snapshot
-// format. It reads f from then on.
+// State returns a reader for the state in a file that Check has accepted, in raftfsm's snapshot
+// format. The reader uses f, so f must stay open and must not be moved.
 func State(f io.ReadSeeker, s Summary) (io.Reader, error) {
 	if _, err := f.Seek(s.stateAt, io.SeekStart); err != nil {
 		return nil, fmt.Errorf("read backup: %w", err)
@@ -77,8 +77,8 @@ func State(f io.ReadSeeker, s Summary) (io.Reader, error) {
 	return io.LimitReader(f, s.StateSize), nil
 }
 
-// readHead reads the first two lines. The format comes before anything else is
-// believed, so that a newer file is called newer and not damaged.
+// readHead parses the first two lines. It checks the format number first, so that a newer file is
+// reported as newer and not as damaged.
 func readHead(f io.ReadSeeker, size int64) (Summary, error) {
 	s := Summary{Size: size}
 	if _, err := f.Seek(0, io.SeekStart); err != nil {

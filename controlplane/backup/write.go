@@ -19,8 +19,8 @@ const Format = 1
 // magic begins every file, before the format's number and a line feed.
 const magic = "tarn-backup "
 
-// Info is what a backup says of itself. All but the state's own figures (Index,
-// CommandVersion, Hash) is for people and for the checks of a restore.
+// Info is the metadata of a backup. Index, CommandVersion and Hash describe the state itself; the
+// other fields are for people and for the checks of a restore.
 type Info struct {
 	Cluster string    `json:"cluster"`
 	TakenAt time.Time `json:"taken_at"`
@@ -31,7 +31,7 @@ type Info struct {
 	// Index and Term of the log at that moment.
 	Index uint64 `json:"index"`
 	Term  uint64 `json:"term"`
-	// CommandVersion that a node needs to go on from here.
+	// CommandVersion is the version that a node must support to restore the backup.
 	CommandVersion uint32 `json:"command_version"`
 	// Hash of the log up to Index, hex.
 	Hash string `json:"hash"`
@@ -66,9 +66,8 @@ func Write(w io.Writer, info Info, state io.WriterTo) error {
 	return nil
 }
 
-// Chunks yields what Write writes in pieces of size bytes, the last one maybe
-// shorter. A piece is valid until the next one is asked for. It runs in the caller's
-// goroutine; to stop early costs nothing.
+// Chunks yields the output of Write in pieces of size bytes; the last may be shorter. A piece is valid
+// until the next one is requested. It starts no goroutine, so the caller may stop early.
 func Chunks(info Info, state io.WriterTo, size int) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		c := &chunker{yield: yield, buf: make([]byte, 0, size)}
@@ -85,7 +84,7 @@ func Chunks(info Info, state io.WriterTo, size int) iter.Seq2[[]byte, error] {
 
 var errStopped = errors.New("nobody wants the rest of the backup")
 
-// chunker hands on full buffers.
+// chunker is an io.Writer that passes its buffer to yield each time it is full.
 type chunker struct {
 	yield func([]byte, error) bool
 	buf   []byte
@@ -108,7 +107,7 @@ func (c *chunker) Write(p []byte) (int, error) {
 	return written, nil
 }
 
-// Describe returns what a state says for Info.
+// Describe returns an Info with the fields that can be read from the state v.
 func Describe(v *raftfsm.View) Info {
 	return Info{Cluster: v.ClusterID(), Index: v.Index(), CommandVersion: v.CommandVersion(), Hash: hex.EncodeToString(v.Hash())}
 }
