@@ -10,7 +10,7 @@ import (
 
 	"tarn/controlplane/client"
 	"tarn/controlplane/gate"
-	"tarn/internal/inside"
+	"tarn/internal/inprocess"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
 )
@@ -61,7 +61,7 @@ func (s *watcher) WatchEvents(ctx context.Context, req *tarnv1.WatchEventsReques
 			header[name] = values
 		}
 	}
-	events := tarnv1connect.NewMessageServiceClient(&http.Client{Transport: inside.As(caller.r, header, s.services)}, "http://tarn")
+	events := tarnv1connect.NewMessageServiceClient(&http.Client{Transport: inprocess.Transport(caller.r, header, s.services)}, "http://tarn")
 	ask := &tarnv1.ListEventsRequest{AfterIndex: req.GetAfterIndex(), AllProjects: req.GetAllProjects(), ShareId: req.GetShareId()}
 	if ask.AfterIndex == 0 {
 		ask.AfterIndex = s.state.View().Index()

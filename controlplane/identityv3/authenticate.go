@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"tarn/internal/inside"
+	"tarn/internal/inprocess"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
 )
@@ -52,7 +52,7 @@ func (s *Server) call(r *http.Request, token, procedure string, in, out proto.Me
 	req.Host = r.Host
 	req.Header.Set("Content-Type", "application/json")
 	req.Header.Set("Authorization", "Bearer "+token)
-	res := inside.Do(s.API, r, req)
+	res := inprocess.Do(s.API, r, req)
 	text, err := io.ReadAll(res.Body)
 	if err != nil {
 		return err

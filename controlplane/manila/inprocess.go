@@ -8,7 +8,7 @@ import (
 	"connectrpc.com/connect"
 
 	"tarn/controlplane/client"
-	"tarn/internal/inside"
+	"tarn/internal/inprocess"
 	"tarn/proto/tarn/v1/tarnv1connect"
 )
 
@@ -59,7 +59,7 @@ func (p inProcess) Do(req *http.Request) (*http.Response, error) {
 	if c.project != "" {
 		req.Header.Set(client.ProjectHeader, c.project)
 	}
-	out := inside.Do(p.api, c.r, req)
+	out := inprocess.Do(p.api, c.r, req)
 	if out.Header.Get("Connection") == "close" {
 		c.w.Header().Set("Connection", "close")
 	}

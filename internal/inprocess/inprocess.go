@@ -1,5 +1,5 @@
-// Package inside calls an HTTP handler of this process, without a connection.
-package inside
+// Package inprocess calls an HTTP handler of this process directly, without a network connection.
+package inprocess
 
 import (
 	"bytes"
@@ -8,9 +8,9 @@ import (
 	"strconv"
 )
 
-// As returns a transport that hands requests to h as if they came over the connection of r. They
-// have the given headers instead of those of the same names.
-func As(r *http.Request, header http.Header, h http.Handler) http.RoundTripper {
+// Transport returns an http.RoundTripper that passes requests to h as if they had arrived over the
+// connection of r. The values in header replace a request's headers of the same names.
+func Transport(r *http.Request, header http.Header, h http.Handler) http.RoundTripper {
 	return transport(func(req *http.Request) *http.Response {
 		in := req.WithContext(req.Context())
 		for name, values := range header {
@@ -25,10 +25,11 @@ type transport func(*http.Request) *http.Response
 // RoundTrip implements http.RoundTripper.
 func (t transport) RoundTrip(req *http.Request) (*http.Response, error) { return t(req), nil }
 
-// Do returns what h answers to req, which seems to come over the connection of r. It changes req.
+// Do serves req with h and returns the buffered response. It copies the TLS state and remote address
+// of r into req, so that h sees the caller of r.
 func Do(h http.Handler, r, req *http.Request) *http.Response {
 	req.TLS, req.RemoteAddr, req.RequestURI = r.TLS, r.RemoteAddr, req.URL.Path
-	a := &answer{header: http.Header{}, code: http.StatusOK}
+	a := &recorder{header: http.Header{}, code: http.StatusOK}
 	h.ServeHTTP(a, req)
 	return &http.Response{
 		Status: strconv.Itoa(a.code), StatusCode: a.code, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
@@ -36,18 +37,18 @@ func Do(h http.Handler, r, req *http.Request) *http.Response {
 	}
 }
 
-// answer keeps what a handler writes.
-type answer struct {
+// recorder is an http.ResponseWriter that buffers the response.
+type recorder struct {
 	header http.Header
 	code   int
 	body   bytes.Buffer
 }
 
 // Header implements http.ResponseWriter.
-func (a *answer) Header() http.Header { return a.header }
+func (a *recorder) Header() http.Header { return a.header }
 
 // WriteHeader implements http.ResponseWriter.
-func (a *answer) WriteHeader(code int) { a.code = code }
+func (a *recorder) WriteHeader(code int) { a.code = code }
 
 // Write implements http.ResponseWriter.
-func (a *answer) Write(p []byte) (int, error) { return a.body.Write(p) }
+func (a *recorder) Write(p []byte) (int, error) { return a.body.Write(p) }
