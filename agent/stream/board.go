@@ -10,42 +10,44 @@ import (
 	"tarn/zfs"
 )
 
-// Head is the newest snapshot of one replica that others follow.
+// Head describes the newest snapshot of a replica that other replicas pull from.
 type Head struct {
 	Share   string
 	Replica string
 	Epoch   uint64
 	GUID    zfs.GUID
 	Created time.Time // by this host's clock; for display
-	// AsOf is when the live data were last known equal to the snapshot; it needs
-	// its monotonic reading. Zero: never.
+	// AsOf is the last time at which the live data were known to equal the snapshot. It must include a
+	// monotonic clock reading. Zero means never.
 	AsOf time.Time
-	// Frozen: nothing can write, so the live data equal the snapshot until further notice.
+	// Frozen is true if the dataset cannot be written, so the live data still equal the snapshot.
 	Frozen bool
-	// Dirty is the bytes written since; -1 unknown.
+	// Dirty is the number of bytes written since the snapshot, or -1 if unknown.
 	Dirty int64
-	// Froze is the bytes that were written between the snapshot Previous and this one; -1 if unknown.
+	// Froze is the number of bytes written between the snapshot Previous and this one, or -1 if
+	// unknown.
 	Froze    int64
 	Previous zfs.GUID
-	// Peers are the ids of the hosts that follow it.
+	// Peers are the ids of the hosts that pull from this replica.
 	Peers []string
-	// Resynced has, by replica id, the latest resync generation that this snapshot satisfies: it has
-	// everything that was written before this host saw the request. Do not modify the map.
+	// Resynced maps a replica id to the latest resync generation that this snapshot satisfies: the
+	// snapshot contains every write made before this host saw that resync request. Do not modify the
+	// map.
 	Resynced map[string]uint64
 
-	properties uint64 // the serial, which the board sets
+	properties uint64 // Properties.Serial; set by the Board
 }
 
-// Board is what the receivers' long polls wait on: the heads of all replicas of
-// this host that others follow. Safe for concurrent use.
+// Board publishes the Head of each source replica on this host. Receivers wait for changes to it by
+// long poll. It is safe for concurrent use.
 type Board struct {
 	boot uint64
 
 	mu         sync.Mutex
 	generation uint64
 	entries    map[string]*posted   // by replica
-	dropped    map[string]uint64    // by peer: generation of the last loss
-	told       map[string]time.Time // by peer: when it last heard of all its heads
+	dropped    map[string]uint64    // by peer: the generation at which a head was last withdrawn from it
+	told       map[string]time.Time // by peer: when it last got an answer that covered all its heads
 	changed    chan struct{}
 	properties map[string]Properties // by replica
 }
@@ -63,8 +65,8 @@ func NewBoard() *Board {
 	}
 }
 
-// Publish posts heads. Waiting polls wake only when a snapshot, an epoch or the
-// peers changed: time and dirty bytes travel with the next answer.
+// Publish adds or updates heads. It wakes waiting polls only for a change that sameHead detects, such
+// as a new snapshot, epoch or peer. A new AsOf or Dirty is sent with the next answer.
 func (b *Board) Publish(heads ...Head) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -88,7 +90,7 @@ func (b *Board) Publish(heads ...Head) {
 	}
 }
 
-// Withdraw removes a replica: its followers stop counting on it.
+// Withdraw removes a replica's head. Its peers learn of the removal from a later poll.
 func (b *Board) Withdraw(replicaID string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -103,9 +105,9 @@ func (b *Board) Withdraw(replicaID string) {
 	b.wakeLocked()
 }
 
-// dropLocked remembers that peers in before but not in after lost sight of
-// something. It comes before the generation is raised: an answer of that
-// generation has told it.
+// dropLocked records that the peers in before but not in after have lost a head, and so need a full
+// answer. Call it before incrementing the generation: a peer that has seen the new generation counts
+// as informed.
 func (b *Board) dropLocked(before, after []string) {
 	for _, p := range before {
 		if !slices.Contains(after, p) {
@@ -124,34 +126,36 @@ func sameHead(a, b Head) bool {
 		maps.Equal(a.Resynced, b.Resynced)
 }
 
-// A board with manyHeads rests after it has told a peer about all of them: restPerHead for each, up
-// to longestRest. Answers in that time have only what is new, so that a change costs little.
+// These constants throttle complete answers. After a board with at least manyHeads heads has sent a
+// peer a complete answer, it sends only changed heads for restPerHead per head, at most longestRest.
+// This keeps a single change cheap.
 const (
 	manyHeads   = 100
 	restPerHead = 250 * time.Microsecond
 	longestRest = time.Second
 )
 
-// answer says what peer has to know after since, and which channel closes when
-// that may have changed. news is false when there is nothing new.
+// answer builds the reply to a peer's poll: the changes after generation req.Since. news is false if
+// there are none. The channel changed is closed at the board's next change.
 func (b *Board) answer(peer string, req headsBody, now time.Time) (a headsAnswer, news bool, changed <-chan struct{}) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	unknown := req.Boot != b.boot || req.Since > b.generation
 	rest := min(time.Duration(len(b.entries))*restPerHead, longestRest)
 	if len(b.entries) >= manyHeads && !unknown && now.Sub(b.told[peer]) < rest {
-		a = b.brief(peer, req.Since, now)
+		a = b.briefAnswer(peer, req.Since, now)
 		return a, len(a.Heads) > 0, b.changed
 	}
-	a, news = b.all(peer, req.Since, unknown || b.dropped[peer] > req.Since, now)
+	a, news = b.completeAnswer(peer, req.Since, unknown || b.dropped[peer] > req.Since, now)
 	if news {
 		b.told[peer] = now
 	}
 	return a, news, b.changed
 }
 
-// all tells of every head of a peer: by name if full or new, else as shorten does.
-func (b *Board) all(peer string, since uint64, full bool, now time.Time) (a headsAnswer, news bool) {
+// completeAnswer builds an answer that covers every head of a peer. Changed heads are listed
+// individually, and all heads if full is set. Unchanged heads are summarized by shorten.
+func (b *Board) completeAnswer(peer string, since uint64, full bool, now time.Time) (a headsAnswer, news bool) {
 	a = headsAnswer{Boot: b.boot, Generation: b.generation, Full: full, CommonAge: -1}
 	var quiet []wireHead
 	for _, p := range b.entries {
@@ -170,8 +174,9 @@ func (b *Board) all(peer string, since uint64, full bool, now time.Time) (a head
 	return a, news || full
 }
 
-// brief has the heads that are new, and says nothing of the others. A loss is told later.
-func (b *Board) brief(peer string, since uint64, now time.Time) headsAnswer {
+// briefAnswer builds an answer that lists only the changed heads and says nothing about the others. A
+// withdrawn head is reported in a later answer.
+func (b *Board) briefAnswer(peer string, since uint64, now time.Time) headsAnswer {
 	a := headsAnswer{Boot: b.boot, Generation: b.generation, CommonAge: -1}
 	for _, p := range b.entries {
 		if p.generation > since && slices.Contains(p.head.Peers, peer) {
@@ -185,7 +190,8 @@ func (b *Board) brief(peer string, since uint64, now time.Time) headsAnswer {
 	return a
 }
 
-// age is how long ago replica's live data were known equal to guid, -1 unknown.
+// age returns the nanoseconds since the replica's live data were known to equal the snapshot guid, or
+// -1 if unknown.
 func (b *Board) age(replica string, guid zfs.GUID, now time.Time) int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -196,8 +202,9 @@ func (b *Board) age(replica string, guid zfs.GUID, now time.Time) int64 {
 	return p.head.wire(now).Age
 }
 
-// froze is about how many bytes the step from base to to brings, -1 unknown.
-func (b *Board) froze(replica string, base, to zfs.GUID) int64 {
+// stepBytes returns the approximate size of the increment from base to the snapshot to, or -1 if
+// unknown.
+func (b *Board) stepBytes(replica string, base, to zfs.GUID) int64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p, ok := b.entries[replica]
@@ -221,11 +228,12 @@ func (h Head) wire(now time.Time) wireHead {
 	return w
 }
 
-// ageSpread is how far apart the ages of heads may be that are told as one.
+// ageSpread is the largest difference in age between heads that are summarized as one CommonAge.
 const ageSpread = int64(time.Second)
 
-// shorten leaves out quiet heads that are clean and about equally old. The
-// common age is the oldest of them: a lag is never told too small.
+// shorten adds the unchanged heads in quiet to the answer. Heads with no dirty bytes and a similar age
+// are not listed but summarized as CommonAge. That is the greatest of their ages, so lag is never
+// underreported.
 func (a *headsAnswer) shorten(quiet []wireHead) {
 	youngest := int64(-1)
 	for _, w := range quiet {

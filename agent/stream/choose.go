@@ -17,11 +17,11 @@ type plan struct {
 	to   zfs.Version
 }
 
-// choose picks the next step for a receiver that has the GUIDs in have, newest
-// first. It is pure: versions are the source's, in any order.
+// choose picks the next step for a receiver that has the GUIDs in have, newest first. versions are the
+// source's snapshots and bookmarks, in any order. It is a pure function.
 //
-// Users' snapshots and those in past travel one by one in the order of their creation. Others
-// between them are skipped, so that a backlog of those costs one step.
+// Users' snapshots and those in past are sent one by one in the order of their creation. Other
+// snapshots between them are skipped, so that a backlog of those costs only one step.
 func choose(versions []zfs.Version, have []zfs.GUID, past map[zfs.GUID]bool) (plan, error) {
 	base, relation := zfs.IncrementalBase(versions, asVersions(have))
 	switch relation {
@@ -56,8 +56,9 @@ func newPlan(base zfs.Version, ahead []zfs.Version) plan {
 	}}
 }
 
-// steps are the snapshots after base that have to travel: users', those in past, and the newest.
-// Foreign snapshots after an owner's final one are left out: a promotion waits for exactly that one.
+// steps returns the snapshots after base that must be sent: users' snapshots, those in past, and the
+// newest. It omits other tools' snapshots that follow an owner's final snapshot, because a promotion
+// waits for exactly the final one.
 func steps(versions []zfs.Version, base zfs.Version, past map[zfs.GUID]bool) []zfs.Version {
 	snaps := zfs.History(versions).Snapshots()
 	slices.SortFunc(snaps, func(a, b zfs.Version) int { return cmp.Compare(a.CreateTXG, b.CreateTXG) })
@@ -78,7 +79,7 @@ func steps(versions []zfs.Version, base zfs.Version, past map[zfs.GUID]bool) []z
 	return ahead
 }
 
-// asVersions gives the receiver's list the shape that IncrementalBase compares.
+// asVersions converts the receiver's GUIDs, newest first, to versions for zfs.IncrementalBase.
 func asVersions(have []zfs.GUID) []zfs.Version {
 	list := make([]zfs.Version, len(have))
 	for i, g := range have {
@@ -97,10 +98,10 @@ func chooseExact(versions []zfs.Version, want zfs.GUID) (plan, error) {
 	return p, nil
 }
 
-// chooseResume checks a decoded token against the dataset. A token comes from
-// the other host: everything that it names must exist here under its GUID. One that
-// another host gave, which was the source before, names a dataset of that host's: this
-// one cannot go on with it, whatever snapshots the two have in common.
+// chooseResume plans the continuation of an interrupted stream from a decoded resume token. The token
+// comes from the receiver, so each snapshot that it names must exist here with the same GUID. A token
+// from a stream of a previous source names that host's dataset and is rejected, even if both hosts
+// have the snapshots.
 func chooseResume(dataset string, versions []zfs.Version, info zfs.TokenInfo, past map[zfs.GUID]bool) (plan, error) {
 	if of, _, whole := strings.Cut(info.ToName, "@"); whole && of != dataset {
 		return plan{}, fmt.Errorf("token is of dataset %s, not of %s: %w", of, dataset, zfs.ErrTokenInvalid)
@@ -130,7 +131,8 @@ func snapshotPart(name string) string {
 	return name
 }
 
-// find looks for a GUID; snapshots win over bookmarks.
+// find returns the snapshot with the given GUID. If there is none and bookmarks is set, it returns a
+// bookmark with that GUID.
 func find(versions []zfs.Version, guid zfs.GUID, bookmarks bool) (found zfs.Version, ok bool) {
 	for _, v := range versions {
 		if v.GUID != guid || guid == 0 {

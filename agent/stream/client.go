@@ -18,22 +18,23 @@ import (
 	"tarn/zfs"
 )
 
-// ClientConfig of a Client. TLS is required.
+// ClientConfig configures a Client. TLS is required.
 type ClientConfig struct {
-	// TLS gives the configuration for a connection to the agent of one host; it has
-	// to refuse a server that is not that host.
+	// TLS returns the configuration for connections to the agent on the given host. The configuration
+	// must reject a server with any other identity.
 	TLS func(hostID string) *tls.Config
-	// StallTimeout ends a stream that brings no byte for so long. 0: DefaultStall.
+	// StallTimeout aborts a stream that delivers no data for this long. 0 means DefaultStall.
 	StallTimeout time.Duration
-	// MaxRate is what no stream exceeds, in bytes per second, whatever is asked of it. 0: none.
+	// MaxRate caps the rate of each stream in bytes per second, even if its Request allows more. 0
+	// means no cap.
 	MaxRate int64
 	// DialTimeout bounds connection and handshake. 0: 5 s.
 	DialTimeout time.Duration
 	// Refuse returns an error for a host that must not be contacted. Optional. When a host becomes
 	// refused, call Sever to end its running requests.
 	Refuse func(hostID string) error
-	// PlainNetworks are trusted: the bytes of a stream from a source in one of them
-	// may come without TLS, if the source agrees (PlainConfig).
+	// PlainNetworks are trusted networks. A source in one of them may send stream data without TLS, if
+	// it is configured for that too (PlainConfig).
 	PlainNetworks []netip.Prefix
 }
 
@@ -42,7 +43,8 @@ const defaultDial = 5 * time.Second
 // readBuffer is two TLS records; a larger one is never filled by one read.
 const readBuffer = 32 << 10
 
-// idleTimeout of connections is longer than most shares' cadence.
+// idleTimeout is how long an idle connection stays open. It exceeds the snapshot interval of most
+// shares.
 const idleTimeout = 10 * time.Minute
 
 // answerTimeout is how long a source may take to plan, hold and start a stream.
@@ -52,7 +54,7 @@ const answerTimeout = 2 * time.Minute
 // each reused. Safe for concurrent use.
 type Client struct {
 	cfg ClientConfig
-	// buffers of streams that come over TLS.
+	// buffers is a pool of copy buffers for streams that arrive over TLS.
 	buffers *sync.Pool
 
 	mu    sync.Mutex
@@ -61,14 +63,14 @@ type Client struct {
 
 type hostClients struct {
 	bulk, poll *http.Client
-	// noPlain: plain connections to this host failed a moment ago.
+	// noPlain is when a plain (non-TLS) connection to this host last failed, or nil.
 	noPlain atomic.Pointer[time.Time]
 
 	mu      sync.Mutex
-	running map[*context.CancelCauseFunc]struct{} // what ends each request under way
+	running map[*context.CancelCauseFunc]struct{} // cancel functions of the requests in flight
 }
 
-// NewClient checks cfg; it connects to nobody yet.
+// NewClient validates cfg and returns a Client. It opens no connection.
 func NewClient(cfg ClientConfig) (*Client, error) {
 	if cfg.TLS == nil {
 		return nil, fmt.Errorf("stream client needs TLS: %w", zfs.ErrInvalid)
@@ -82,7 +84,7 @@ func NewClient(cfg ClientConfig) (*Client, error) {
 	return &Client{cfg: cfg, buffers: newBuffers(), hosts: map[string]*hostClients{}}, nil
 }
 
-// Close drops idle connections. Running streams go on.
+// Close closes idle connections. Running streams continue.
 func (c *Client) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -117,8 +119,8 @@ func (c *Client) transport(hostID string) *http.Transport {
 		TLSHandshakeTimeout:    c.cfg.DialTimeout,
 		ResponseHeaderTimeout:  answerTimeout,
 		MaxResponseHeaderBytes: maxHeaderBytes,
-		// A round of many shares uses the connections of the round before: a handshake
-		// costs more than a small step. More streams than this wait for one to end.
+		// Keep all connections for the next round of pulls, because a TLS handshake costs more than a
+		// small step. Streams beyond the limit wait for a free connection.
 		MaxConnsPerHost:     defaultStreams,
 		MaxIdleConnsPerHost: defaultStreams,
 		IdleConnTimeout:     idleTimeout,
@@ -131,20 +133,21 @@ func (c *Client) transport(hostID string) *http.Transport {
 // Request asks a source for the next step.
 type Request struct {
 	Source *tarnv1.Source
-	// Share and Replica are the receiver's own; with Want the source's share.
+	// Share and Replica are the ids of the receiving share and replica. If Want is set, Share is the
+	// source's share.
 	Share   string
 	Replica string
 	Epoch   uint64
-	// Have is what the receiver holds, newest first; beyond 4096 the oldest are left out.
+	// Have lists the receiver's snapshots, newest first. Only the first 4096 are sent.
 	Have []zfs.GUID
-	// Token continues a cut receive; Have is then only an acknowledgement.
+	// Token resumes an interrupted receive. Have is then only an acknowledgement.
 	Token string
 	// Want asks for a full stream of exactly this snapshot.
 	Want zfs.GUID
-	// RateLimit in bytes per second, 0 unlimited. It can change while the stream runs.
+	// RateLimit is in bytes per second; 0 means unlimited. Pull.SetRate changes it later.
 	RateLimit int64
-	// Flags of the streams that the replica received so far (zfs.StreamFlags), empty
-	// when that is not known; Can are those that the receiver's engine takes.
+	// Flags are the zfs.StreamFlags of the streams that the replica has received so far, or empty if
+	// unknown. Can are the flags that the receiver's engine supports.
 	Flags string
 	Can   zfs.StreamFlags
 }
@@ -160,9 +163,9 @@ func (r Request) body() pullBody {
 	}
 }
 
-// Pull asks for the next step. The Pull answered must be closed, unless its Step
-// is UpToDate. Errors carry the class of the source's failure; ErrUnreachable
-// when it could not be asked. Cancelling ctx ends the stream.
+// Pull requests the next step from a source. The caller must close the returned Pull unless its Step
+// is UpToDate. An error wraps the class of the source's failure, or ErrUnreachable if the request did
+// not reach the source. Cancelling ctx aborts the stream.
 func (c *Client) Pull(ctx context.Context, req Request) (*Pull, error) {
 	h, body := c.host(req.Source.GetHostId()), req.body()
 	body.Plain = c.offersPlain(h)
@@ -182,10 +185,10 @@ func (c *Client) pull(ctx context.Context, h *hostClients, req Request, body pul
 		cancel(nil)
 		return nil, err
 	}
-	late := time.AfterFunc(c.cfg.StallTimeout, func() { cancel(ErrStalled) }) // an answer that does not end
+	late := time.AfterFunc(c.cfg.StallTimeout, func() { cancel(ErrStalled) }) // bounds the read of an error body
 	step, err := stepOf(resp)
 	if err != nil || step.UpToDate() {
-		drop(resp.Body)
+		drainAndClose(resp.Body)
 		late.Stop()
 		cancel(nil)
 		return &Pull{Step: step}, err
@@ -235,13 +238,14 @@ func stepOf(resp *http.Response) (Step, error) {
 	return Step{}, withLastWrite(decodeError(data), resp.Header.Get(headerLastWrite))
 }
 
-// drop empties a short body, so that its connection can be used again.
-func drop(body io.ReadCloser) {
+// drainAndClose reads a short response body to its end and closes it, so that the connection can be
+// reused.
+func drainAndClose(body io.ReadCloser) {
 	_, _ = io.CopyN(io.Discard, body, maxHeaderBytes)
 	_ = body.Close()
 }
 
-// poll asks for the heads of one host.
+// poll sends one long poll for the heads of a source host.
 func (c *Client) poll(ctx context.Context, src *tarnv1.Source, req headsBody) (headsAnswer, error) {
 	ctx, stop := context.WithTimeout(ctx, req.wait()+pollGrace)
 	defer stop()
@@ -252,7 +256,7 @@ func (c *Client) poll(ctx context.Context, src *tarnv1.Source, req headsBody) (h
 	if err != nil {
 		return headsAnswer{}, err
 	}
-	defer drop(resp.Body)
+	defer drainAndClose(resp.Body)
 	if resp.StatusCode != http.StatusOK {
 		_, err := stepOf(resp)
 		if err == nil {

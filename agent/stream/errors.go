@@ -9,18 +9,18 @@ import (
 	"tarn/zfs"
 )
 
-// Failures of the exchange itself; test with errors.Is. Failures of the storage
-// keep their class of package zfs.
+// Errors of the protocol; test for them with errors.Is. Storage errors keep their class from package
+// zfs.
 var (
 	// ErrNoCommon: the receiver has snapshots, none of them known to the source.
 	ErrNoCommon = errors.New("no snapshot in common")
-	// ErrEpoch: the two sides act under different epochs; one of them will learn soon.
+	// ErrEpoch: source and receiver are in different epochs; one has an outdated assignment.
 	ErrEpoch = errors.New("other epoch")
 	// ErrDenied: the source does not know the share or does not grant it.
 	ErrDenied = errors.New("not granted")
 	// ErrNothing: the source has no snapshot yet.
 	ErrNothing = errors.New("source has no snapshot yet")
-	// ErrStalled: no byte for longer than the stall limit.
+	// ErrStalled: no data arrived within the stall timeout.
 	ErrStalled = errors.New("stream stalled")
 	// ErrUnreachable: the source could not be reached, or the connection broke.
 	ErrUnreachable = errors.New("source unreachable")
@@ -35,25 +35,25 @@ type DivergedError struct {
 	Common zfs.GUID
 }
 
-// Error names the common snapshot.
+// Error returns a message that names the common snapshot.
 func (e *DivergedError) Error() string {
 	return fmt.Sprintf("history forked after %s: %v", e.Common, zfs.ErrDiverged)
 }
 
-// Unwrap gives zfs.ErrDiverged.
+// Unwrap returns zfs.ErrDiverged.
 func (e *DivergedError) Unwrap() error { return zfs.ErrDiverged }
 
 // RemoteError is a failure on the other host. It wraps its class.
 type RemoteError struct {
 	Class error
-	// Text is the other side's own sentence, at most 2 KiB.
+	// Text is the remote error message, at most 2 KiB.
 	Text string
 }
 
-// Error is the other side's sentence.
+// Error returns the remote message, prefixed with "source: ".
 func (e *RemoteError) Error() string { return "source: " + e.Text }
 
-// Unwrap gives the class.
+// Unwrap returns the error's class.
 func (e *RemoteError) Unwrap() error { return e.Class }
 
 type class struct {
@@ -61,8 +61,8 @@ type class struct {
 	err  error
 }
 
-// classes are the names on the wire; never reuse one for another meaning. The
-// order matters: the first that matches is sent.
+// classes returns the error classes with their names on the wire. Never reuse a name for another
+// meaning. The order matters: the first class that matches is sent.
 func classes() []class {
 	return []class{
 		{"diverged", zfs.ErrDiverged}, {"no_common", ErrNoCommon}, {"epoch", ErrEpoch}, {"denied", ErrDenied},
@@ -88,7 +88,7 @@ type wireError struct {
 
 const maxErrorText = 2 << 10
 
-// encodeError writes err as one line of JSON, fit for a header.
+// encodeError encodes err as one line of JSON that is valid in an HTTP header.
 func encodeError(err error) []byte {
 	w := wireError{Class: "unknown", Text: printable(err.Error())}
 	if len(w.Text) > maxErrorText {
@@ -107,7 +107,7 @@ func encodeError(err error) []byte {
 	return encode(w)
 }
 
-// printable keeps text fit for an HTTP header.
+// printable replaces control characters and invalid UTF-8, so that text is valid in an HTTP header.
 func printable(text string) string {
 	return strings.Map(func(r rune) rune {
 		if r < ' ' || r == 0x7f {
@@ -117,7 +117,7 @@ func printable(text string) string {
 	}, strings.ToValidUTF8(text, "?"))
 }
 
-// decodeError is the inverse of encodeError; what cannot be read is ErrUnknown.
+// decodeError is the inverse of encodeError. Malformed data yields an error of class ErrUnknown.
 func decodeError(data []byte) error {
 	var w wireError
 	if err := decodeStrict(strings.NewReader(string(data)), maxHeaderBytes, &w); err != nil {
@@ -134,7 +134,8 @@ func decodeError(data []byte) error {
 	return &RemoteError{Class: ErrUnknown, Text: w.Text}
 }
 
-// httpStatus is for people who look at the wire; the class is in the body.
+// httpStatus maps an error to an HTTP status, as an aid to debugging. Clients read the error class
+// from the body.
 func httpStatus(err error) int {
 	switch {
 	case errors.Is(err, ErrDenied):

@@ -17,7 +17,7 @@ import (
 	"tarn/zfs"
 )
 
-// Seen is what a source last said about its newest snapshot.
+// Seen is a source's latest report about its newest snapshot.
 type Seen struct {
 	Epoch   uint64
 	GUID    zfs.GUID
@@ -26,13 +26,13 @@ type Seen struct {
 	// have been equal to the snapshot, on this host's monotonic clock. Zero: never.
 	AsOf  time.Time
 	Dirty int64 // bytes written since; -1 unknown
-	// Resynced as in Head. Sources of older builds tell none.
+	// Resynced is Head.Resynced. Sources that run older builds do not send it.
 	Resynced map[string]uint64
 	// Properties is the serial of the share's properties; 0 unknown.
 	Properties uint64
 }
 
-// FeedConfig of a Feed; both are required.
+// FeedConfig configures a Feed. Both fields are required.
 type FeedConfig struct {
 	Client *Client
 	Logger *slog.Logger
@@ -45,19 +45,19 @@ type Feed struct {
 
 	mu    sync.Mutex
 	hosts map[string]*hostFeed
-	wake  chan struct{} // a host without a poll may be there
+	wake  chan struct{} // signals Run that a host may need a polling goroutine
 }
 
 type hostFeed struct {
 	source    *tarnv1.Source
 	followers map[string]map[*Following]struct{} // by source replica
 	running   bool
-	rtt       time.Duration // of the last poll, what the source held it taken off; 0 unknown
-	// heads is what the host last said, by source replica, also of those that nobody follows yet.
+	rtt       time.Duration // of the last poll, minus the time that the source held it; 0 if unknown
+	// heads is the host's latest report by source replica, including replicas without followers.
 	heads map[string]*Seen
 }
 
-// Following is one interest in one source replica.
+// Following is a subscription to one source replica.
 type Following struct {
 	feed    *Feed
 	host    *hostFeed
@@ -65,7 +65,7 @@ type Following struct {
 	notify  func()
 }
 
-// NewFeed checks cfg; Run does the work.
+// NewFeed validates cfg and returns a Feed. Polling starts with Run.
 func NewFeed(cfg FeedConfig) (*Feed, error) {
 	if cfg.Client == nil || cfg.Logger == nil {
 		return nil, fmt.Errorf("feed needs client and logger: %w", zfs.ErrInvalid)
@@ -73,8 +73,8 @@ func NewFeed(cfg FeedConfig) (*Feed, error) {
 	return &Feed{cfg: cfg, hosts: map[string]*hostFeed{}, wake: make(chan struct{}, 1)}, nil
 }
 
-// Follow begins to watch a source replica. Its snapshot may be known at once. notify is called,
-// without any lock, after each answer that tells a new snapshot; it must not block.
+// Follow subscribes to a source replica, whose head may already be known. notify is called, with no
+// lock held, after each answer that reports a new snapshot. It must not block.
 func (f *Feed) Follow(src *tarnv1.Source, notify func()) *Following {
 	f.mu.Lock()
 	h, ok := f.hosts[src.GetHostId()]
@@ -96,8 +96,8 @@ func (f *Feed) Follow(src *tarnv1.Source, notify func()) *Following {
 	return fo
 }
 
-// RoundTrips gives, for each host that is polled, the time that the last poll
-// spent on the way: the network and both hosts' work, not the wait for news.
+// RoundTrips returns the round-trip time of the last poll to each polled host. It includes network and
+// processing time, but not the time that the source waited for a change.
 func (f *Feed) RoundTrips() map[string]time.Duration {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -110,7 +110,7 @@ func (f *Feed) RoundTrips() map[string]time.Duration {
 	return all
 }
 
-// Stop ends the interest.
+// Stop cancels the subscription.
 func (fo *Following) Stop() {
 	fo.feed.mu.Lock()
 	defer fo.feed.mu.Unlock()
@@ -121,8 +121,8 @@ func (fo *Following) Stop() {
 	}
 }
 
-// Seen is the last word of the source; ok is false when there is none, or when
-// the source stopped serving this replica. A source with many replicas says that up to 3 s late.
+// Seen returns the source's latest report. ok is false if there is none yet, or if the source has
+// stopped serving this replica. A source with many replicas reports that up to 3 s late.
 func (fo *Following) Seen() (s Seen, ok bool) {
 	fo.feed.mu.Lock()
 	defer fo.feed.mu.Unlock()
@@ -138,7 +138,7 @@ func (f *Feed) Run(ctx context.Context) error {
 	for {
 		select {
 		case <-f.wake:
-			for _, host := range f.idle() {
+			for _, host := range f.claimIdleHosts() {
 				g.Go(func() error { f.follow(ctx, host); return nil })
 			}
 		case <-ctx.Done():
@@ -148,8 +148,8 @@ func (f *Feed) Run(ctx context.Context) error {
 	}
 }
 
-// idle claims the hosts that nobody polls yet.
-func (f *Feed) idle() []string {
+// claimIdleHosts returns the hosts that have no polling goroutine, and marks them as running.
+func (f *Feed) claimIdleHosts() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var hosts []string
@@ -162,12 +162,12 @@ func (f *Feed) idle() []string {
 	return hosts
 }
 
-// follow polls one host until nobody is interested any more.
+// follow polls one host until it has no followers left or ctx ends.
 func (f *Feed) follow(ctx context.Context, host string) {
 	req := headsBody{MaxWait: maxPollWait.Milliseconds()}
 	failures := 0
 	for ctx.Err() == nil {
-		src, ok := f.wanted(host)
+		src, ok := f.followedSource(host)
 		if !ok {
 			return
 		}
@@ -181,12 +181,13 @@ func (f *Feed) follow(ctx context.Context, host string) {
 			continue
 		}
 		failures = 0
-		f.tell(host, a, begun, time.Now())
+		f.dispatch(host, a, begun, time.Now())
 		req.Boot, req.Since = a.Boot, a.Generation
 	}
 }
 
-// pause waits 100 ms doubled per failure, up to 5 s, half of it by chance.
+// pause sleeps before a retry. The backoff starts at 100 ms and doubles with each failure up to 5 s;
+// jitter shortens it by up to half.
 func pause(ctx context.Context, failures int) {
 	d := min(100*time.Millisecond<<min(failures-1, 6), 5*time.Second)
 	select {
@@ -195,7 +196,7 @@ func pause(ctx context.Context, failures int) {
 	}
 }
 
-func (f *Feed) wanted(host string) (src *tarnv1.Source, ok bool) {
+func (f *Feed) followedSource(host string) (src *tarnv1.Source, ok bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	h := f.hosts[host]
@@ -206,9 +207,9 @@ func (f *Feed) wanted(host string) (src *tarnv1.Source, ok bool) {
 	return h.source, true
 }
 
-// tell hands an answer to the followers. The part of the round trip that the
-// source did not hold the request is added to every age.
-func (f *Feed) tell(host string, a headsAnswer, begun, now time.Time) {
+// dispatch records an answer and notifies the followers of the replicas that changed. It adds the
+// round-trip time, without the time that the source held the request, to every age.
+func (f *Feed) dispatch(host string, a headsAnswer, begun, now time.Time) {
 	var woken []*Following
 	f.mu.Lock()
 	h := f.hosts[host]
@@ -222,8 +223,8 @@ func (f *Feed) tell(host string, a headsAnswer, begun, now time.Time) {
 	}
 }
 
-// take notes an answer whose ages count from at. It returns the replicas that have a new
-// snapshot to pull, other properties, or have served a resync.
+// take records an answer whose ages are relative to the time at. It returns the replicas that have a
+// new snapshot, changed properties, or a newly served resync.
 func (h *hostFeed) take(a headsAnswer, at time.Time) (news []string) {
 	listed := make(map[string]bool, len(a.Heads))
 	for _, w := range a.Heads {
@@ -250,7 +251,7 @@ func (h *hostFeed) take(a headsAnswer, at time.Time) (news []string) {
 	return news
 }
 
-// update notes one head, and reports whether that is news.
+// update records one head and reports whether its followers must be notified.
 func (h *hostFeed) update(w wireHead, at time.Time) bool {
 	s, old := &Seen{Epoch: w.Epoch, GUID: w.GUID, Created: w.Created, Dirty: w.Dirty, Resynced: w.Resynced, Properties: w.Properties}, h.heads[w.Replica]
 	if w.Age >= 0 {
@@ -261,7 +262,7 @@ func (h *hostFeed) update(w wireHead, at time.Time) bool {
 		return true
 	}
 	if s.AsOf.Before(old.AsOf) {
-		s.AsOf = old.AsOf // what was known once stays known
+		s.AsOf = old.AsOf // AsOf never moves backwards for the same snapshot
 	}
 	return !maps.Equal(old.Resynced, s.Resynced) || old.Properties != s.Properties
 }

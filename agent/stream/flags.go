@@ -7,7 +7,7 @@ import (
 	"tarn/zfs"
 )
 
-// parseFlags reads flags of the wire; nil for none.
+// parseFlags parses stream flags from a message. It returns nil for an empty string.
 func parseFlags(s string) (*zfs.StreamFlags, error) {
 	if s == "" {
 		return nil, nil
@@ -19,15 +19,17 @@ func parseFlags(s string) (*zfs.StreamFlags, error) {
 	return &f, nil
 }
 
-// flags of the next stream. What the receiver took so far decides; a receiver that
-// knows of nothing follows a source that was a receiver itself: a former owner then
-// gets its blocks back as it gave them. Only where neither knows, the two negotiate.
+// flags chooses the flags of the next stream. The flags of the receiver's earlier streams take
+// precedence. If the receiver has none on record, the source uses the flags with which it received its
+// own data, so that a former owner gets its blocks back in the form in which it sent them. If neither
+// side has any, the flags are negotiated.
 func (s *Server) flags(ctx context.Context, g Grant, req pullBody) (zfs.StreamFlags, error) {
 	if g.Raw {
 		return zfs.StreamFlags{Raw: true}, nil
 	}
 	if req.Token != "" && req.Flags == "" {
-		// It says itself how it goes on; of large blocks only where there are some.
+		// A resumed stream takes its flags from the token, which mentions large blocks only if the
+		// data contain some.
 		info, err := s.cfg.Engine.DecodeToken(ctx, req.Token)
 		return info.Flags, err
 	}
@@ -50,7 +52,8 @@ func (s *Server) flags(ctx context.Context, g Grant, req pullBody) (zfs.StreamFl
 		case kept == nil:
 			continue
 		}
-		// These two may change between streams: a pool without their features was added.
+		// These two flags may change between streams, for example when a pool without their features
+		// was added.
 		kept.Compressed = kept.Compressed && can.Compressed && able.Compressed
 		kept.Embedded = kept.Embedded && can.Embedded && able.Embedded
 		if !kept.Within(can) || !kept.Within(*able) {

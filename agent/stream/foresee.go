@@ -10,15 +10,15 @@ import (
 	"tarn/zfs"
 )
 
-// Foresee says how a receiver with the snapshots in have, newest first, would go on
-// from a dataset here: what choose would answer, without holding or sending anything.
+// Foresee is a dry run of choose. It reports how a receiver with the snapshots in have, newest first,
+// would continue from a local dataset, without holding or sending anything.
 func Foresee(ctx context.Context, e Engine, dataset string, have []zfs.GUID) (*tarnv1.BaseFinding, error) {
 	versions, err := e.Versions(ctx, dataset)
 	if err != nil {
 		return nil, fmt.Errorf("list versions: %w", err)
 	}
 	base, relation := zfs.IncrementalBase(versions, asVersions(have[:min(len(have), maxHave)]))
-	out := &tarnv1.BaseFinding{Kind: foreseen(base, relation)}
+	out := &tarnv1.BaseFinding{Kind: findingKind(base, relation)}
 	if base.GUID == 0 {
 		return out, nil
 	}
@@ -27,14 +27,14 @@ func Foresee(ctx context.Context, e Engine, dataset string, have []zfs.GUID) (*t
 	if out.Steps = int32(len(ahead)); len(ahead) == 0 {
 		return out, nil
 	}
-	// The estimate is a courtesy: a version that has none leaves it out.
+	// The estimate is optional; some versions of ZFS cannot provide one.
 	if n, err := e.Estimate(ctx, sendRequest(Grant{Dataset: dataset}, "", newPlan(base, ahead), zfs.StreamFlags{})); err == nil {
 		out.EstimateBytes = n
 	}
 	return out, nil
 }
 
-func foreseen(base zfs.Version, relation zfs.Relation) string {
+func findingKind(base zfs.Version, relation zfs.Relation) string {
 	switch relation {
 	case zfs.RelationUpToDate:
 		return "up_to_date"

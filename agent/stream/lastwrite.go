@@ -13,17 +13,19 @@ import (
 	"tarn/zfs"
 )
 
-// LastWrite is the newest snapshot of a source in which a file or a directory was written. A copy
-// that is ahead of its source learns from it whether the source was only rolled back, or has gone on
-// in another way.
+// LastWrite identifies a source's newest snapshot in which a file or directory was written. A copy
+// that is ahead of its source uses it to determine whether the source was only rolled back or has also
+// received new writes.
 type LastWrite struct {
 	GUID    zfs.GUID  `json:"guid"`
 	Created time.Time `json:"created"`
-	// Shared says that it is no newer than the newest snapshot that the receiver has, too.
+	// Shared is true if this snapshot is no newer than the newest one that source and receiver have in
+	// common.
 	Shared bool `json:"shared"`
 }
 
-// ForkError is a DivergedError or ErrNoCommon, with the source's last write. Released builds tell none.
+// ForkError wraps a DivergedError or ErrNoCommon and adds the source's last write. Released builds do
+// not send a last write.
 type ForkError struct {
 	Err       error
 	LastWrite LastWrite
@@ -32,7 +34,7 @@ type ForkError struct {
 // Error implements error.
 func (e *ForkError) Error() string { return e.Err.Error() }
 
-// Unwrap gives Err.
+// Unwrap returns Err.
 func (e *ForkError) Unwrap() error { return e.Err }
 
 func withLastWrite(err error, header string) error {
@@ -43,18 +45,18 @@ func withLastWrite(err error, header string) error {
 	return fork
 }
 
-// searched is the result of a search for the last write, which began at head. The next one ends there.
-// That saves work, and it keeps the answer when the snapshot with the write is destroyed, whose
-// changes then count as its successor's.
-type searched struct {
+// writeSearch caches the result of a search for the last write that started at the snapshot head. The
+// next search stops at head. That saves work, and preserves the result if the snapshot with the write
+// is destroyed, after which its changes would be attributed to the next snapshot.
+type writeSearch struct {
 	head  zfs.GUID
 	found zfs.Version
 	held  zfs.GUID
 }
 
-// tellLastWrite adds the last write to the answer that histories have forked. It returns forked, or
-// why the search failed: the receiver must not decide without it.
-func (s *Server) tellLastWrite(ctx context.Context, answer http.Header, g Grant, receiver string, forked error) error {
+// addLastWrite adds the last-write header to a response that reports forked histories. It returns
+// forked, or the error of the search, because the receiver must not decide without the last write.
+func (s *Server) addLastWrite(ctx context.Context, answer http.Header, g Grant, receiver string, forked error) error {
 	versions, err := s.cfg.Engine.Versions(ctx, g.Dataset)
 	if err != nil {
 		return fmt.Errorf("list versions: %w", err)
@@ -70,14 +72,14 @@ func (s *Server) tellLastWrite(ctx context.Context, answer http.Header, g Grant,
 	held := before.held
 	if found.GUID != held && found.GUID != snaps.Newest().GUID {
 		held = found.GUID
-		// Without this snapshot its changes would count as a later one's, after a restart. The receiver's
-		// next step releases the hold.
+		// Hold the snapshot: if it were destroyed, its changes would be attributed to a later one
+		// after a restart. The receiver's next step releases the hold.
 		if err := s.cfg.Engine.Hold(ctx, naming.HoldStep+receiver, found.FullName()); err != nil {
 			s.cfg.Logger.Warn("the snapshot with the last write is not held", "snapshot", found.FullName(), "err", err)
 		}
 	}
 	s.mu.Lock()
-	s.writes[g.Dataset] = searched{snaps.Newest().GUID, found, held}
+	s.writes[g.Dataset] = writeSearch{snaps.Newest().GUID, found, held}
 	s.mu.Unlock()
 	last := LastWrite{GUID: found.GUID, Created: found.Creation}
 	if diverged, ok := errors.AsType[*DivergedError](forked); ok {
@@ -88,7 +90,7 @@ func (s *Server) tellLastWrite(ctx context.Context, answer http.Header, g Grant,
 	return forked
 }
 
-func (s *Server) lastWrite(ctx context.Context, snaps []zfs.Version, before searched) (zfs.Version, error) {
+func (s *Server) lastWrite(ctx context.Context, snaps []zfs.Version, before writeSearch) (zfs.Version, error) {
 	for i, v := range slices.Backward(snaps) {
 		if v.GUID == before.head {
 			return before.found, nil

@@ -18,19 +18,18 @@ import (
 	"tarn/zfs"
 )
 
-// PlainConfig lets the bytes of streams leave without TLS inside networks that an
-// operator declared trusted. Both hosts have to be configured for it. Who may
-// pull what, and how a stream ended, is still said over mutual TLS; the plain
-// connection is opened with a ticket that is valid once, for one peer and a few
-// seconds. The stream's own checksums are no protection against an attacker.
+// PlainConfig allows stream data to be sent without TLS inside networks that an operator has declared
+// trusted. Both hosts must be configured for it. Authorization and the stream's result still use
+// mutual TLS. The receiver opens the plain connection with a single-use ticket that is valid for one
+// peer address and a few seconds. The stream's checksums do not protect against an attacker.
 type PlainConfig struct {
 	// Listen is host:port where connections are accepted.
 	Listen string
 	// Listener is used instead of opening Listen. Run closes it.
 	Listener net.Listener
-	// Advertise is IP:port under which receivers reach it.
+	// Advertise is the IP:port at which receivers reach the listener.
 	Advertise string
-	// Networks that are trusted; a peer outside gets its streams over TLS.
+	// Networks are the trusted networks. A peer outside them gets its streams over TLS.
 	Networks []netip.Prefix
 	// Logger is required.
 	Logger *slog.Logger
@@ -38,18 +37,18 @@ type PlainConfig struct {
 
 const (
 	ticketBytes = 32
-	// ticketLife is how long a ticket may wait for its connection.
+	// ticketLife is how long a ticket stays valid.
 	ticketLife = 10 * time.Second
-	// maxKnocks are connections from hosts with a ticket that have not shown it, at one time.
+	// maxKnocks limits the number of accepted connections that have not sent their ticket yet.
 	maxKnocks = 64
 )
 
 type ticket [ticketBytes]byte
 
-// waiting is a stream that waits for its connection.
+// waiting is a stream that waits for the receiver's plain connection.
 type waiting struct {
 	peer netip.Addr
-	conn chan *net.TCPConn // buffered: who delivers never waits
+	conn chan *net.TCPConn // buffered, so that deliver never blocks
 }
 
 // Door is the listener for plain streams. Safe for concurrent use.
@@ -60,7 +59,7 @@ type Door struct {
 	tickets map[ticket]waiting
 }
 
-// NewDoor checks cfg; Run does the work.
+// NewDoor validates cfg and returns a Door. Listening starts with Run.
 func NewDoor(cfg PlainConfig) (*Door, error) {
 	if cfg.Listener == nil && cfg.Listen == "" || cfg.Logger == nil || len(cfg.Networks) == 0 {
 		return nil, fmt.Errorf("plain streams need a place to listen, trusted networks and a logger: %w", zfs.ErrInvalid)
@@ -71,7 +70,7 @@ func NewDoor(cfg PlainConfig) (*Door, error) {
 	return &Door{cfg: cfg, tickets: map[ticket]waiting{}}, nil
 }
 
-// Run accepts until ctx ends.
+// Run accepts connections until ctx ends.
 func (d *Door) Run(ctx context.Context) error {
 	listener := d.cfg.Listener
 	if listener == nil {
@@ -98,17 +97,18 @@ func (d *Door) Run(ctx context.Context) error {
 			pause(ctx, 1)
 			continue
 		}
-		// Strangers take no place from those who are waited for.
+		// Reject hosts without a ticket at once, so that they cannot use up the maxKnocks slots.
 		if !d.expects(conn) {
 			d.refuse(conn)
 			continue
 		}
-		g.Go(func() error { d.knock(conn); return nil })
+		g.Go(func() error { d.admit(conn); return nil })
 	}
 }
 
-// knock reads a ticket and hands the connection to the stream that waits for it.
-func (d *Door) knock(conn net.Conn) {
+// admit reads a ticket from conn and passes conn to the stream that waits for it. It closes conn if
+// the ticket is invalid.
+func (d *Door) admit(conn net.Conn) {
 	var t ticket
 	_ = conn.SetDeadline(time.Now().Add(ticketLife))
 	_, err := io.ReadFull(conn, t[:])
@@ -123,7 +123,7 @@ func (d *Door) refuse(conn net.Conn) {
 	_ = conn.Close()
 }
 
-// expects reports that a ticket was made for the host of a connection.
+// expects reports whether a ticket is outstanding for the remote address of conn.
 func (d *Door) expects(conn net.Conn) bool {
 	peer := addrOf(conn.RemoteAddr().String())
 	d.mu.Lock()
@@ -136,7 +136,8 @@ func (d *Door) expects(conn net.Conn) bool {
 	return false
 }
 
-// deliver takes the ticket, whoever shows it: no second connection gets in with it.
+// deliver passes conn to the stream that waits for ticket t, and reports whether it did. The ticket is
+// consumed even if it comes from the wrong address, so it cannot be used twice.
 func (d *Door) deliver(t ticket, conn *net.TCPConn) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -150,12 +151,12 @@ func (d *Door) deliver(t ticket, conn *net.TCPConn) bool {
 	return true
 }
 
-// trusts reports that the host behind a remote address may have plain streams.
+// trusts reports whether a remote address may receive plain streams. A nil Door trusts none.
 func (d *Door) trusts(remote string) bool {
 	return d != nil && within(d.cfg.Networks, addrOf(remote))
 }
 
-// issue makes a ticket for the host at remote; the caller has to call forget.
+// issue creates a ticket for the host at remote. The caller must call forget.
 func (d *Door) issue(remote string) (ticket, waiting) {
 	var t ticket
 	_, _ = rand.Read(t[:]) // never fails, by its documentation
@@ -166,7 +167,7 @@ func (d *Door) issue(remote string) (ticket, waiting) {
 	return t, w
 }
 
-// forget ends a ticket, and a connection that came too late.
+// forget invalidates a ticket and closes a connection that arrived too late to be used.
 func (d *Door) forget(t ticket, w waiting) {
 	d.mu.Lock()
 	delete(d.tickets, t)
@@ -178,7 +179,7 @@ func (d *Door) forget(t ticket, w waiting) {
 	}
 }
 
-// await is the connection that brought the ticket.
+// await returns the connection that presented the ticket, waiting at most ticketLife.
 func (w waiting) await(ctx context.Context) (*net.TCPConn, error) {
 	select {
 	case conn := <-w.conn:
@@ -194,7 +195,8 @@ func within(networks []netip.Prefix, a netip.Addr) bool {
 	return a.IsValid() && slices.ContainsFunc(networks, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// addrOf is the IP of an IP:port, without zone and unmapped; invalid if there is none.
+// addrOf returns the IP address of an IP:port, unmapped and without zone, or the zero Addr if hostPort
+// does not parse.
 func addrOf(hostPort string) netip.Addr {
 	ap, err := netip.ParseAddrPort(hostPort)
 	if err != nil {

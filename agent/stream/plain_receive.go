@@ -15,7 +15,7 @@ import (
 // errNoPlain: the source offered a plain connection that cannot be opened.
 var errNoPlain = errors.New("no plain connection")
 
-// plainAgain is how long TLS serves in the place of plain connections that failed.
+// plainAgain is how long the client uses only TLS after a plain connection failed.
 const plainAgain = 10 * time.Minute
 
 func (c *Client) offersPlain(h *hostClients) bool {
@@ -26,8 +26,8 @@ func (c *Client) offersPlain(h *hostClients) bool {
 	return failed == nil || time.Since(*failed) > plainAgain
 }
 
-// openPlain connects to where the source says that the bytes are. It goes to
-// trusted networks only, whatever a source says.
+// openPlain connects to the address in the source's offer and sends the ticket. It refuses an address
+// outside the trusted networks.
 func (c *Client) openPlain(ctx context.Context, p *Pull, header string) error {
 	var offer plainOffer
 	if err := decodeStrict(strings.NewReader(header), maxHeaderBytes, &offer); err != nil {

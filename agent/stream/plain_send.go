@@ -13,17 +13,17 @@ import (
 	"tarn/zfs"
 )
 
-// plainOffer is the value of the header that says where the bytes are.
+// plainOffer is the value of headerPlain. It directs the receiver to the plain connection.
 type plainOffer struct {
 	Address string `json:"address"`
 	Ticket  []byte `json:"ticket"`
 }
 
-// filer is a stream that comes out of a pipe; package zfs has it.
+// filer is implemented by the streams of package zfs that are backed by a pipe.
 type filer interface{ File() *os.File }
 
-// deliverPlain answers with a ticket and moves the stream through the connection
-// that brings it back. The answer stays open: its trailer says how it ended.
+// deliverPlain responds with a ticket and sends the stream over the connection that presents it. The
+// HTTP response stays open, because its trailer carries the result.
 func (s *Server) deliverPlain(w http.ResponseWriter, r *http.Request, src zfs.Stream, moved func(n int)) (int64, error) {
 	t, place := s.cfg.Door.issue(r.RemoteAddr)
 	defer s.cfg.Door.forget(t, place)

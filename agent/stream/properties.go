@@ -14,14 +14,15 @@ const maxPropertiesBody = 8 << 20
 
 // Properties are the ZFS properties that a source's copies shall have.
 type Properties struct {
-	// Serial changes with Values. The source's heads carry it, so that followers know when to ask.
+	// Serial changes whenever Values do. The source's heads include it, so that followers know when to
+	// fetch the properties again.
 	Serial uint64 `json:"serial"`
-	// Values are untrusted. They are nil if the source is of a build that tells none.
+	// Values are untrusted input. They are nil if the source's build does not send properties.
 	Values map[string]string `json:"values"`
 }
 
-// SetProperties records the properties of a replica that others follow, and returns them with their
-// serial. The board keeps values.
+// SetProperties records the properties of a source replica and returns them with their serial. The
+// board retains the map values.
 func (b *Board) SetProperties(replicaID string, values map[string]string) Properties {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -58,7 +59,7 @@ func (s *Server) properties(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// Properties asks a source for the share's properties as they are now.
+// Properties fetches the share's current ZFS properties from a source.
 func (c *Client) Properties(ctx context.Context, req Request) (answer Properties, err error) {
 	ctx, stop := context.WithTimeoutCause(ctx, answerTimeout, ErrStalled)
 	defer stop()
@@ -70,7 +71,7 @@ func (c *Client) Properties(ctx context.Context, req Request) (answer Properties
 	if err != nil {
 		return answer, err
 	}
-	defer drop(resp.Body)
+	defer drainAndClose(resp.Body)
 	switch {
 	case resp.StatusCode == http.StatusOK:
 		err = json.NewDecoder(io.LimitReader(resp.Body, maxPropertiesBody)).Decode(&answer)

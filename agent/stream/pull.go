@@ -23,21 +23,21 @@ import (
 // Pull is a running stream from a source. Read it to the end, then Finish.
 // Progress may be called from any goroutine, the rest from one.
 type Pull struct {
-	// Step is what the stream brings.
+	// Step describes the stream's content.
 	Step Step
-	// Moved hears of the bytes as they arrive; set before the first Read, optional.
+	// Moved, if set before the first Read, is called with the size of each chunk that arrives.
 	Moved func(n int)
 
-	ctx     context.Context // of this one request: ends the read
+	ctx     context.Context // of this request; cancelling it aborts the read
 	cancel  context.CancelCauseFunc
 	resp    *http.Response
-	plain   *net.TCPConn // brings the bytes when the answer's body does not
-	nothing func()       // told when plain ended without a byte: it may not have been let in
+	plain   *net.TCPConn // carries the data if they are not in the response body
+	nothing func()       // called if plain closes before the first byte: the source may have rejected it
 	buffers *sync.Pool   // of *[]byte, bufferSize
 	limit   atomic.Pointer[rate.Limiter]
 	ceiling int64 // bytes per second that this host allows; 0 is none
 	stall   time.Duration
-	// patience of Finish.
+	// patience is the timeout of Finish.
 	patience time.Duration
 	started  time.Time
 	done     atomic.Int64
@@ -51,8 +51,8 @@ func newPull(ctx context.Context, cancel context.CancelCauseFunc, step Step, res
 	return p
 }
 
-// SetRate changes the limit of a stream that runs; 0 is none but the host's own. From any
-// goroutine.
+// SetRate changes the rate limit of a running stream. With 0, only ClientConfig.MaxRate applies. It
+// may be called from any goroutine.
 func (p *Pull) SetRate(bytesPerSecond int64) {
 	if p.ceiling > 0 && (bytesPerSecond == 0 || bytesPerSecond > p.ceiling) {
 		bytesPerSecond = p.ceiling
@@ -62,17 +62,17 @@ func (p *Pull) SetRate(bytesPerSecond int64) {
 	case bytesPerSecond <= 0:
 		p.limit.Store(nil)
 	case now == nil || now.Limit() != rate.Limit(bytesPerSecond):
-		// A burst of a tenth of a second keeps small steps quick and the line smooth.
+		// A burst of a tenth of a second lets small steps finish quickly and keeps the traffic smooth.
 		burst := max(int(min(bytesPerSecond/10, bufferSize)), 4<<10)
 		p.limit.Store(rate.NewLimiter(rate.Limit(bytesPerSecond), burst))
 	}
 }
 
-// Read gives the stream's bytes. It fails with ErrStalled when none arrives for
-// the stall limit; time that the reader itself takes does not count.
+// Read reads stream data. It fails with ErrStalled if no data arrive within the stall timeout. Time
+// between calls does not count.
 func (p *Pull) Read(b []byte) (int, error) {
-	n, err := p.read(b[:min(len(b), p.most())])
-	return n, p.took(n, err)
+	n, err := p.read(b[:min(len(b), p.maxChunk())])
+	return n, p.account(n, err)
 }
 
 func (p *Pull) read(b []byte) (int, error) {
@@ -85,8 +85,8 @@ func (p *Pull) read(b []byte) (int, error) {
 	return p.resp.Body.Read(b)
 }
 
-// WriteTo moves the whole stream to w, which io.Copy prefers to Read: inside the
-// kernel where that is possible. Limits are those of Read.
+// WriteTo copies the whole stream to w, with splice(2) where possible. io.Copy calls it instead of
+// Read. The rate limit and the stall timeout apply as in Read.
 func (p *Pull) WriteTo(w io.Writer) (int64, error) {
 	begun := p.done.Load()
 	var err error
@@ -95,7 +95,8 @@ func (p *Pull) WriteTo(w io.Writer) (int64, error) {
 	} else {
 		buf := p.buffers.Get().(*[]byte)
 		defer p.buffers.Put(buf)
-		// Without the wrappers it would come back here, or take a smaller buffer.
+		// The wrappers hide WriteTo, which would recurse, and ReadFrom, which would use a smaller
+		// buffer.
 		_, err = io.CopyBuffer(struct{ io.Writer }{w}, struct{ io.Reader }{p}, *buf)
 	}
 	return p.done.Load() - begun, err
@@ -110,8 +111,8 @@ func (p *Pull) splicer(w io.Writer) *splicer {
 
 func (p *Pull) splice(s *splicer) error {
 	for {
-		n, err := s.move(p.most(), p.arm)
-		if err = p.took(n, err); errors.Is(err, io.EOF) {
+		n, err := s.move(p.maxChunk(), p.arm)
+		if err = p.account(n, err); errors.Is(err, io.EOF) {
 			return nil
 		}
 		if err != nil {
@@ -122,8 +123,8 @@ func (p *Pull) splice(s *splicer) error {
 
 func (p *Pull) arm() { _ = p.plain.SetReadDeadline(time.Now().Add(p.stall)) }
 
-// most is how many bytes may be taken at once.
-func (p *Pull) most() int {
+// maxChunk returns the most bytes that one read may take under the rate limit.
+func (p *Pull) maxChunk() int {
 	limit := p.limit.Load()
 	if limit == nil {
 		return math.MaxInt
@@ -131,8 +132,8 @@ func (p *Pull) most() int {
 	return limit.Burst()
 }
 
-// pause waits as long as the rate limit wants it for n bytes. They may be more than its
-// burst: they were read under another limit.
+// pause waits until the rate limiter allows n bytes. n may exceed the limiter's burst if the limit
+// changed after the read.
 func (p *Pull) pause(n int) error {
 	for n > 0 {
 		limit := p.limit.Load()
@@ -148,8 +149,9 @@ func (p *Pull) pause(n int) error {
 	return nil
 }
 
-// took counts what arrived and waits for the rate limit; err is made clearer.
-func (p *Pull) took(n int, err error) error {
+// account counts n received bytes and waits for the rate limiter. It returns the read error err as
+// classified by explainError.
+func (p *Pull) account(n int, err error) error {
 	p.done.Add(int64(n))
 	if n > 0 && p.Moved != nil {
 		p.Moved(n)
@@ -158,17 +160,18 @@ func (p *Pull) took(n int, err error) error {
 		p.nothing()
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
-		err = p.broken(err)
+		err = p.explainError(err)
 	}
 	if lerr := p.pause(n); lerr != nil && err == nil {
-		err = p.broken(lerr)
+		err = p.explainError(lerr)
 	}
 	return err
 }
 
-// broken says why reading ended: a cancelled context knows better than the socket. A
-// splice also fails when the pipe's reader is gone, which says nothing of the stream.
-func (p *Pull) broken(err error) error {
+// explainError classifies a read error. The cause of a cancelled context takes precedence over the
+// socket's error. EPIPE from splice means that the local pipe's reader has gone, and is not blamed on
+// the source.
+func (p *Pull) explainError(err error) error {
 	if errors.Is(err, syscall.EPIPE) {
 		return fmt.Errorf("write stream: %w", err)
 	}
@@ -181,13 +184,13 @@ func (p *Pull) broken(err error) error {
 	return fmt.Errorf("read stream: %v: %w", err, ErrUnreachable)
 }
 
-// endPatience is how long a sender may take, after its last byte, to say how it ended: it
-// waits for its zfs send. Later that is no news to anybody.
+// endPatience is how long Finish waits for the sender's result after the last byte. The sender needs
+// this time to wait for its zfs send to exit.
 const endPatience = 10 * time.Second
 
-// Finish reads what is left, closes, and returns the sender's own result. That is the better
-// explanation when a receive failed because its stream ended early. It returns ErrStalled after 10
-// s. Call Close instead if the result is not needed.
+// Finish reads the rest of the stream, closes it, and returns the sender's result. If a receive failed
+// because its stream ended early, that result is the better explanation. Finish returns ErrStalled
+// after 10 s. Call Close instead if the result is not needed.
 func (p *Pull) Finish() error {
 	if p.resp == nil {
 		return nil
@@ -195,7 +198,8 @@ func (p *Pull) Finish() error {
 	defer p.Close()
 	late := time.AfterFunc(p.patience, func() { p.cancel(fmt.Errorf("the sender did not say how it ended: %w", ErrStalled)) })
 	defer late.Stop()
-	// A receiver stops at the end of the stream, the trailer is behind it.
+	// A receiver stops reading at the stream's last record, but the trailer is available only after
+	// EOF.
 	if _, err := io.CopyN(io.Discard, p, bufferSize); !errors.Is(err, io.EOF) {
 		if err == nil {
 			return fmt.Errorf("receiver stopped before the end of the stream: %w", ErrUnknown)
@@ -203,7 +207,7 @@ func (p *Pull) Finish() error {
 		return err
 	}
 	if p.plain != nil {
-		if err := p.trailer(); err != nil {
+		if err := p.readTrailer(); err != nil {
 			return err
 		}
 	}
@@ -217,17 +221,17 @@ func (p *Pull) Finish() error {
 	}
 }
 
-// trailer reads the end of the answer, whose bytes came by another way.
-func (p *Pull) trailer() error {
+// readTrailer reads the HTTP response to its end after the data came over a plain connection.
+func (p *Pull) readTrailer() error {
 	watch := time.AfterFunc(p.stall, func() { p.cancel(ErrStalled) })
 	defer watch.Stop()
 	if _, err := io.Copy(io.Discard, io.LimitReader(p.resp.Body, maxHeaderBytes)); err != nil {
-		return p.broken(err)
+		return p.explainError(err)
 	}
 	return nil
 }
 
-// Close ends the stream wherever it is.
+// Close aborts the stream if it is still running, and releases its connections.
 func (p *Pull) Close() {
 	if p.resp == nil {
 		return
@@ -239,10 +243,10 @@ func (p *Pull) Close() {
 	}
 }
 
-// Bytes is how many bytes of the stream arrived.
+// Bytes returns the number of bytes received so far.
 func (p *Pull) Bytes() int64 { return p.done.Load() }
 
-// Progress describes the stream now; the rate is its average so far.
+// Progress returns the stream's current progress. The rate is the average since the start.
 func (p *Pull) Progress() *tarnv1.TransferProgress {
 	done, elapsed := p.done.Load(), time.Since(p.started)
 	t := &tarnv1.TransferProgress{

@@ -13,8 +13,8 @@ import (
 	"tarn/zfs"
 )
 
-// bufferSize of copies: a stream's cost is dominated by the number of wake-ups; 64
-// streams at once must not cost an idle host its memory.
+// bufferSize is the size of a copy buffer. Larger buffers mean fewer wake-ups, which dominate a
+// stream's cost, but 64 concurrent streams must not use too much memory.
 const bufferSize = 256 << 10
 
 func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
@@ -36,7 +36,7 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 	}
 	p, src, err := s.prepare(r.Context(), g, req)
 	if errors.Is(err, zfs.ErrDiverged) || errors.Is(err, ErrNoCommon) {
-		err = s.tellLastWrite(r.Context(), w.Header(), g, req.Replica, err)
+		err = s.addLastWrite(r.Context(), w.Header(), g, req.Replica, err)
 	}
 	if err != nil {
 		s.fail(w, err)
@@ -52,10 +52,9 @@ func (s *Server) pull(w http.ResponseWriter, r *http.Request) {
 	s.send(w, r, req, p, src)
 }
 
-// prepare plans a step and starts its stream, which is nil when there is nothing
-// to send. It plans from what its host listed last, which costs nothing, and from
-// a new list where that has nothing new, something is not there any more, or another tool takes
-// snapshots, of which the last list may lack one.
+// prepare plans a step and starts its stream, which is nil if there is nothing to send. It first tries
+// the host's cached listing. It lists the dataset afresh if the cache yields no stream, or if another
+// tool takes snapshots, which the cache may lack. It retries once if a snapshot disappears meanwhile.
 func (s *Server) prepare(ctx context.Context, g Grant, req pullBody) (plan, zfs.Stream, error) {
 	if s.cfg.Listed != nil && req.Token == "" && req.Want == 0 {
 		if versions := s.cfg.Listed(req.Source); len(versions) > 0 && !slices.ContainsFunc(versions, naming.ToolRuns) {
@@ -78,15 +77,15 @@ func (s *Server) prepare(ctx context.Context, g Grant, req pullBody) (plan, zfs.
 	}
 }
 
-// begin chooses the step and starts the sender. From then on the storage itself
-// keeps the snapshots that are being sent.
+// begin chooses the step and starts zfs send. From then on, ZFS itself prevents the destruction of the
+// snapshots being sent.
 func (s *Server) begin(ctx context.Context, g Grant, versions []zfs.Version, req pullBody) (plan, zfs.Stream, error) {
 	p, err := s.choose(ctx, versions, g, req)
 	if err != nil {
 		return p, nil, err
 	}
 	if p.step.UpToDate() {
-		s.note(req, p)
+		s.recordStep(req, p)
 		return p, nil, nil
 	}
 	flags, err := s.flags(ctx, g, req)
@@ -103,21 +102,21 @@ func (s *Server) begin(ctx context.Context, g Grant, versions []zfs.Version, req
 	if err != nil {
 		return p, nil, fmt.Errorf("start send: %w", err)
 	}
-	s.note(req, p)
+	s.recordStep(req, p)
 	return p, src, nil
 }
 
-// worthAsking is from how many bytes on a better estimate is worth a process: below,
-// the stream ends before anybody looks at its progress.
+// worthAsking is the step size from which an exact estimate is worth running zfs. Smaller streams end
+// before their progress is of interest.
 const worthAsking = 64 << 20
 
-// estimatePatience bounds the question for an estimate. From an old bookmark zfs reads the
-// whole tree of blocks for it, which may take longer than the receiver waits for its answer.
+// estimatePatience is the timeout for an estimate. For an old bookmark zfs traverses the whole block
+// tree, which may take longer than the receiver waits for the response.
 const estimatePatience = 15 * time.Second
 
-// estimate is the size of a step in bytes, 0 when unknown.
+// estimate returns the size of a step in bytes, or 0 if unknown.
 func (s *Server) estimate(ctx context.Context, req pullBody, p plan, sr zfs.SendRequest) int64 {
-	if n := s.cfg.Board.froze(req.Source, p.base.GUID, p.to.GUID); n >= 0 && n < worthAsking && req.Token == "" {
+	if n := s.cfg.Board.stepBytes(req.Source, p.base.GUID, p.to.GUID); n >= 0 && n < worthAsking && req.Token == "" {
 		return n
 	}
 	ctx, cancel := context.WithTimeout(ctx, estimatePatience)
@@ -155,7 +154,7 @@ func (s *Server) send(w http.ResponseWriter, r *http.Request, req pullBody, p pl
 	w.Header().Set(headerStep, string(encode(p.step)))
 	n, err := s.deliver(w, r, req, src)
 	if cerr := src.Close(); cerr != nil {
-		// The sender's own words say more than what its reader saw.
+		// The error of zfs send is more informative than the error of the copy.
 		err = cerr
 	}
 	log := s.cfg.Logger.With("share", req.Share, "replica", req.Replica, "from", p.step.From, "to", p.step.To, "bytes", n)
@@ -168,8 +167,8 @@ func (s *Server) send(w http.ResponseWriter, r *http.Request, req pullBody, p pl
 	log.Debug("stream sent", "kind", p.step.Kind)
 }
 
-// deliver moves the stream to the receiver: in the answer's body, or beside it
-// where both sides trust the network.
+// deliver sends the stream to the receiver: in the response body, or over a plain connection if both
+// sides trust the network.
 func (s *Server) deliver(w http.ResponseWriter, r *http.Request, req pullBody, src zfs.Stream) (int64, error) {
 	moved := func(n int) { s.cfg.Sent(req.Share, req.Source, int64(n)) }
 	if req.Plain && s.cfg.Door.trusts(r.RemoteAddr) {
@@ -178,7 +177,7 @@ func (s *Server) deliver(w http.ResponseWriter, r *http.Request, req pullBody, s
 	w.WriteHeader(http.StatusOK)
 	rc := http.NewResponseController(w)
 	defer func() { _ = rc.SetWriteDeadline(time.Time{}) }() // the connection is reused
-	// Not supported by the connection: the receiver watches, too.
+	// If the connection does not support deadlines, the receiver's stall timeout still applies.
 	return s.copy(w, src, func() { _ = rc.SetWriteDeadline(time.Now().Add(s.cfg.StallTimeout)) }, moved)
 }
 
@@ -197,8 +196,8 @@ func sendRequest(g Grant, token string, p plan, flags zfs.StreamFlags) zfs.SendR
 	return sr
 }
 
-// copy moves the stream; arm is called before each write, which must make
-// progress within the stall limit.
+// copy copies src to w. It calls arm before each write to set the stall deadline, and moved after each
+// write.
 func (s *Server) copy(w io.Writer, src io.Reader, arm func(), moved func(n int)) (int64, error) {
 	pooled := s.buffers.Get().(*[]byte)
 	defer s.buffers.Put(pooled)

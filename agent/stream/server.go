@@ -13,7 +13,7 @@ import (
 	"tarn/zfs"
 )
 
-// Planner is what the server asks of the storage before it sends.
+// Planner is the part of the storage that the server queries to plan a step.
 type Planner interface {
 	Versions(ctx context.Context, dataset string) ([]zfs.Version, error)
 	DecodeToken(ctx context.Context, token string) (zfs.TokenInfo, error)
@@ -21,7 +21,7 @@ type Planner interface {
 	Compare(ctx context.Context, previous, next zfs.Version) (zfs.Change, error)
 }
 
-// Holder keeps bases of increments, and lets them go.
+// Holder protects incremental bases with holds and bookmarks, and releases them.
 type Holder interface {
 	Hold(ctx context.Context, tag string, snapshots ...string) error
 	Release(ctx context.Context, tag string, snapshots ...string) error
@@ -29,67 +29,66 @@ type Holder interface {
 	DestroyBookmark(ctx context.Context, bookmark string) error
 }
 
-// Sender makes streams.
+// Sender starts send streams.
 type Sender interface {
 	Send(ctx context.Context, req zfs.SendRequest) (zfs.Stream, error)
 }
 
-// Engine is the storage as the server needs it.
+// Engine is the storage interface that the server needs.
 type Engine interface {
 	Planner
 	Holder
 	Sender
 }
 
-// Grant is what a peer may pull.
+// Grant is a peer's permission to pull from one source replica.
 type Grant struct {
 	// Dataset that holds the source replica.
 	Dataset string
-	// Epoch that the source acts under; the receiver's must be equal.
+	// Epoch is the source's epoch. The receiver's must be equal.
 	Epoch uint64
-	// Raw: the share is encrypted, and its streams carry the blocks as they lie.
+	// Raw is true if the share is encrypted and is sent with zfs send --raw.
 	Raw bool
-	// Flags of the streams by which the source got its own data (zfs.StreamFlags);
-	// empty when it never received any.
+	// Flags are the zfs.StreamFlags with which the source received its own data, or empty if it never
+	// received any.
 	Flags string
-	// Replicas of the peer that may receive; nil: any.
+	// Replicas are the ids of the peer's replicas that may receive. Nil allows any.
 	Replicas []string
-	// Past returns the snapshots that a receiver is sent beside users' and the newest. have is
-	// newest first. Optional.
+	// Past returns the snapshots to send to a receiver in addition to users' snapshots and the newest.
+	// have is ordered newest first. Optional.
 	Past func(receiver string, have []zfs.GUID, versions zfs.History) map[zfs.GUID]bool
 	// Properties reads the share's ZFS properties. Optional.
 	Properties func(ctx context.Context) (Properties, error)
 }
 
-// Config of a Server. Engine, Board, Authorize and PeerID are required.
+// Config configures a Server. Engine, Board, Authorize, PeerID and Logger are required.
 type Config struct {
 	Engine Engine
 	Board  *Board
-	// Authorize decides if a host may pull from a replica of this host. Its error
-	// is logged, the peer hears ErrDenied only.
+	// Authorize decides whether a host may pull from a replica of this host. Its error is logged; the
+	// peer gets only ErrDenied.
 	Authorize func(peerHostID, shareID, sourceReplicaID string) (Grant, error)
-	// PeerID is the host id in the client's certificate.
+	// PeerID returns the host id in the client's certificate.
 	PeerID func(*http.Request) (string, error)
-	// Listed gives the versions of a source replica as they were listed last, nil when
-	// that is not known; optional. It may be old: what it names is looked for again.
+	// Listed returns the cached versions of a source replica, or nil if there are none. Optional. The
+	// result may be stale: if a send based on it fails, the server lists the dataset afresh.
 	Listed func(sourceReplicaID string) []zfs.Version
-	// Can tells which flags of streams Engine sends; nil: plain streams only. It must
-	// not block.
+	// Can returns the stream flags that Engine supports. Nil means none. It must not block.
 	Can func() zfs.StreamFlags
-	// Sent hears of stream bytes as they leave; optional. It must not block.
+	// Sent is called with the size of each chunk sent. It is optional and must not block.
 	Sent func(shareID, sourceReplicaID string, n int64)
-	// StallTimeout ends a stream of which the receiver takes no byte for so long. 0: 10 minutes.
+	// StallTimeout aborts a stream if the receiver accepts no data for this long. 0 means 10 minutes.
 	StallTimeout time.Duration
-	// Door takes the connections of plain streams; nil: every stream is inside TLS.
+	// Door accepts the connections of plain streams. If it is nil, every stream uses TLS.
 	Door *Door
-	// MaxStreams run at once; further ones wait. 0: 64.
+	// MaxStreams limits the number of concurrent streams; further requests wait. 0 means 64.
 	MaxStreams int
 	// Logger is required.
 	Logger *slog.Logger
 }
 
-// DefaultStall is how long a stream may stand still: transaction groups of a
-// busy pool stop receives for tens of seconds.
+// DefaultStall is the default stall timeout. It is long because the transaction groups of a busy pool
+// can block a receive for tens of seconds.
 const DefaultStall = 10 * time.Minute
 
 const defaultStreams = 64
@@ -103,8 +102,8 @@ type Server struct {
 	buffers *sync.Pool
 
 	mu     sync.Mutex
-	steps  map[string]map[string]stood // by source and receiving replica: not settled yet
-	writes map[string]searched         // by dataset
+	steps  map[string]map[string]position // by source and receiving replica: not settled yet
+	writes map[string]writeSearch         // by dataset
 }
 
 // NewServer checks cfg and returns a handler; it starts nothing.
@@ -123,7 +122,7 @@ func NewServer(cfg Config) (*Server, error) {
 	}
 	s := &Server{
 		cfg: cfg, mux: http.NewServeMux(), slots: make(chan struct{}, cfg.MaxStreams),
-		buffers: newBuffers(), steps: map[string]map[string]stood{}, writes: map[string]searched{},
+		buffers: newBuffers(), steps: map[string]map[string]position{}, writes: map[string]writeSearch{},
 	}
 	s.mux.HandleFunc("POST "+pathHeads, s.heads)
 	s.mux.HandleFunc("POST "+pathPull, s.pull)
@@ -131,7 +130,8 @@ func NewServer(cfg Config) (*Server, error) {
 	return s, nil
 }
 
-// newBuffers pools *[]byte of bufferSize: most streams are far smaller.
+// newBuffers returns a pool of *[]byte of bufferSize. Pooling matters because most streams are far
+// smaller than a buffer.
 func newBuffers() *sync.Pool {
 	return &sync.Pool{New: func() any { return new(make([]byte, bufferSize)) }}
 }
@@ -171,8 +171,8 @@ func (s *Server) heads(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// waitHeads blocks until there is news for peer or the wait is over; ok is false
-// when the peer went away.
+// waitHeads blocks until the peer's heads change or the poll times out. ok is false if the peer
+// disconnected.
 func (s *Server) waitHeads(ctx context.Context, peer string, req headsBody) (a headsAnswer, ok bool) {
 	timer := time.After(req.wait())
 	for {
@@ -194,7 +194,7 @@ func (s *Server) waitHeads(ctx context.Context, peer string, req headsBody) (a h
 func (s *Server) fail(w http.ResponseWriter, err error) {
 	text := err
 	if errors.Is(err, ErrDenied) {
-		// Why is nobody's business who is not allowed.
+		// Log the reason, but do not reveal it to an unauthorized peer.
 		s.cfg.Logger.Warn("refused a peer", "err", err)
 		text = ErrDenied
 	}
@@ -205,7 +205,7 @@ func (s *Server) fail(w http.ResponseWriter, err error) {
 	}
 }
 
-// grant checks who asks and under which epoch.
+// grant authenticates and authorizes the peer, and checks that both sides are in the same epoch.
 func (s *Server) grant(r *http.Request, req pullBody) (Grant, error) {
 	peer, err := s.cfg.PeerID(r)
 	if err != nil {
@@ -218,7 +218,8 @@ func (s *Server) grant(r *http.Request, req pullBody) (Grant, error) {
 	if g.Replicas != nil && !slices.Contains(g.Replicas, req.Replica) {
 		return Grant{}, fmt.Errorf("replica %s is not of host %s: %w", req.Replica, peer, ErrDenied)
 	}
-	// A share made from this one's snapshot counts epochs of its own.
+	// A request with Want creates a new share from a snapshot, and that share's epochs are unrelated
+	// to this one's.
 	if req.Want == 0 && g.Epoch != req.Epoch {
 		return Grant{}, fmt.Errorf("source is in epoch %d, receiver in %d: %w", g.Epoch, req.Epoch, ErrEpoch)
 	}

@@ -5,8 +5,8 @@ import (
 	"fmt"
 )
 
-// Sever ends everything that is under way with a host that ClientConfig.Refuse refuses by
-// now, plain streams too, and closes its connections. Receivers see why.
+// Sever aborts all requests and streams, including plain ones, to a host that ClientConfig.Refuse now
+// refuses, and closes its connections. The aborted calls return the reason.
 func (c *Client) Sever(hostID string) {
 	c.mu.Lock()
 	h, met := c.hosts[hostID]
@@ -19,7 +19,7 @@ func (c *Client) Sever(hostID string) {
 	h.poll.CloseIdleConnections()
 }
 
-// refuse is why a host is not asked; the error wraps ErrDenied.
+// refuse returns an error that wraps ErrDenied if the host must not be contacted, and otherwise nil.
 func (c *Client) refuse(hostID string) error {
 	if c.cfg.Refuse == nil {
 		return nil
@@ -30,8 +30,8 @@ func (c *Client) refuse(hostID string) error {
 	return nil
 }
 
-// begin is the context of one request, until cancel or end. It comes before the request
-// is refused: whatever end does not find asks after it, and is refused then.
+// begin returns the context for one request and registers it, so that end can cancel it. Call begin
+// before refuse: a request that registers too late for end is then stopped by refuse.
 func (h *hostClients) begin(parent context.Context) (context.Context, context.CancelCauseFunc) {
 	ctx, cancel := context.WithCancelCause(parent)
 	h.mu.Lock()
@@ -49,6 +49,6 @@ func (h *hostClients) end(why error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for cancel := range h.running {
-		(*cancel)(why) // what follows from it waits for the lock, elsewhere
+		(*cancel)(why) // the AfterFunc in begin runs on another goroutine, so it cannot deadlock
 	}
 }

@@ -12,23 +12,24 @@ import (
 	"tarn/zfs"
 )
 
-// spliceChunk is the most that one call moves: a full pipe.
+// spliceChunk is the most bytes that one splice call moves: the capacity of a pipe.
 const spliceChunk = 1 << 20
 
-// rawFiler is a pipe or socket of which the kernel can move bytes.
+// rawFiler is a pipe or socket that exposes its file descriptor.
 type rawFiler interface {
 	SyscallConn() (syscall.RawConn, error)
 }
 
-// splicer moves bytes between a pipe and a socket inside the kernel: no copy
-// through this process, one system call for up to a full pipe. io.Copy does it
-// in one direction only, and there through a pipe of its own.
+// splicer moves bytes between a pipe and a socket with splice(2): without a copy through this process,
+// and up to a full pipe per system call. io.Copy splices in one direction only, and uses an
+// intermediate pipe.
 type splicer struct {
 	dst, src syscall.RawConn
-	gave     func(n int) // told of what is in dst
+	gave     func(n int) // called with the number of bytes written to dst
 }
 
-// newSplicer returns nil where the kernel cannot splice the two: one has to be a pipe.
+// newSplicer returns a splicer, or nil if the kernel cannot splice src to dst. One of them must be a
+// pipe.
 func newSplicer(dst, src any) *splicer {
 	gave := func(int) {}
 	if in, ok := dst.(zfs.Inlet); ok {
@@ -66,10 +67,9 @@ func isPipe(v any) bool {
 	return err == nil && info.Mode()&os.ModeNamedPipe != 0
 }
 
-// move waits until something can be moved and moves at most limit bytes. It
-// returns io.EOF at the end of src. arm is called before each wait for bytes and
-// may set src's read deadline; the wait for room in dst ends by its write
-// deadline, or when it is closed.
+// move waits until data can be moved and moves at most limit bytes. It returns io.EOF at the end of
+// src. arm is called before each wait for data and may set src's read deadline. A wait for room in dst
+// ends at dst's write deadline, or when dst is closed.
 func (s *splicer) move(limit int, arm func()) (n int, err error) {
 	limit = min(limit, spliceChunk)
 	for {
@@ -99,7 +99,8 @@ func (s *splicer) move(limit int, arm func()) (n int, err error) {
 	}
 }
 
-// spliceNow tries once. EAGAIN does not say which side it is about: full does.
+// spliceNow makes one non-blocking splice call. EAGAIN does not say which side would block, so full
+// reports whether it is the destination.
 func spliceNow(to, from, limit int) (n int, full bool, err error) {
 	for {
 		moved, err := unix.Splice(from, nil, to, nil, limit, unix.SPLICE_F_MOVE|unix.SPLICE_F_NONBLOCK)
@@ -110,7 +111,8 @@ func spliceNow(to, from, limit int) (n int, full bool, err error) {
 	}
 }
 
-// writable is also true where a write would fail at once.
+// writable reports whether a write to fd would not block. That includes a write that would fail at
+// once.
 func writable(fd int) bool {
 	for {
 		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLOUT}}, 0)

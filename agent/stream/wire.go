@@ -11,7 +11,7 @@ import (
 	"tarn/zfs"
 )
 
-// Limits of what one side accepts from the other.
+// Limits on the messages and polls that one side accepts from the other.
 const (
 	maxHave        = 4096             // GUIDs in one request
 	maxTokenBytes  = 64 << 10         // a resume token
@@ -19,7 +19,7 @@ const (
 	maxHeadsBody   = 16 << 20         // bytes of an answer to a poll
 	maxHeaderBytes = 32 << 10         // bytes of a step or an error
 	maxPollWait    = 2 * time.Second  // longest a poll is held
-	pollGrace      = 30 * time.Second // until a poll without answer is given up
+	pollGrace      = 30 * time.Second // extra time before an unanswered poll times out
 )
 
 const (
@@ -29,41 +29,42 @@ const (
 	headerStep     = "Tarn-Step"
 	headerResult   = "Tarn-Result"
 	headerPlain    = "Tarn-Plain"
-	// headerResync on a poll: the asker knows wireHead.Resynced, which older ones refuse.
+	// headerResync on a poll announces that the client understands wireHead.Resynced. Older clients
+	// reject that field.
 	headerResync = "Tarn-Resync"
-	// headerProperties says the same of wireHead.Properties.
+	// headerProperties announces the same for wireHead.Properties.
 	headerProperties = "Tarn-Properties"
-	// headerLastWrite comes with the answer that histories have forked.
+	// headerLastWrite carries a LastWrite in a response that reports forked histories.
 	headerLastWrite = "Tarn-Last-Write"
 )
 
 // Kinds of a Step.
 const (
-	KindNone        = "none" // the receiver has everything
+	KindNone        = "none" // the receiver is up to date
 	KindFull        = "full"
 	KindIncremental = "incremental"
 	KindBookmark    = "bookmark" // incremental, from a base of which the source has only a bookmark
 	KindResume      = "resume"
 )
 
-// Step says what a stream brings. The source decides it.
+// Step describes one stream, as chosen by the source.
 type Step struct {
 	Kind string   `json:"kind"`
 	From zfs.GUID `json:"from,omitempty"`
-	// To is the snapshot that the stream ends in; with KindNone the receiver's newest.
+	// To is the snapshot that the stream creates. With KindNone it is the receiver's newest.
 	To     zfs.GUID `json:"to"`
 	ToName string   `json:"to_name"`
 	// Created is when To was taken, by the source's clock; for display.
 	Created time.Time `json:"created"`
 	// Estimate is the size of the stream in bytes; 0 unknown.
 	Estimate int64 `json:"estimate,omitempty"`
-	// Head is the source's newest snapshot, Behind how many steps lead to it.
+	// Head is the source's newest snapshot, and Behind the number of steps needed to reach it.
 	Head   zfs.GUID `json:"head"`
 	Behind int      `json:"behind"`
-	// Age in nanoseconds since the source's live data were known equal to To; -1 unknown.
+	// Age is the nanoseconds since the source's live data were known to equal To, or -1 if unknown.
 	Age int64 `json:"age_ns"`
-	// Flags of the stream (zfs.StreamFlags), which the receiver keeps for the replica's
-	// life; empty with KindNone.
+	// Flags are the stream's zfs.StreamFlags, which the receiver records for the life of the replica.
+	// They are empty with KindNone.
 	Flags string `json:"flags,omitempty"`
 }
 
@@ -75,15 +76,15 @@ type pullBody struct {
 	Source  string `json:"source"`
 	Replica string `json:"replica"`
 	Epoch   uint64 `json:"epoch"`
-	// Have is newest first.
+	// Have lists the receiver's snapshots, newest first.
 	Have  []zfs.GUID `json:"have,omitempty"`
 	Token string     `json:"token,omitempty"`
 	// Want asks for a full stream of just this snapshot.
 	Want zfs.GUID `json:"want,omitempty"`
-	// Plain: the receiver trusts the network between the two.
+	// Plain is true if the receiver accepts the data without TLS.
 	Plain bool `json:"plain,omitempty"`
-	// Flags are those of the streams that the receiver has taken so far, empty when it
-	// does not know any; Can are those that it is able to take.
+	// Flags are the flags of the streams received so far, or empty if unknown. Can are the flags that
+	// the receiver supports.
 	Flags string `json:"flags,omitempty"`
 	Can   string `json:"can,omitempty"`
 }
@@ -113,7 +114,8 @@ func decodePull(r io.Reader) (pullBody, error) {
 }
 
 type headsBody struct {
-	// Boot is the board that Since belongs to; another one answers in full.
+	// Boot identifies the Board instance whose generation Since refers to. A board with another Boot
+	// sends a full answer.
 	Boot    uint64 `json:"boot"`
 	Since   uint64 `json:"since"`
 	MaxWait int64  `json:"max_wait_ms"`
@@ -132,15 +134,16 @@ func decodeHeads(r io.Reader) (headsBody, error) {
 	return h, err
 }
 
-// headsAnswer lists what changed since the asked generation. What is not in it
-// is unchanged and was equal to its live data CommonAge ago; with Full set, what
-// is not in it is gone. Without either, nothing is said of it.
+// headsAnswer lists the heads that changed since the requested generation. If Full is set, unlisted
+// heads have been withdrawn. Otherwise, if CommonAge is not -1, unlisted heads are unchanged and
+// equalled their live data CommonAge ago. In the remaining case the answer says nothing about unlisted
+// heads.
 type headsAnswer struct {
 	Boot       uint64 `json:"boot"`
 	Generation uint64 `json:"generation"`
 	Full       bool   `json:"full,omitempty"`
-	// Held is how long the source kept the request, nanoseconds: what remains of
-	// the round trip is added to every age.
+	// Held is how long the source held the request, in nanoseconds. The client adds the rest of the
+	// round trip to every age.
 	Held int64 `json:"held_ns"`
 	// CommonAge in nanoseconds; -1 for none.
 	CommonAge int64      `json:"common_age_ns"`
@@ -153,12 +156,12 @@ type wireHead struct {
 	Epoch   uint64    `json:"epoch"`
 	GUID    zfs.GUID  `json:"guid"`
 	Created time.Time `json:"created"`
-	// Age in nanoseconds since live data and head were known equal; -1 never.
+	// Age is the nanoseconds since the live data were known to equal the head, or -1 if never.
 	Age   int64 `json:"age_ns"`
 	Dirty int64 `json:"dirty"`
-	// Resynced as in Head; only for those who say that they know it.
+	// Resynced is Head.Resynced. It is sent only to clients that set headerResync.
 	Resynced map[string]uint64 `json:"resynced,omitempty"`
-	// Properties is Properties.Serial, likewise.
+	// Properties is Properties.Serial. It is sent only to clients that set headerProperties.
 	Properties uint64 `json:"properties,omitempty"`
 }
 
@@ -201,8 +204,8 @@ func decodeStep(header string) (Step, error) {
 	return s, fmt.Errorf("step of kind %q: %w", s.Kind, zfs.ErrInvalid)
 }
 
-// decodeStrict reads one JSON value of at most limit bytes: no unknown field,
-// nothing behind it.
+// decodeStrict decodes one JSON value of at most limit bytes. It rejects unknown fields and trailing
+// data.
 func decodeStrict(r io.Reader, limit int64, into any) error {
 	data, err := io.ReadAll(io.LimitReader(r, limit+1))
 	if err != nil {
@@ -225,7 +228,7 @@ func decodeStrict(r io.Reader, limit int64, into any) error {
 func encode(v any) []byte {
 	data, err := json.Marshal(v)
 	if err != nil {
-		// Only types of this file get here; none of them can fail.
+		// Unreachable: all message types of this package can be marshalled.
 		return []byte("{}")
 	}
 	return data

@@ -9,24 +9,24 @@ import (
 	"tarn/zfs"
 )
 
-// stood is where a receiver stood at its last step: it has base, and to is on its way.
-type stood struct{ base, to zfs.GUID }
+// position is a receiver's state at its latest step: it has the snapshot base, and to is being sent.
+type position struct{ base, to zfs.GUID }
 
-// note remembers a step until Settle. On ZFS a hold costs a process and a transaction
-// group; nothing is destroyed here but by retention, which settles first, so the holds
-// need not be renewed with every step.
-func (s *Server) note(req pullBody, p plan) {
+// recordStep remembers a receiver's step until Settle places holds for it. A hold costs a process and
+// a transaction group, so holds are not renewed at every step. That is safe because only retention
+// destroys snapshots here, and Settle is called before it runs.
+func (s *Server) recordStep(req pullBody, p plan) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.steps[req.Source] == nil {
-		s.steps[req.Source] = map[string]stood{}
+		s.steps[req.Source] = map[string]position{}
 	}
-	s.steps[req.Source][req.Replica] = stood{base: p.base.GUID, to: p.to.GUID}
+	s.steps[req.Source][req.Replica] = position{base: p.base.GUID, to: p.to.GUID}
 }
 
-// pin keeps another tool's snapshot as a base before it is sent, since the tool may destroy it at any
-// time. A bookmark does not get in the tool's way. If pin fails, the receiver may have to put that
-// snapshot aside.
+// pin preserves another tool's snapshot as an incremental base before it is sent, since the tool may
+// destroy it at any time. It prefers a bookmark, which does not interfere with the tool, to a hold. If
+// pin fails, the receiver may later have to set that snapshot aside.
 func (s *Server) pin(ctx context.Context, receiver string, v zfs.Version) {
 	err := s.cfg.Engine.Bookmark(ctx, v.FullName(), v.Dataset+"#"+naming.Cursor(v.GUID, receiver))
 	if errors.Is(err, zfs.ErrUnsupported) {
@@ -58,12 +58,13 @@ func (s *Server) Settle(ctx context.Context, sourceReplicaID string, versions []
 	return len(steps) > 0, nil
 }
 
-// putBack keeps what could not be settled, unless newer steps took its place.
-func (s *Server) putBack(source string, steps map[string]stood) {
+// putBack restores steps that could not be settled, except for receivers that have made a newer step
+// since.
+func (s *Server) putBack(source string, steps map[string]position) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.steps[source] == nil {
-		s.steps[source] = map[string]stood{}
+		s.steps[source] = map[string]position{}
 	}
 	for receiver, at := range steps {
 		if _, newer := s.steps[source][receiver]; !newer {
@@ -72,8 +73,9 @@ func (s *Server) putBack(source string, steps map[string]stood) {
 	}
 }
 
-// settle holds first and lets go then, so that no crash leaves nothing.
-func (s *Server) settle(ctx context.Context, receiver string, at stood, versions []zfs.Version) error {
+// settle updates the holds and bookmarks of one receiver. It places the new holds before it releases
+// the old ones, so that a crash cannot leave the base unprotected.
+func (s *Server) settle(ctx context.Context, receiver string, at position, versions []zfs.Version) error {
 	tag := naming.HoldStep + receiver
 	var hold, release, cursors []string
 	base, _ := find(versions, at.base, true)
@@ -81,7 +83,7 @@ func (s *Server) settle(ctx context.Context, receiver string, at stood, versions
 		switch {
 		case v.Kind == zfs.KindBookmark:
 			mine := naming.CursorOwner(v) == receiver
-			// The receiver said that it has something newer.
+			// Remove the bookmark only if the receiver has acknowledged a newer snapshot.
 			if mine && v.GUID != at.base && v.CreateTXG < base.CreateTXG {
 				cursors = append(cursors, v.FullName())
 			}
