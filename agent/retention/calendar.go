@@ -2,37 +2,38 @@ package retention
 
 import "time"
 
-// belief is how far two opinions about the time may be apart without doubt.
-const belief = 24 * time.Hour
+// maxClockJump is the largest difference between two sources of time that is accepted at once.
+const maxClockJump = 24 * time.Hour
 
-// doubtFor is how long a clock has to go on saying that a day and more has passed
-// unnoticed before that is believed.
+// doubtFor is how long the wall clock must stay more than maxClockJump ahead before it is trusted.
 const doubtFor = time.Hour
 
-// calendar is the time by which snapshots age. A clock that is wrong must not make
-// them old: a leap of more than a day, of the clock or of a snapshot's own stamp, is
-// not believed at once. Backwards is harmless: then more stays.
+// calendar provides the time against which snapshot ages are measured. A wrong clock must not make
+// snapshots expire, so a forward jump of more than a day, in the wall clock or in a snapshot's
+// creation time, is not trusted at once. A backward jump is harmless: more snapshots are kept.
 type calendar struct {
 	known bool
-	at    time.Time     // what was last believed
-	when  time.Duration // when that was, on the monotonic clock
-	// doubting since then: the clock is far ahead of all that is known.
+	at    time.Time     // the last trusted wall-clock time
+	when  time.Duration // the monotonic time of that reading
+	// doubting is true while the wall clock is far ahead of all other evidence. since is the monotonic
+	// time at which that began.
 	doubting bool
 	since    time.Duration
 }
 
-// now is the time to count ages from. newest is when the newest snapshot was taken
-// by its own word, zero if there is none; wall is the clock's, mono the time since any fixed moment.
+// now returns the time against which to measure ages. newest is the creation time of the newest
+// snapshot, or zero if there is none. wall is the wall-clock time, and mono the monotonic time since
+// any fixed moment.
 func (c *calendar) now(newest, wall time.Time, mono time.Duration) time.Time {
 	reference := newest
 	if expected := c.at.Add(mono - c.when); c.known && expected.After(reference) {
 		reference = expected
 	}
-	if newest.Sub(wall) > belief {
-		// One of them is wrong. By the earlier one, less is old.
+	if newest.Sub(wall) > maxClockJump {
+		// Either the clock or the snapshot's time is wrong. The earlier one expires fewer snapshots.
 		return wall
 	}
-	if !reference.IsZero() && wall.Sub(reference) > belief {
+	if !reference.IsZero() && wall.Sub(reference) > maxClockJump {
 		if !c.doubting {
 			c.doubting, c.since = true, mono
 		}

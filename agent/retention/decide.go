@@ -10,61 +10,61 @@ import (
 	"tarn/zfs"
 )
 
-// input is what retention on one host follows from. It is local: no other host
-// can have anything removed here.
+// input holds all facts on which the retention decision for one replica depends. The decision is
+// local: another host cannot order a snapshot's removal.
 type input struct {
 	versions zfs.History
 	// tags are the holds on each snapshot, by its name.
 	tags map[string][]string
-	// late are the holds that are older than a peer may be away.
+	// late marks the holds that are older than Config.Away.
 	late map[release]bool
-	// self is this replica; following says that it receives.
+	// self is this replica's id. following is true if it is a secondary.
 	self      string
 	following bool
-	// peers are the replicas that pull from this one; unknown those that nobody has
-	// known for long.
+	// peers are the replicas that pull from this one. unknown are replicas that own holds or bookmarks
+	// here but have been missing from the assignment for longer than unknownFor.
 	peers   []string
 	unknown map[string]bool
-	// protected are the GUIDs that the control plane counts on, fixed those among
-	// them that a bookmark cannot stand for: bases of the lineage.
+	// protected are the GUIDs that the control plane relies on. fixed are those among them that a
+	// bookmark cannot replace: the bases of the lineage and the final snapshot.
 	protected, fixed map[zfs.GUID]bool
 	recent           int
 	// users are GUIDs of snapshots that users asked for, whatever their names.
 	users map[zfs.GUID]bool
-	// policy keeps more, by the age at now.
+	// policy keeps further snapshots according to their age at the time now.
 	policy policy
 	now    time.Time
 	// awaited names a peer for each snapshot that its policy keeps and that it has not received.
 	awaited map[zfs.GUID]string
-	// clones are datasets that stand on a snapshot, by its name; stuck says what kept
-	// a snapshot from being destroyed when that was tried.
+	// clones lists the clones of each snapshot, by snapshot name. stuck holds the error of each
+	// snapshot whose destruction recently failed.
 	clones map[string][]string
 	stuck  map[zfs.GUID]string
 }
 
-// release is one hold to let go of.
+// release identifies one hold by its tag and snapshot name.
 type release struct {
 	tag  string
 	name string
 }
 
-// conversion is a snapshot whose place bookmarks take, one per replica that may
-// need it as a base.
+// conversion is a snapshot to be replaced by bookmarks, one for each replica that may need it as an
+// incremental base.
 type conversion struct {
 	of       zfs.Version
 	replicas []string
 }
 
-// verdict is what retention does, in this order.
+// verdict lists the actions of one retention run, in the order in which they are carried out.
 type verdict struct {
 	convert []conversion
 	release []release
-	// stale is how many of release had been forgotten by a replica nobody knows.
+	// stale counts the entries of release that belong to unknown replicas.
 	stale int
-	// cursors are bookmarks of such replicas.
+	// cursors are the bookmarks of unknown replicas, which are to be destroyed.
 	cursors []zfs.Version
 	destroy []zfs.Version
-	// judged are all snapshots with what keeps them, by createtxg.
+	// judged lists all snapshots with their reasons to stay, ordered by createtxg.
 	judged []judgement
 }
 
@@ -73,22 +73,22 @@ func (v verdict) idle() bool {
 	return len(v.convert)+len(v.release)+len(v.cursors)+len(v.destroy) == 0
 }
 
-// judgement is one snapshot with all that keeps it; nothing does if it goes.
+// judgement is one snapshot with all reasons to keep it. Without reasons it is destroyed.
 type judgement struct {
 	of      zfs.Version
 	reasons []reason
-	// overdue: the policy is responsible for it and would let it go, other than it
-	// nothing of tarn's own needs it, and still it has to stay.
+	// overdue is true if the snapshot has expired under the policy and tarn does not need it, but a
+	// hold, a clone or an error prevents its destruction.
 	overdue bool
 }
 
-// reason is why a snapshot stays, with what a reader would ask next.
+// reason is one reason to keep a snapshot. detail names the rule, hold, clone, peer or error.
 type reason struct {
 	kind   tarnv1.RetentionReason
 	detail string
 }
 
-// Reasons, short.
+// Short names for the values of tarnv1.RetentionReason.
 const (
 	whyNewest    = tarnv1.RetentionReason_RETENTION_REASON_NEWEST
 	whyRecent    = tarnv1.RetentionReason_RETENTION_REASON_RECENT
@@ -104,10 +104,9 @@ const (
 	whyAwaited   = tarnv1.RetentionReason_RETENTION_REASON_AWAITED
 )
 
-// decide says what goes: holds that guard nothing any more, and replication
-// snapshots that no replica can need as a base and the policy does not keep. It is
-// pure. What is not the policy's, the newest snapshot, and whatever is held or
-// cloned stay.
+// decide returns the actions of a retention run: it releases obsolete holds, and destroys replication
+// snapshots that no replica can need as a base and the policy does not keep. Snapshots that the policy
+// does not manage, the newest snapshot, and held or cloned snapshots stay. It is a pure function.
 func (in input) decide() (v verdict) {
 	var snaps []zfs.Version
 	marked := map[zfs.GUID]bool{}
@@ -132,33 +131,33 @@ func (in input) decide() (v verdict) {
 	return v
 }
 
-// recents are the newest snapshot, whoever's it is, and with it as many as have to stay of
-// the newest of tarn's own: however many others there are in between, replicas need time to
-// find a base among these.
+// recents returns the newest snapshot, regardless of its owner, and the next newest snapshots that
+// retention manages, in.recent in total. Other snapshots in between do not count, because replicas
+// need time to find a base among the managed ones.
 func (in input) recents(snaps []zfs.Version) map[zfs.GUID]bool {
 	out := map[zfs.GUID]bool{}
 	for i, s := range slices.Backward(snaps) {
-		if i == len(snaps)-1 || len(out) < in.recent && len(in.belongs(s)) == 0 {
+		if i == len(snaps)-1 || len(out) < in.recent && len(in.ownerReasons(s)) == 0 {
 			out[s.GUID] = true
 		}
 	}
 	return out
 }
 
-// need is what tarn itself wants of one snapshot.
+// need holds tarn's own reasons to keep one snapshot.
 type need struct {
 	newest, recent, base, aged bool
-	rule                       int // of the policy, that keeps it for its age
+	rule                       int // index of the policy rule that keeps it, if aged is set
 	awaitedBy                  string
 }
 
-// judge decides about one snapshot.
+// judge decides about one snapshot and adds the result to v.
 func (in input) judge(s zfs.Version, n need, v *verdict) {
 	needed := n.recent || n.base || in.fixed[s.GUID]
-	held, away := in.holders(s, needed, v)
-	j := judgement{of: s, reasons: in.belongs(s)}
+	held, away := in.judgeHolds(s, needed, v)
+	j := judgement{of: s, reasons: in.ownerReasons(s)}
 	theirs := len(j.reasons) > 0
-	j.reasons = append(j.reasons, in.needs(s, n)...)
+	j.reasons = append(j.reasons, in.needReasons(s, n)...)
 	own := len(j.reasons) > 0
 	j.reasons = append(j.reasons, held...)
 	for _, c := range in.clones[s.Name] {
@@ -171,7 +170,7 @@ func (in input) judge(s zfs.Version, n need, v *verdict) {
 	pinned := len(held) > 0 || len(in.clones[s.Name]) > 0 || in.stuck[s.GUID] != ""
 	switch {
 	case theirs || pinned || len(away) > 0 && (n.recent || history || in.fixed[s.GUID]):
-		// Late holds stay with what stays anyway.
+		// The snapshot stays anyway, so keep the holds of absent peers too.
 		for _, replica := range away {
 			j.reasons = append(j.reasons, reason{whyHeld, naming.HoldStep + replica})
 		}
@@ -180,7 +179,7 @@ func (in input) judge(s zfs.Version, n need, v *verdict) {
 		for _, replica := range away {
 			v.release = append(v.release, release{tag: naming.HoldStep + replica, name: s.Name})
 		}
-		v.convert = append(v.convert, conversion{of: s, replicas: append(away, in.silent(s)...)})
+		v.convert = append(v.convert, conversion{of: s, replicas: append(away, in.silentPeers(s)...)})
 		v.destroy = append(v.destroy, s)
 		j.reasons = nil
 	case !needed && !history:
@@ -189,8 +188,9 @@ func (in input) judge(s zfs.Version, n need, v *verdict) {
 	v.judged = append(v.judged, j)
 }
 
-// belongs tells who else a snapshot belongs to; nobody for what retention may remove.
-func (in input) belongs(s zfs.Version) []reason {
+// ownerReasons returns the reason if retention does not manage a snapshot: it belongs to a user, a
+// divergent copy or another tool. It returns nil for a snapshot that retention may remove.
+func (in input) ownerReasons(s zfs.Version) []reason {
 	switch {
 	case in.users[s.GUID] || strings.HasPrefix(s.Name, naming.UserPrefix):
 		return []reason{{kind: whyUser}}
@@ -202,8 +202,8 @@ func (in input) belongs(s zfs.Version) []reason {
 	return nil
 }
 
-// needs tells what tarn keeps a snapshot for.
-func (in input) needs(s zfs.Version, n need) []reason {
+// needReasons converts tarn's own needs for a snapshot to reasons.
+func (in input) needReasons(s zfs.Version, n need) []reason {
 	var list []reason
 	if n.newest {
 		list = append(list, reason{kind: whyNewest})
@@ -225,9 +225,9 @@ func (in input) needs(s zfs.Version, n need) []reason {
 	return list
 }
 
-// holders reads the holds on one snapshot: those that keep it, and the peers whose
-// own are late. Holds that guard nothing are released.
-func (in input) holders(s zfs.Version, needed bool, v *verdict) (held []reason, away []string) {
+// judgeHolds classifies the holds on one snapshot. It returns those that keep the snapshot, and the
+// peers whose holds are older than Config.Away. It adds obsolete holds to v.release.
+func (in input) judgeHolds(s zfs.Version, needed bool, v *verdict) (held []reason, away []string) {
 	for _, tag := range in.tags[s.Name] {
 		r := release{tag: tag, name: s.Name}
 		replica := naming.HoldOwner(tag)
@@ -236,7 +236,7 @@ func (in input) holders(s zfs.Version, needed bool, v *verdict) (held []reason, 
 			v.release = append(v.release, r)
 			v.stale++
 		case tag == naming.HoldLast+in.self && !in.following && !needed:
-			// A receipt of a time when this replica still followed.
+			// This hold is left over from the time when this replica was a secondary.
 			v.release = append(v.release, r)
 		case in.late[r] && tag == naming.HoldStep+replica && slices.Contains(in.peers, replica):
 			away = append(away, replica)
@@ -244,16 +244,16 @@ func (in input) holders(s zfs.Version, needed bool, v *verdict) (held []reason, 
 			held = append(held, reason{whyHeld, tag})
 		}
 	}
-	// References whose tag could not be listed are somebody's.
+	// Holds whose tags could not be listed also keep the snapshot.
 	if s.UserRefs > len(in.tags[s.Name]) {
 		held = append(held, reason{whyHeld, "a tag that this storage does not list"})
 	}
 	return held, away
 }
 
-// silent are the peers that may stand on s though they never asked here: the
-// control plane protects it, and nothing is held for them.
-func (in input) silent(s zfs.Version) []string {
+// silentPeers returns the peers that may need s as a base although they have never pulled from this
+// replica: the control plane protects s, and they have no hold here.
+func (in input) silentPeers(s zfs.Version) []string {
 	if !in.protected[s.GUID] {
 		return nil
 	}
@@ -274,8 +274,7 @@ func (in input) silent(s zfs.Version) []string {
 	return list
 }
 
-// Protected returns the GUIDs of the snapshots that other hosts count on, by the control
-// plane's word.
+// Protected returns the GUIDs of the snapshots that other hosts rely on, according to the assignment.
 func Protected(a *tarnv1.Assignment) map[zfs.GUID]bool {
 	set := fixed(a)
 	for _, g := range a.GetProtectedGuids() {
@@ -285,7 +284,7 @@ func Protected(a *tarnv1.Assignment) map[zfs.GUID]bool {
 	return set
 }
 
-// fixed are the GUIDs that this host must go on having as snapshots.
+// fixed returns the GUIDs that must remain snapshots and cannot be replaced by bookmarks.
 func fixed(a *tarnv1.Assignment) map[zfs.GUID]bool {
 	set := map[zfs.GUID]bool{zfs.GUID(a.GetFinalGuid()): true}
 	for _, e := range a.GetLineage() {
@@ -295,7 +294,7 @@ func fixed(a *tarnv1.Assignment) map[zfs.GUID]bool {
 	return set
 }
 
-// users are the GUIDs of snapshots that the share's users want.
+// users returns the GUIDs of the share's user snapshots.
 func users(a *tarnv1.Assignment) map[zfs.GUID]bool {
 	set := map[zfs.GUID]bool{}
 	for _, s := range a.GetSnapshots() {

@@ -9,10 +9,10 @@ import (
 	"tarn/zfs"
 )
 
-// destroy removes a batch, whose GUIDs were read a moment ago, by exact names. If one of
-// it cannot go, the others go alone.
+// destroy destroys the listed snapshots by name in one call. The caller must have just verified their
+// GUIDs. If the call fails, destroy tries each snapshot separately.
 func (p *Pruner) destroy(ctx context.Context, list []zfs.Version, o *Outcome) error {
-	spared := p.protect(map[zfs.GUID]bool{}) // perhaps since the decision
+	spared := p.protect(map[zfs.GUID]bool{}) // Spare may have been called since the decision
 	list = slices.DeleteFunc(slices.Clone(list), func(v zfs.Version) bool { return spared[v.GUID] })
 	if len(list) == 0 {
 		return nil
@@ -34,8 +34,8 @@ func (p *Pruner) destroy(ctx context.Context, list []zfs.Version, o *Outcome) er
 	return nil
 }
 
-// destroyEach tries one after the other. What will not go is left alone for a while:
-// asking every minute again would cost a process each and change nothing.
+// destroyEach destroys snapshots one at a time. A snapshot that is held, cloned or busy is skipped for
+// a while, because a retry every minute would cost a process each time to no effect.
 func (p *Pruner) destroyEach(ctx context.Context, list []zfs.Version, o *Outcome) error {
 	for _, v := range list {
 		err := p.cfg.Engine.DestroySnapshots(ctx, p.cfg.Dataset, v.Name)
@@ -56,7 +56,7 @@ func (p *Pruner) destroyEach(ctx context.Context, list []zfs.Version, o *Outcome
 	return nil
 }
 
-// leaveAlone keeps retention from a snapshot for a while.
+// leaveAlone logs why a snapshot could not be removed, and postpones the next attempt.
 func (p *Pruner) leaveAlone(v zfs.Version, why error) {
 	pause := refusedFor
 	if errors.Is(why, zfs.ErrBusy) {
@@ -66,7 +66,7 @@ func (p *Pruner) leaveAlone(v zfs.Version, why error) {
 	p.cfg.Logger.Warn("a snapshot that retention would remove stays", "snapshot", v.Name, "err", why)
 }
 
-// whyKept tells what keeps a snapshot from being destroyed; "error" is trouble.
+// whyKept classifies the error of a failed destroy. It returns "error" for an unexpected one.
 func whyKept(err error) string {
 	switch {
 	case errors.Is(err, zfs.ErrHeld):

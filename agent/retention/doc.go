@@ -1,7 +1,7 @@
 // Package retention decides which snapshots of a replica stay on its host, and removes the
 // others.
 //
-// The decision is a pure function (input.decide) of the snapshots, who holds them, what
-// the control plane counts on, and the share's policy. It is local: no other host can have
-// anything removed here. A Pruner gathers those facts and carries the decision out.
+// The decision is a pure function (input.decide) of the snapshots, their holds, the GUIDs that the
+// control plane protects, and the share's policy. It is local: another host cannot order a removal. A
+// Pruner gathers those facts and carries out the decision.
 package retention

@@ -9,14 +9,15 @@ import (
 	"tarn/zfs"
 )
 
-// unknownAge is the place of a rule for snapshots that do not say when they were taken.
+// unknownAge stands in for the rule index of a snapshot that is kept because it has no creation time.
 const unknownAge = -1
 
-// grid says which rule keeps which snapshot, by GUID. Snapshots are in the order of createtxg.
+// grid returns the snapshots that the policy keeps, each with the index of the rule that keeps it.
+// snaps must be ordered by createtxg.
 //
-// Boundaries are points of the calendar, not of the past as seen from now, and a later rule's
-// distance is a multiple of an earlier one's. So the result does not depend on how often or when
-// retention ran before.
+// Interval boundaries are fixed points in time, not relative to now, and each rule's interval is a
+// multiple of the previous rule's. So the result does not depend on how often or when retention ran
+// before.
 func (p policy) grid(snaps []zfs.Version, now time.Time) map[zfs.GUID]int {
 	kept := map[zfs.GUID]int{}
 	if len(p.rules) == 0 {
@@ -25,7 +26,7 @@ func (p policy) grid(snaps []zfs.Version, now time.Time) map[zfs.GUID]int {
 	var ageing []zfs.Version
 	for _, s := range snaps {
 		switch {
-		case !p.ages(s):
+		case !p.keepsByAge(s):
 		case s.Creation.IsZero():
 			kept[s.GUID] = unknownAge
 		default:
@@ -33,7 +34,8 @@ func (p policy) grid(snaps []zfs.Version, now time.Time) map[zfs.GUID]int {
 		}
 	}
 	p.keepFirsts(ageing, now, kept)
-	// tarn's snapshots and those of other tools are thinned apart: another tool may destroy its own.
+	// Thin tarn's snapshots and those of other tools separately, because another tool may destroy its
+	// snapshots.
 	next := map[bool]time.Time{}
 	for _, s := range slices.Backward(ageing) {
 		foreign := naming.IsForeign(s.Name)
@@ -45,16 +47,16 @@ func (p policy) grid(snaps []zfs.Version, now time.Time) map[zfs.GUID]int {
 	return kept
 }
 
-// keeps reports whether a rule keeps a snapshot that was taken at from, and whose successor was taken
-// at until (zero: there is none). tarn takes snapshots only when data change, so the snapshot is the
-// share's state for all that time, however long ago it was taken. A foreign one is not known to be:
-// it stands for one stretch at most.
+// keeps reports whether the rule keeps a snapshot taken at from, whose successor was taken at until
+// (zero if there is none). tarn takes snapshots only when data change, so its snapshot represents the
+// share's state for that whole period, however long. That is not known of another tool's snapshot,
+// which represents at most one interval.
 func (r keepRule) keeps(from, until, now time.Time, foreign bool) bool {
 	oneStretch := from.Add(r.every)
 	switch {
 	case until.IsZero() && !foreign:
 		return true
-	case until.Before(from), foreign && until.After(oneStretch): // none, or the clock was set back
+	case until.Before(from), foreign && until.After(oneStretch): // no successor, a clock set back, or a long gap
 		until = oneStretch
 	}
 	if r.every <= 0 {
@@ -64,9 +66,10 @@ func (r keepRule) keeps(from, until, now time.Time, foreign bool) bool {
 	return !boundary.Before(from) && now.Sub(boundary) <= r.upTo
 }
 
-// keepFirsts adds the snapshots that stay by the rule of released builds: the first of each stretch,
-// until its age ends. It holds for those that such a build may have kept: tarn's without a time in
-// their name, and foreign ones from before the first with a time.
+// keepFirsts adds to kept the snapshots that released builds would keep: the first of each interval,
+// until it expires. It applies only to snapshots that such a build may have thinned: tarn's snapshots
+// without a time in their name, and foreign ones older than the first snapshot with a time in its
+// name.
 func (p policy) keepFirsts(ageing []zfs.Version, now time.Time, kept map[zfs.GUID]int) {
 	type stretch struct {
 		rule int
@@ -93,7 +96,7 @@ func (p policy) keepFirsts(ageing []zfs.Version, now time.Time, kept map[zfs.GUI
 	}
 }
 
-// floor divides towards the past, on both sides of 1970.
+// floor returns a/b rounded down, also for negative a (times before 1970).
 func floor(a, b int64) int64 {
 	q := a / b
 	if a%b < 0 {
@@ -115,8 +118,9 @@ func Kept(keep *tarnv1.KeepPolicy, versions zfs.History, now time.Time, sparse b
 	return kept
 }
 
-// awaited names, for each snapshot that a peer's policy keeps and that the peer has not received, one
-// such peer. A peer whose newest snapshot is not known here lacks them all.
+// awaited returns the snapshots that some peer's policy keeps but that peer has not received, each
+// with the id of one such peer. A peer whose newest snapshot is unknown here is assumed to lack them
+// all.
 func awaited(peers []*tarnv1.Peer, versions zfs.History, now time.Time) map[zfs.GUID]string {
 	lacking := map[zfs.GUID]string{}
 	for _, peer := range peers {

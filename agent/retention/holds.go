@@ -9,14 +9,14 @@ import (
 	"tarn/zfs"
 )
 
-// holds are those on one snapshot, which had so many references then.
+// holds caches the holds on one snapshot, with its userrefs at the time of listing.
 type holds struct {
 	refs int
 	list []zfs.Hold
 }
 
-// HoldsOn lists the holds on one snapshot. Where the storage cannot list them there are
-// none to be seen; Version.UserRefs still counts them.
+// HoldsOn lists the holds on one snapshot. It returns none if the storage cannot list holds;
+// Version.UserRefs still counts them.
 func HoldsOn(ctx context.Context, engine HoldLister, v zfs.Version) ([]zfs.Hold, error) {
 	if v.Kind != zfs.KindSnapshot || v.UserRefs == 0 {
 		return nil, nil
@@ -28,9 +28,9 @@ func HoldsOn(ctx context.Context, engine HoldLister, v zfs.Version) ([]zfs.Hold,
 	return list, nil
 }
 
-// tags lists the holds on snapshots, and which of them are older than a peer may be away.
-// Their age is by the calendar, since it has to outlive this process; a calendar that is
-// wrong makes a bookmark too early or too late, no more.
+// tags returns the hold tags of each snapshot, and marks the holds older than Config.Away. Ages use
+// the wall clock, because holds outlive this process. A wrong clock only makes the conversion to a
+// bookmark early or late.
 func (p *Pruner) tags(ctx context.Context, versions zfs.History) (tags map[string][]string, late map[release]bool, err error) {
 	next, err := listHolds(ctx, p.cfg.Engine, versions, p.holds)
 	if err != nil {
@@ -41,7 +41,8 @@ func (p *Pruner) tags(ctx context.Context, versions zfs.History) (tags map[strin
 	return tags, late, nil
 }
 
-// listHolds lists the holds on all snapshots, but for those that are known by as many.
+// listHolds lists the holds on all snapshots. It reuses the entry in known for a snapshot whose number
+// of holds is unchanged.
 func listHolds(ctx context.Context, engine HoldLister, versions zfs.History, known map[zfs.GUID]holds) (map[zfs.GUID]holds, error) {
 	all := map[zfs.GUID]holds{}
 	for _, v := range versions {

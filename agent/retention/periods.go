@@ -8,21 +8,21 @@ import (
 	"strings"
 )
 
-// Periods are the times during which a dataset followed another replica, as ranges of its pool's
-// transaction groups, oldest first. A foreign snapshot that arose in one was brought by tarn.
+// Periods are the times during which a dataset was a secondary, as ranges of its pool's transaction
+// groups, oldest first. A foreign snapshot created in such a period was received by tarn.
 type Periods []Period
 
-// Period includes both ends. To is math.MaxUint64 while it lasts.
+// Period is an inclusive range of transaction groups. To is math.MaxUint64 while the period is open.
 type Period struct{ From, To uint64 }
 
 // Always is the period of a dataset that has only ever been a copy.
 var Always = Periods{{0, math.MaxUint64}}
 
-// maxPeriods keeps the text within the 1 KiB that old versions of ZFS take. The snapshots of older
-// periods are left to the administrator.
+// maxPeriods keeps the encoded text within the 1 KiB that old versions of ZFS allow for a property.
+// Foreign snapshots of older periods are left to the administrator.
 const maxPeriods = 20
 
-// ParsePeriods reads the text of String, and skips parts that it does not understand.
+// ParsePeriods parses the output of String. It skips malformed parts.
 func ParsePeriods(text string) (p Periods) {
 	for part := range strings.SplitSeq(text, ",") {
 		first, second, isRange := strings.Cut(part, "-")
@@ -38,7 +38,7 @@ func ParsePeriods(text string) (p Periods) {
 	return p
 }
 
-// String is "12-90,140-", or "none".
+// String formats the periods like "12-90,140-", or as "none".
 func (p Periods) String() string {
 	var parts []string
 	for _, period := range p {
@@ -59,7 +59,8 @@ func (p Periods) Has(txg uint64) bool {
 // Lasting reports whether the last period has not ended.
 func (p Periods) Lasting() bool { return p.Has(math.MaxUint64) }
 
-// Begin returns the periods with one that begins after a transaction group, unless one lasts.
+// Begin returns p with a new open period that starts after the given transaction group. If a period is
+// already open, it returns p unchanged.
 func (p Periods) Begin(after uint64) Periods {
 	if p.Lasting() {
 		return p

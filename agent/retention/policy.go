@@ -11,20 +11,20 @@ import (
 	"tarn/zfs"
 )
 
-// policy says which snapshots stay for their age alone. The zero value keeps none.
+// policy selects the snapshots that are kept because of their age. The zero value keeps none.
 type policy struct {
 	rules []keepRule
-	// claims are prefixes of foreign names that the policy is responsible for.
+	// claims are name prefixes of other tools' snapshots that the policy also manages.
 	claims []string
-	// received says which snapshots tarn brought from another replica. The policy is responsible for
-	// those, too.
+	// received identifies the snapshots that tarn received from another replica. The policy manages
+	// those too.
 	received Periods
 }
 
-// keepRule keeps the state at every boundary between two stretches of time.
+// keepRule keeps the share's state at each multiple of every, up to the age upTo.
 type keepRule struct {
 	upTo  time.Duration
-	every time.Duration // 0: all
+	every time.Duration // 0 keeps every snapshot
 }
 
 func policyOf(m *tarnv1.KeepPolicy) policy {
@@ -35,7 +35,7 @@ func policyOf(m *tarnv1.KeepPolicy) policy {
 	return p
 }
 
-// horizon is the age from which on the policy keeps nothing; 0 without rules.
+// horizon returns the age beyond which the policy keeps nothing, or 0 if it has no rules.
 func (p policy) horizon() time.Duration {
 	if len(p.rules) == 0 {
 		return 0
@@ -43,8 +43,8 @@ func (p policy) horizon() time.Duration {
 	return p.rules[len(p.rules)-1].upTo
 }
 
-// removable tells which snapshots retention may remove at all: replication snapshots, and foreign
-// ones that the policy claims or that tarn brought. Never those that a user of the share asked for.
+// removable reports whether retention may ever remove s. That is true of replication snapshots, and of
+// foreign ones that the policy claims or that tarn received. It is never true of a user's snapshot.
 func (p policy) removable(s zfs.Version) bool {
 	if !naming.IsForeign(s.Name) {
 		return naming.IsReplication(s.Name)
@@ -53,13 +53,13 @@ func (p policy) removable(s zfs.Version) bool {
 	return claimed && !strings.HasPrefix(s.Name, "tarn") || p.received.Has(s.CreateTXG)
 }
 
-// ages tells which snapshots may stay for their age: all removable ones but those that a user has
-// deleted, and which are still here as a base only.
-func (p policy) ages(s zfs.Version) bool {
+// keepsByAge reports whether the policy's rules apply to s. They apply to all removable snapshots
+// except those that a user has deleted and that remain only as an incremental base.
+func (p policy) keepsByAge(s zfs.Version) bool {
 	return s.Kind == zfs.KindSnapshot && p.removable(s) && !strings.HasPrefix(s.Name, naming.RetiredPrefix)
 }
 
-// ruleText is a rule as people write it.
+// ruleText formats rule i in the syntax in which users write policies.
 func (p policy) ruleText(i int) string {
 	if i < 0 || i >= len(p.rules) {
 		return "age unknown"
@@ -71,7 +71,7 @@ func (p policy) ruleText(i int) string {
 	return spanText(r.upTo) + ":" + spanText(r.every)
 }
 
-// text is the whole policy as people write it; "" for none.
+// text formats the policy in the syntax in which users write it. An empty policy yields "".
 func (p policy) text() string {
 	var parts []string
 	for i := range p.rules {
@@ -83,7 +83,7 @@ func (p policy) text() string {
 	return strings.Join(parts, ",")
 }
 
-// spanText writes whole days as such, and anything else without zero parts.
+// spanText formats whole days like "7d", and other durations without trailing zero units.
 func spanText(d time.Duration) string {
 	if d > 0 && d%(24*time.Hour) == 0 {
 		return strconv.FormatInt(int64(d/(24*time.Hour)), 10) + "d"

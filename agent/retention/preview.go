@@ -12,22 +12,21 @@ import (
 	"tarn/zfs"
 )
 
-// maxVerdicts bounds one preview; with a name each it stays below a mebibyte.
+// maxVerdicts limits the number of snapshots in a preview, which keeps it below 1 MiB.
 const maxVerdicts = 4096
 
-// Reclaimer is storage that can tell beforehand what destroying snapshots frees.
+// Reclaimer is storage that can predict how much space destroying snapshots would free.
 type Reclaimer interface {
-	// Reclaimable is the bytes that destroying exactly these snapshots of a dataset would free.
+	// Reclaimable returns the bytes that destroying exactly these snapshots of a dataset would free.
 	Reclaimable(ctx context.Context, dataset string, names ...string) (int64, error)
 }
 
-// Preview tells what retention would do under another policy, were it to run now. It
-// changes nothing.
+// Preview returns the result of a dry run of retention under the policy keep. It changes nothing.
 func (p *Pruner) Preview(ctx context.Context, a *tarnv1.Assignment, keep *tarnv1.KeepPolicy) (*tarnv1.RetentionPreview, error) {
 	p.mu.Lock()
 	last := p.last
 	p.mu.Unlock()
-	versions, err := new(catalog.Catalog).Read(ctx, p.cfg.Engine, p.cfg.Dataset) // the worker may be replacing the dataset
+	versions, err := new(catalog.Catalog).Read(ctx, p.cfg.Engine, p.cfg.Dataset) // bypass the shared catalog: the worker may be replacing the dataset
 	if err != nil {
 		return nil, err
 	}
@@ -39,7 +38,7 @@ func (p *Pruner) Preview(ctx context.Context, a *tarnv1.Assignment, keep *tarnv1
 	if err != nil {
 		return nil, err
 	}
-	in := p.assigned(a, versions, Listing{clones: clonesAmong(below)}.clonesOf(p.cfg.Dataset), policyOf(keep))
+	in := p.inputFromAssignment(a, versions, Listing{clones: clonesAmong(below)}.clonesOf(p.cfg.Dataset), policyOf(keep))
 	in.unknown, in.stuck = last.unknown, last.stuck
 	in.tags, in.late = p.byName(versions, held)
 	out := in.preview()
@@ -50,7 +49,8 @@ func (p *Pruner) Preview(ctx context.Context, a *tarnv1.Assignment, keep *tarnv1
 	return out, nil
 }
 
-// reclaimable is what would become free; -1 where nobody can tell.
+// reclaimable returns the bytes that destroying list would free, or -1 if the storage cannot predict
+// it.
 func (p *Pruner) reclaimable(ctx context.Context, list []zfs.Version) int64 {
 	if len(list) == 0 {
 		return 0
@@ -70,7 +70,7 @@ func (p *Pruner) reclaimable(ctx context.Context, list []zfs.Version) int64 {
 	return n
 }
 
-// preview tells what decide says. It is pure.
+// preview converts the result of decide to its API message. It is a pure function.
 func (in input) preview() *tarnv1.RetentionPreview {
 	judged := in.decide().judged
 	p := &tarnv1.RetentionPreview{Keep: in.policy.text(), AsOf: timestamppb.New(in.now), Total: int32(len(judged))}
@@ -93,7 +93,7 @@ func (in input) preview() *tarnv1.RetentionPreview {
 	return p
 }
 
-// maxDetail is what the control plane takes of a text, in bytes.
+// maxDetail is the length in bytes to which a detail is cut, so that the control plane accepts it.
 const maxDetail = 250
 
 func shorten(s string) string {
@@ -103,21 +103,22 @@ func shorten(s string) string {
 	return strings.ToValidUTF8(s[:maxDetail], "") + "..."
 }
 
-// Retained is what retention left on one replica.
+// Retained summarizes the snapshots of one replica at a retention run, for metrics.
 type Retained struct {
-	// At is when it ran.
+	// At is the time of the run.
 	At time.Time
-	// Total are the snapshots that it found, whoever they belong to; First is when the
-	// oldest was taken.
+	// Total counts all snapshots that the run found, regardless of owner. First is the creation time
+	// of the oldest.
 	Total int
 	First time.Time
 	// Keep is the age beyond which the policy keeps nothing; 0 without one.
 	Keep time.Duration
-	// Oldest is when the oldest snapshot was taken that is here for the policy's sake or
-	// should not be here any more; zero if there is none. The state at the policy's horizon
-	// counts as taken then, however long before that the share was last written.
+	// Oldest is the creation time of the oldest snapshot that the policy keeps or that is overdue, or
+	// zero if there is none. The snapshot that represents the state at the policy's horizon counts as
+	// taken at the horizon, even if the share was last written long before.
 	Oldest time.Time
-	// Overdue counts the latter: held or cloned by others, or refused by the storage.
+	// Overdue counts the expired snapshots that stay because they are held or cloned, or because the
+	// storage refused to destroy them.
 	Overdue int
 }
 

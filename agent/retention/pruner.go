@@ -17,25 +17,25 @@ import (
 )
 
 const (
-	// defaultRecent is how many of the newest replication snapshots stay whatever else
-	// holds: enough for the control plane to learn a head and protect it on the other hosts
-	// before they remove it.
+	// defaultRecent is how many of the newest replication snapshots are always kept. It leaves the
+	// control plane enough time to learn of a head and protect it on the other hosts before they
+	// remove it.
 	defaultRecent = 16
-	// defaultAway is for how long a peer that is away keeps a snapshot here from being
-	// removed. Then a bookmark takes its place: the peer goes on by an increment all the
-	// same, and a peer that never comes back cannot fill the disk.
+	// defaultAway is how long an absent peer's hold keeps a snapshot. After that a bookmark replaces
+	// the snapshot: the peer can still continue incrementally, and a peer that never returns cannot
+	// fill the disk.
 	defaultAway = 24 * time.Hour
-	// refusedFor is how long a snapshot that the storage would not destroy is left alone.
+	// refusedFor is the delay before retrying a snapshot that the storage refused to destroy.
 	refusedFor = 10 * time.Minute
-	// busyFor is refusedFor for a snapshot that is only in use.
+	// busyFor replaces refusedFor if the snapshot was only busy.
 	busyFor = 30 * time.Second
-	// spareFor is how long a state stays that a user is about to go back to.
+	// spareFor is how long Spare protects a snapshot that a user is about to revert to.
 	spareFor = 5 * time.Minute
-	// surveyAge is how old a look at the pool may be from which clones are read.
+	// surveyAge is the maximum age of the pool listing from which clones are read.
 	surveyAge = 30 * time.Second
 )
 
-// Engine is the storage as retention needs it.
+// Engine is the storage interface that retention needs.
 type Engine interface {
 	SurveyEngine
 	HoldLister
@@ -51,33 +51,34 @@ type HoldLister interface {
 	Holds(ctx context.Context, snapshot string) ([]zfs.Hold, error)
 }
 
-// Config of a Pruner. Engine, Replica, Dataset, Root and Logger are required.
+// Config configures a Pruner. Engine, Replica, Dataset, Root and Logger are required.
 type Config struct {
 	Engine  Engine
 	Replica string // id
 	Dataset string // the replica's
 	Root    string // the dataset above all replicas of the pool
-	// Catalog has the dataset's versions. Nil: nobody else asks for them.
+	// Catalog caches the dataset's versions and may be shared with other code. If it is nil, the
+	// Pruner uses a private one.
 	Catalog *catalog.Catalog
-	// Survey of the pool, shared by its replicas. Without one the storage itself has to
-	// refuse to destroy what clones stand on.
+	// Survey lists the pool and is shared by its replicas. If it is nil, retention does not know of
+	// clones and relies on the storage refusing to destroy their origins.
 	Survey *Survey
 	// Received returns the periods in which the dataset followed another replica. It is called from
 	// any goroutine. Nil: none.
 	Received func() Periods
-	// Evict takes snapshots that are in use away from clients; optional.
+	// Evict ends clients' use of the named snapshots, so that they can be destroyed. Optional.
 	Evict func(ctx context.Context, names []string)
-	// Recent replication snapshots stay whatever else holds; 0: 16.
+	// Recent is how many of the newest replication snapshots are always kept. 0 means 16.
 	Recent int
-	// Away is how long a peer that does not ask keeps its base from being removed; then a
-	// bookmark takes its place. 0: 24 hours.
+	// Away is how long the base of a peer that does not pull is kept as a snapshot. After that a
+	// bookmark replaces it. 0 means 24 hours.
 	Away   time.Duration
 	Logger *slog.Logger
 }
 
-// Pruner decides which snapshots of one replica stay, and removes the others. Its methods
-// are for one goroutine, but for Preview and Spare, which are safe beside them. Only Spare
-// changes a decision: after a restart it lists more, once.
+// Pruner decides which snapshots of one replica stay, and removes the others. Preview and Spare may be
+// called from any goroutine, the other methods from only one. Apart from the effect of Spare, losing
+// its state in a restart only costs one round of extra listings.
 type Pruner struct {
 	cfg  Config
 	born time.Time // for the monotonic clock
@@ -85,10 +86,10 @@ type Pruner struct {
 	unknown unknownReplicas
 	// refused are snapshots that could not be destroyed.
 	refused map[zfs.GUID]refusal
-	// holds are as last listed. A snapshot with as many as then has the same ones, as far
-	// as doing nothing goes; before anything is done they are read again.
+	// holds caches the last listing of holds. A snapshot with an unchanged number of holds is assumed
+	// to have the same ones, but holds are listed again before any is released.
 	holds map[zfs.GUID]holds
-	// listed is when all of them were.
+	// listed is when the holds cache was last discarded because of its age.
 	listed time.Time
 
 	mu       sync.Mutex
@@ -102,26 +103,28 @@ type refusal struct {
 	why   string
 }
 
-// lastRun is what a preview needs to know of the last run.
+// lastRun is the state of the last run that Preview needs.
 type lastRun struct {
 	at      time.Time
 	unknown map[string]bool
 	stuck   map[zfs.GUID]string
 }
 
-// Outcome is what a run did and found.
+// Outcome is the result of a retention run.
 type Outcome struct {
 	// Left are the versions of the dataset afterwards.
 	Left zfs.History
 	// Holds counts the holds that it found by kind: step, last, divergent or foreign.
 	Holds map[string]int
-	// Retained sums up what is left; its time is zero if the run failed before that.
+	// Retained summarizes the snapshots. Its time is zero if the run failed before it reached a
+	// decision.
 	Retained Retained
-	// Unknown is how many holds were released whose replicas nobody has known for an hour.
+	// Unknown counts the released holds of replicas that had been unknown for an hour.
 	Unknown int
-	// Destroyed is how many versions went.
+	// Destroyed counts the versions that were destroyed.
 	Destroyed int
-	// Refused tells for each snapshot that would not go why: held, clones, busy or error.
+	// Refused has one reason for each snapshot that could not be destroyed: held, clones, busy or
+	// error.
 	Refused []string
 }
 
@@ -137,12 +140,12 @@ func New(cfg Config) *Pruner {
 	return &Pruner{cfg: cfg, born: time.Now(), refused: map[zfs.GUID]refusal{}, spared: map[zfs.GUID]time.Time{}}
 }
 
-// Idle reports whether a run would have nothing to do, by the catalog and the clones in a listing
-// of the pool. The outcome is complete if it has not.
+// Idle reports whether Run would have nothing to do, judging by the catalog and the clones in the pool
+// listing seen. The outcome is complete only if idle is true.
 func (p *Pruner) Idle(ctx context.Context, a *tarnv1.Assignment, seen Listing) (o Outcome, idle bool, err error) {
 	now := time.Now()
 	if now.Sub(p.listed) > refusedFor {
-		// As many holds as before may be others' by now.
+		// Expire the cache: a snapshot may have different holds although their number is unchanged.
 		p.holds, p.listed = nil, now
 	}
 	o.Left = p.cfg.Catalog.Versions()
@@ -176,13 +179,13 @@ func (p *Pruner) protect(set map[zfs.GUID]bool) map[zfs.GUID]bool {
 	return set
 }
 
-// HoldsChanged tells the pruner that somebody else has set or released holds.
+// HoldsChanged invalidates the cache of holds. Call it after placing or releasing holds outside the
+// Pruner.
 func (p *Pruner) HoldsChanged() { p.holds = nil }
 
-// Run removes what does not have to stay. versions are the dataset's, listed a moment ago.
-// Bookmarks are made first, then holds are released, then snapshots are destroyed: a crash
-// in between leaves too much, never too little. The outcome of a run that failed says how
-// far it got.
+// Run destroys the snapshots that need not be kept. versions must be a fresh listing of the dataset.
+// Run creates bookmarks first, then releases holds, then destroys snapshots, so a crash in between
+// keeps too much, never too little. If Run fails, the outcome shows how far it got.
 func (p *Pruner) Run(ctx context.Context, a *tarnv1.Assignment, versions zfs.History) (Outcome, error) {
 	o, now := Outcome{Left: versions}, time.Now()
 	clones, err := p.clones(ctx, now)
@@ -195,7 +198,7 @@ func (p *Pruner) Run(ctx context.Context, a *tarnv1.Assignment, versions zfs.His
 	}
 	v := in.decide()
 	if len(v.release)+len(v.convert) > 0 {
-		// What is let go of is decided on holds of this moment.
+		// Never release a hold on the basis of cached data.
 		p.holds = nil
 		if in.tags, in.late, err = p.tags(ctx, versions); err != nil {
 			return o, err
@@ -206,23 +209,23 @@ func (p *Pruner) Run(ctx context.Context, a *tarnv1.Assignment, versions zfs.His
 		return o, err
 	}
 	p.conclude(in, v, &o)
-	if err := p.letGo(ctx, v, &o); err != nil {
+	if err := p.releaseObsolete(ctx, v, &o); err != nil {
 		return o, err
 	}
 	if len(v.release)+len(v.convert)+len(v.cursors) > 0 {
-		// That took its time: what is destroyed is looked at again.
+		// Those steps took time, so verify names and GUIDs again before destroying.
 		if versions, err = p.versions(ctx); err != nil {
 			return o, err
 		}
 	}
-	return o, p.destroy(ctx, still(v.destroy, versions), &o)
+	return o, p.destroy(ctx, stillPresent(v.destroy, versions), &o)
 }
 
 func (p *Pruner) versions(ctx context.Context) (zfs.History, error) {
 	return p.cfg.Catalog.Read(ctx, p.cfg.Engine, p.cfg.Dataset)
 }
 
-// clones are the datasets that stand on snapshots of this one, by the snapshot's name.
+// clones returns the clones of the dataset's snapshots, by snapshot name.
 func (p *Pruner) clones(ctx context.Context, now time.Time) (map[string][]string, error) {
 	if p.cfg.Survey == nil {
 		return nil, nil
@@ -231,8 +234,8 @@ func (p *Pruner) clones(ctx context.Context, now time.Time) (map[string][]string
 	return seen.clonesOf(p.cfg.Dataset), err
 }
 
-// assigned is what the assignment says about retention here.
-func (p *Pruner) assigned(a *tarnv1.Assignment, versions zfs.History, clones map[string][]string, rules policy) input {
+// inputFromAssignment builds the part of the input that needs no call to the storage.
+func (p *Pruner) inputFromAssignment(a *tarnv1.Assignment, versions zfs.History, clones map[string][]string, rules policy) input {
 	if p.cfg.Received != nil {
 		rules.received = p.cfg.Received()
 	}
@@ -248,8 +251,9 @@ func (p *Pruner) assigned(a *tarnv1.Assignment, versions zfs.History, clones map
 	return in
 }
 
-// Leisure says how many times as long retention may wait between two runs, since each run lists a long
-// history several times. As many times as many recent snapshots stay.
+// Leisure returns the factor, 1 to 4, by which the interval between retention runs may be stretched
+// for a long history, which each run lists several times. The number of recent snapshots that are kept
+// grows by the same factor.
 func Leisure(a *tarnv1.Assignment, versions int) int {
 	if a.GetKeep() == nil {
 		return 1
@@ -257,7 +261,7 @@ func Leisure(a *tarnv1.Assignment, versions int) int {
 	return min(1+versions/64, 4)
 }
 
-// now is the time to which the ages of snapshots are counted.
+// now returns the time against which snapshot ages are measured.
 func (p *Pruner) now(newest time.Time) time.Time {
 	now := time.Now()
 	p.mu.Lock()
@@ -265,9 +269,10 @@ func (p *Pruner) now(newest time.Time) time.Time {
 	return p.calendar.now(newest, now.Round(0), now.Sub(p.born))
 }
 
-// gather reads what retention follows from.
+// gather builds the complete input of a decision, including holds, unknown replicas and earlier
+// failures.
 func (p *Pruner) gather(ctx context.Context, a *tarnv1.Assignment, versions zfs.History, clones map[string][]string, now time.Time) (input, error) {
-	in := p.assigned(a, versions, clones, policyOf(a.GetKeep()))
+	in := p.inputFromAssignment(a, versions, clones, policyOf(a.GetKeep()))
 	var err error
 	if in.tags, in.late, err = p.tags(ctx, versions); err != nil {
 		return in, err
@@ -287,7 +292,7 @@ func (p *Pruner) gather(ctx context.Context, a *tarnv1.Assignment, versions zfs.
 	return in, nil
 }
 
-// conclude sums up what stays.
+// conclude writes the run's summary to o and saves the state that Preview needs.
 func (p *Pruner) conclude(in input, v verdict, o *Outcome) {
 	now := time.Now()
 	o.Holds, o.Retained = holdKinds(in.tags), retained(in, v, now)
@@ -296,9 +301,8 @@ func (p *Pruner) conclude(in input, v verdict, o *Outcome) {
 	p.last = lastRun{at: now, unknown: in.unknown, stuck: in.stuck}
 }
 
-// convert makes bookmarks in the place of bases of peers that are away. Where there can
-// be none, as on a pool without that feature, the snapshots and their holds stay, and
-// what else there is to do is decided anew.
+// convert creates the bookmarks that replace the bases of absent peers. If the pool does not support
+// bookmarks, those snapshots and their holds stay, and convert returns a new verdict.
 func (p *Pruner) convert(ctx context.Context, in input, v verdict) (verdict, error) {
 	before := len(in.stuck)
 	for _, c := range v.convert {
@@ -321,8 +325,9 @@ func (p *Pruner) convert(ctx context.Context, in input, v verdict) (verdict, err
 	return v, nil
 }
 
-// letGo releases holds and removes cursors. What has gone by now is let go of.
-func (p *Pruner) letGo(ctx context.Context, v verdict, o *Outcome) error {
+// releaseObsolete releases the verdict's holds and destroys its cursor bookmarks. It ignores any that
+// no longer exist.
+func (p *Pruner) releaseObsolete(ctx context.Context, v verdict, o *Outcome) error {
 	for _, r := range v.release {
 		err := p.cfg.Engine.Release(ctx, r.tag, p.cfg.Dataset+"@"+r.name)
 		if err != nil && !errors.Is(err, zfs.ErrNotExist) {
@@ -339,8 +344,8 @@ func (p *Pruner) letGo(ctx context.Context, v verdict, o *Outcome) error {
 	return nil
 }
 
-// still are those of list that have their name and their GUID.
-func still(list []zfs.Version, versions zfs.History) []zfs.Version {
+// stillPresent returns the snapshots of list that appear in versions with the same name and GUID.
+func stillPresent(list []zfs.Version, versions zfs.History) []zfs.Version {
 	var same []zfs.Version
 	for _, v := range list {
 		if x, ok := versions.Named(v.Name); ok && x.GUID == v.GUID {

@@ -9,10 +9,11 @@ import (
 	"tarn/zfs"
 )
 
-// Rank says how much is lost when a snapshot goes early because its pool is short of space.
+// Rank classifies snapshots by how much is lost if they are destroyed early because the pool is short
+// of space.
 type Rank int
 
-// Ranks, in the order in which snapshots go. A copy gives up only the first.
+// Ranks, in the order in which snapshots are destroyed. A secondary sheds only RankRecent.
 const (
 	// RankRecent snapshots stay only because they are among the newest.
 	RankRecent Rank = iota
@@ -22,15 +23,15 @@ const (
 	RankAwaited
 )
 
-// Shortage asks for room.
+// Shortage is a request to free space by destroying snapshots of one rank.
 type Shortage struct {
 	Rank Rank
 	// Copied are the snapshots that a copy has and keeps.
 	Copied map[zfs.GUID]bool
 }
 
-// shed picks the snapshots to give up next: all that are only recent, or else the oldest quarter of
-// the rank. A state of the replica's own history that no copy has is never among them.
+// shed picks the snapshots to destroy next: all of RankRecent, or the oldest quarter of another rank.
+// It never picks a snapshot that the replica's own policy keeps and no copy has.
 func (s Shortage) shed(judged []judgement) (list []zfs.Version) {
 	for _, j := range judged {
 		dispensable := []tarnv1.RetentionReason{whyRecent}
@@ -50,7 +51,7 @@ func (s Shortage) shed(judged []judgement) (list []zfs.Version) {
 	return list[:(len(list)+3)/4]
 }
 
-// Sheddable returns the snapshots that Shed would remove, were versions the dataset's.
+// Sheddable returns the snapshots that Shed would destroy if the dataset had these versions.
 func (p *Pruner) Sheddable(ctx context.Context, a *tarnv1.Assignment, versions zfs.History, s Shortage) ([]zfs.Version, error) {
 	now := time.Now()
 	clones, err := p.clones(ctx, now)
@@ -64,8 +65,8 @@ func (p *Pruner) Sheddable(ctx context.Context, a *tarnv1.Assignment, versions z
 	return s.shed(in.decide().judged), nil
 }
 
-// Shed removes snapshots that would stay if the pool had room, and returns them. versions are the
-// dataset's, listed a moment ago.
+// Shed destroys snapshots that would be kept if the pool had room, and returns them. versions must be
+// a fresh listing of the dataset.
 func (p *Pruner) Shed(ctx context.Context, a *tarnv1.Assignment, versions zfs.History, s Shortage) ([]zfs.Version, error) {
 	list, err := p.Sheddable(ctx, a, versions, s)
 	o := Outcome{Left: versions}

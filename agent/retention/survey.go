@@ -13,37 +13,37 @@ import (
 	"tarn/zfs"
 )
 
-// SurveyEngine is the storage as a survey needs it.
+// SurveyEngine is the storage interface that a Survey needs.
 type SurveyEngine interface {
 	Datasets(ctx context.Context, root string) ([]zfs.Dataset, error)
 	VersionsBelow(ctx context.Context, root string) (map[string][]zfs.Version, error)
 }
 
-// Survey lists everything below a pool's root once for all replicas of the pool, so
-// that a look around costs two listings and not several per replica. Safe for
-// concurrent use; whoever asks while a listing runs waits for it.
+// Survey lists all datasets and versions below a pool's root and shares the result among the pool's
+// replicas. That costs two listings in total instead of several per replica. It is safe for concurrent
+// use; a caller that arrives during a listing waits for it.
 type Survey struct {
 	engine SurveyEngine
 	root   string
 
 	mu    sync.Mutex
-	begun time.Time // when the last listing was asked for
+	begun time.Time // when the last listing started
 	last  Listing
-	err   error // why there is none
+	err   error // error of the last listing
 }
 
-// Listing is what one look at a pool found. Nobody changes it.
+// Listing is the result of listing a pool. It is shared and must not be modified.
 type Listing struct {
-	// Begun is when the look began: what was done since may be missing.
+	// Begun is when the listing started. Later changes may be missing from it.
 	Begun time.Time
 	Asked catalog.Moment
 	// Datasets are all datasets below the root, by name.
 	Datasets map[string]zfs.Dataset
 	// Versions are the versions of each dataset, by its name, for the replicas' catalogs.
 	Versions map[string][]zfs.Version
-	// Below names one dataset below each replica's that has some.
+	// Below maps each replica dataset that has children to the name of one of them.
 	Below map[string]string
-	// clones are the datasets that stand on a snapshot, by its full name.
+	// clones lists the clones of each snapshot, by the snapshot's full name.
 	clones map[string][]string
 }
 
@@ -52,22 +52,22 @@ func NewSurvey(engine SurveyEngine, root string) *Survey {
 	return &Survey{engine: engine, root: root}
 }
 
-// Since returns a listing that was begun at or after a moment, and makes one if there is
-// none. Whoever waited for a listing that failed gets its error, and does not try again:
-// on a storage that hangs each try takes long.
+// Since returns a listing that started at or after notBefore, and lists the pool if the cached one is
+// older. Errors are cached too: callers that waited for a failed listing get its error and do not
+// retry, because each attempt on hung storage takes long.
 func (s *Survey) Since(ctx context.Context, notBefore time.Time) (Listing, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.begun.IsZero() && !s.begun.Before(notBefore) {
 		return s.last, s.err
 	}
-	if ctx.Err() != nil { // of many that waited, whose replicas are all removed now
+	if ctx.Err() != nil { // cancelled while waiting for the mutex, as when many replicas are removed
 		return Listing{}, ctx.Err()
 	}
 	begun := time.Now()
 	last, err := s.list(ctx)
 	if err != nil && ctx.Err() != nil {
-		return Listing{}, err // the caller's own end is nobody else's
+		return Listing{}, err // do not cache this caller's cancellation for the others
 	}
 	s.begun, s.last, s.err = begun, last, err
 	return last, err
@@ -105,7 +105,7 @@ func clonesAmong(list []zfs.Dataset) map[string][]string {
 	return clones
 }
 
-// clonesOf are the clones of one dataset's snapshots, by the name of the snapshot.
+// clonesOf returns the clones of one dataset's snapshots, by snapshot name.
 func (l Listing) clonesOf(dataset string) map[string][]string {
 	mine := map[string][]string{}
 	for snapshot, list := range l.clones {

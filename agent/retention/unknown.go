@@ -8,18 +8,18 @@ import (
 	"tarn/zfs"
 )
 
-// unknownFor is how long a replica has to be unknown before what is kept for it
-// here goes: assignments come late, and peers change sides in a promotion.
+// unknownFor is how long a replica must be missing from the assignment before its holds and bookmarks
+// are removed. The delay allows for late assignments, and for peers that change roles in a promotion.
 const unknownFor = time.Hour
 
-// unknownReplicas remembers since when replicas are unknown that holds or cursors here
-// belong to. A restart forgets it: then these stay longer, never shorter.
+// unknownReplicas tracks since when each owner of a hold or cursor has been missing from the
+// assignment. A restart resets it, which can only delay their removal.
 type unknownReplicas struct {
 	since map[string]time.Time
 }
 
-// note takes in who owns something here and who is known, and gives those that
-// have been unknown at every look for longer than unknownFor.
+// note records which owners are not in known, and returns those that have been unknown at every call
+// for longer than unknownFor.
 func (s *unknownReplicas) note(owners []string, known map[string]bool, now time.Time) map[string]bool {
 	next, late := map[string]time.Time{}, map[string]bool{}
 	for _, id := range owners {
@@ -39,7 +39,7 @@ func (s *unknownReplicas) note(owners []string, known map[string]bool, now time.
 	return late
 }
 
-// owners are the replicas that holds and cursors here belong to.
+// owners returns the ids of the replicas that own holds or cursor bookmarks on the dataset.
 func owners(versions []zfs.Version, tags map[string][]string) []string {
 	var ids []string
 	for _, list := range tags {
@@ -57,8 +57,7 @@ func owners(versions []zfs.Version, tags map[string][]string) []string {
 	return ids
 }
 
-// holdKinds counts holds for people: step, last, divergent, or foreign, which
-// tarn never releases.
+// holdKinds counts holds by kind: step, last, divergent or foreign. tarn never releases foreign holds.
 func holdKinds(tags map[string][]string) map[string]int {
 	kinds := map[string]int{"step": 0, "last": 0, "divergent": 0, "foreign": 0}
 	for _, list := range tags {
