@@ -13,15 +13,15 @@ import (
 	"tarn/zfs/dirzfs/internal/tree"
 )
 
-// Batch collects chunks and objects for one transaction. Adding is safe for concurrent
-// use; the rest belongs to one goroutine.
+// Batch collects chunks and objects for one transaction. Chunk, Object and Get are safe for concurrent
+// use; the other methods are not.
 type Batch struct {
 	s *Store
 
 	mu      sync.Mutex
 	chunks  map[tree.Hash]loc // written by this batch
 	pins    map[tree.Hash]struct{}
-	claimed map[tree.Hash]struct{} // being looked at or written
+	claimed map[tree.Hash]struct{} // chunks already passed to Chunk
 	objects map[tree.Hash][]byte
 	bytes   int64 // written, not committed
 	w       *writer
@@ -35,8 +35,8 @@ func (s *Store) NewBatch() *Batch {
 	}
 }
 
-// Chunk adds a chunk whose hash is h; data are not kept. zfs.ErrNoSpace when the
-// store is full.
+// Chunk adds a chunk whose hash is h. It does not retain data. It returns zfs.ErrNoSpace if the store
+// is full.
 func (b *Batch) Chunk(h tree.Hash, data []byte) error {
 	w, ok := b.claim(h)
 	if !ok {
@@ -78,7 +78,7 @@ func (b *Batch) claim(h tree.Hash) (*writer, bool) {
 	return b.w, true
 }
 
-// Object adds an object whose hash is h. It fits tree.Putter.
+// Object adds an object whose hash is h. It is a tree.Putter.
 func (b *Batch) Object(h tree.Hash, payload []byte) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -86,7 +86,7 @@ func (b *Batch) Object(h tree.Hash, payload []byte) error {
 	return nil
 }
 
-// Get reads an object of the batch or of the store. It fits tree.Getter.
+// Get reads an object from the batch or the store. It is a tree.Getter.
 func (b *Batch) Get(h tree.Hash) ([]byte, error) {
 	b.mu.Lock()
 	payload, ok := b.objects[h]
@@ -97,8 +97,8 @@ func (b *Batch) Get(h tree.Hash) ([]byte, error) {
 	return b.s.Object(h)
 }
 
-// Commit ends the batch: it makes the chunks durable, and in one transaction writes the
-// records and calls fn, which refers to them. On an error nothing has changed.
+// Commit syncs the chunks and then, in one transaction, writes the batch's records and calls fn, which
+// should add references to them. It closes the batch. If the transaction fails, nothing has changed.
 func (b *Batch) Commit(fn func(tx *bolt.Tx) error) error {
 	var live int64
 	var err error
@@ -126,7 +126,7 @@ func (b *Batch) Commit(fn func(tx *bolt.Tx) error) error {
 	return b.Close()
 }
 
-// Close drops what was not committed.
+// Close discards any uncommitted data and releases the batch's pins.
 func (b *Batch) Close() error {
 	b.s.unpin(b.pins)
 	b.s.pending.Add(-b.bytes)
@@ -153,7 +153,7 @@ func (b *Batch) merge(tx *bolt.Tx) (live int64, err error) {
 	}
 	for _, h := range sortedHashes(b.chunks) {
 		if tx.Bucket(bucketChunk).Get(h[:]) != nil {
-			continue // another batch was faster: our copy is dead space
+			continue // another batch stored it first; this copy is wasted space
 		}
 		live += int64(b.chunks[h].len)
 		if err := tx.Bucket(bucketChunk).Put(h[:], encodeChunk(0, b.chunks[h])); err != nil {
@@ -167,8 +167,8 @@ func (b *Batch) merge(tx *bolt.Tx) (live int64, err error) {
 	return live, tx.Bucket(bucketPack).Put(key, encodePair(b.w.next, old+live))
 }
 
-// sortedHashes gives the order in which to put them: bbolt moves all keys above for one that
-// is put below them.
+// sortedHashes returns the keys of m in ascending order. That is the fastest order for inserts,
+// because bbolt shifts all greater keys on each one.
 func sortedHashes[V any](m map[tree.Hash]V) []tree.Hash {
 	return slices.SortedFunc(maps.Keys(m), func(a, b tree.Hash) int { return bytes.Compare(a[:], b[:]) })
 }
@@ -201,7 +201,7 @@ func stageOne(tx *bolt.Tx, prefix []byte, kind byte, h tree.Hash, ref func() err
 	return tx.Bucket(bucketStage).Put(key, []byte{})
 }
 
-// markUnused marks what nobody refers to at the end of the transaction for Sweep.
+// markUnused marks the batch's unreferenced chunks and objects for Sweep.
 func (b *Batch) markUnused(tx *bolt.Tx) error {
 	for _, h := range sortedHashes(b.chunks) {
 		if refs, _ := decodeChunk(tx.Bucket(bucketChunk).Get(h[:])); refs == 0 {

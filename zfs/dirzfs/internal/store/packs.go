@@ -19,19 +19,19 @@ const (
 	flushStep = 8 << 20   // write-back starts this early, so that the sync at the end is short
 )
 
-// loc is where a chunk lies.
+// loc is the position of a chunk in a pack file.
 type loc struct {
 	pack uint32
 	off  int64
 	len  int
 }
 
-// packs are the files that hold the chunks. A writer has its pack for itself.
+// packs manages the files that hold the chunks. Each writer has exclusive use of one pack.
 type packs struct {
 	dir string
 
 	mu   sync.Mutex
-	free map[uint32]int64 // committed size of packs that nobody writes to
+	free map[uint32]int64 // committed size of each pack that has no writer
 	next uint32
 }
 
@@ -39,7 +39,8 @@ func (p *packs) path(id uint32) string { return filepath.Join(p.dir, packName(id
 
 func packName(id uint32) string { return fmt.Sprintf("%08d.pack", id) }
 
-// openPacks brings the directory in line with the committed sizes.
+// openPacks truncates the pack files to their committed sizes, and removes packs that were never
+// committed.
 func openPacks(dir string, sizes map[uint32]int64) (*packs, error) {
 	p := &packs{dir: dir, free: sizes, next: 1}
 	list, err := os.ReadDir(dir)
@@ -70,8 +71,8 @@ func (p *packs) read(at loc, buf []byte) error {
 	return err
 }
 
-// punch gives the bytes of dead chunks back. Failure costs space, not truth:
-// file systems without holes get it back with the whole pack.
+// punch frees the space of dead chunks by punching holes. It ignores errors: without holes the space
+// is freed when the whole pack is removed.
 func (p *packs) punch(list []loc) {
 	for _, at := range list {
 		f, err := os.OpenFile(p.path(at.pack), os.O_WRONLY, 0)
@@ -83,7 +84,7 @@ func (p *packs) punch(list []loc) {
 	}
 }
 
-// retire takes a pack out of use unless somebody writes to it.
+// retire takes a pack out of use and reports whether it did. It fails while the pack has a writer.
 func (p *packs) retire(id uint32) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -118,20 +119,21 @@ func (p *packs) newWriter() *writer {
 	return &writer{p: p, id: p.next - 1}
 }
 
-// append stores data and tells where. The bytes are durable after sync.
+// append writes data to the pack and returns its position. The bytes are durable after sync.
 func (w *writer) append(data []byte) (loc, error) {
 	at, flush, err := w.place(len(data))
 	if err != nil {
 		return at, err
 	}
 	_, err = w.f.WriteAt(data, at.off)
-	if flush > 0 { // only a hint: the sync at the end decides
+	if flush > 0 { // only starts write-back early; sync provides the durability
 		_ = unix.SyncFileRange(int(w.f.Fd()), at.off-flush, flush, unix.SYNC_FILE_RANGE_WRITE)
 	}
 	return at, err
 }
 
-// place gives out the next bytes. flush of those before them should be on their way to the disk.
+// place reserves the next n bytes of the pack. flush is the number of preceding bytes whose write-back
+// should be started.
 func (w *writer) place(n int) (at loc, flush int64, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -147,7 +149,7 @@ func (w *writer) place(n int) (at loc, flush int64, err error) {
 	return at, flush, nil
 }
 
-// sync makes all appended bytes durable, and the name of a new pack.
+// sync makes all appended bytes durable, and also the directory entry of a new pack.
 func (w *writer) sync() error {
 	if w.f == nil {
 		return nil
@@ -158,7 +160,8 @@ func (w *writer) sync() error {
 	return durable.SyncDir(w.p.dir)
 }
 
-// close gives the pack back. What is beyond size was not committed and is cut off.
+// close truncates the pack to its committed size and makes it available to other writers. It removes
+// an empty pack.
 func (w *writer) close(size int64) error {
 	var err error
 	if w.f != nil {

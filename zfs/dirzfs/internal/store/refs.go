@@ -9,19 +9,19 @@ import (
 	"tarn/zfs/dirzfs/internal/tree"
 )
 
-// Class is what a reference keeps alive. An object passes a class on to its
-// children while it has at least one reference of that class.
+// Class is the kind of a reference. While an object has at least one reference of a class, it holds
+// one of that class on each child.
 type Class int
 
-// Full keeps objects and chunks: snapshots and heads. Meta keeps objects only:
-// bookmarks, which know what was there but no longer have it.
+// A Full reference, used by snapshots and live trees, keeps objects and chunks. A Meta reference, used
+// by bookmarks, keeps only objects: names and hashes without the content.
 const (
 	Full Class = iota
 	Meta
 )
 
-// Ref adds one reference to an object. Missing objects or chunks below it are
-// ErrMissing. Zero is nothing and needs no reference.
+// Ref adds one reference to an object. It returns ErrMissing if the object or any descendant is
+// missing. The zero hash is ignored.
 func Ref(tx *bolt.Tx, h tree.Hash, class Class) error {
 	if h.IsZero() {
 		return nil
@@ -37,7 +37,7 @@ func Ref(tx *bolt.Tx, h tree.Hash, class Class) error {
 	return eachChild(tx, h, class, Ref, refChunk)
 }
 
-// Unref takes one reference away. What has none left is swept later.
+// Unref removes one reference from an object. An object without references is freed by the next Sweep.
 func Unref(tx *bolt.Tx, h tree.Hash, class Class) error {
 	if h.IsZero() {
 		return nil
@@ -155,7 +155,7 @@ func dropStaged(tx *bolt.Tx, k []byte) error {
 	return tx.Bucket(bucketStage).Delete(k)
 }
 
-// StageOwners lists who has staged references.
+// StageOwners returns the owners that have staged references.
 func StageOwners(tx *bolt.Tx) []uint64 {
 	var owners []uint64
 	c := tx.Bucket(bucketStage).Cursor()
@@ -170,7 +170,7 @@ func StageOwners(tx *bolt.Tx) []uint64 {
 	return owners
 }
 
-// Unused is the bytes of the chunks that nothing refers to, which the next sweep frees.
+// Unused returns the total size of the unreferenced chunks, which the next Sweep frees.
 func Unused(tx *bolt.Tx) (total int64) {
 	c := tx.Bucket(bucketDead).Cursor()
 	for k, _ := c.Seek([]byte{'c'}); len(k) > 0 && k[0] == 'c'; k, _ = c.Next() {

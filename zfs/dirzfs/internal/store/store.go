@@ -25,10 +25,10 @@ var (
 	bucketStage  = []byte("stage") // owner + hash: references of unfinished work
 )
 
-// ErrMissing says that something refers to an object or chunk that is not here.
+// ErrMissing reports a reference to an object or chunk that is not stored.
 var ErrMissing = errors.New("object or chunk is missing")
 
-// ErrCorrupt says that stored bytes no longer have their hash.
+// ErrCorrupt reports a stored chunk that no longer matches its hash.
 var ErrCorrupt = errors.New("stored chunk does not match its checksum")
 
 // Store holds the content of one pool. All methods are safe for concurrent use.
@@ -40,7 +40,7 @@ type Store struct {
 	used    atomic.Int64 // live bytes of chunks
 	pending atomic.Int64 // written by batches that are not committed
 
-	// gate keeps Sweep away from between "this chunk exists" and "it is pinned".
+	// gate prevents Sweep from running between the check that a chunk exists and its pinning.
 	gate sync.RWMutex
 	pins struct {
 		sync.Mutex
@@ -78,13 +78,13 @@ func Open(db *bolt.DB, dir string, limit int64) (*Store, error) {
 	return s, err
 }
 
-// Used is the bytes of live chunks.
+// Used returns the total size of the live chunks.
 func (s *Store) Used() int64 { return s.used.Load() }
 
-// Limit is the configured bound in bytes, 0 for none.
+// Limit returns the configured limit in bytes, or 0 for none.
 func (s *Store) Limit() int64 { return s.limit }
 
-// Object reads a payload. It fits tree.Getter.
+// Object reads an object's payload. It is a tree.Getter.
 func (s *Store) Object(h tree.Hash) (payload []byte, err error) {
 	err = s.db.View(func(tx *bolt.Tx) error {
 		payload, err = ObjectIn(tx, h)
@@ -133,7 +133,7 @@ func (s *Store) find(h tree.Hash) (at loc, ok bool, err error) {
 	return at, ok, err
 }
 
-// ChunkLen gives the stored length of a chunk, 0 when it is not here.
+// ChunkLen returns the stored length of a chunk, or 0 if it is missing.
 func ChunkLen(tx *bolt.Tx, h tree.Hash) int {
 	v := tx.Bucket(bucketChunk).Get(h[:])
 	if v == nil {
@@ -143,7 +143,8 @@ func ChunkLen(tx *bolt.Tx, h tree.Hash) int {
 	return at.len
 }
 
-// reserve accounts n bytes about to be written, or refuses.
+// reserve accounts for n bytes about to be written, or returns zfs.ErrNoSpace if they exceed the
+// limit.
 func (s *Store) reserve(n int) error {
 	if total := s.pending.Add(int64(n)) + s.used.Load(); s.limit > 0 && total > s.limit {
 		s.pending.Add(-int64(n))
@@ -152,8 +153,8 @@ func (s *Store) reserve(n int) error {
 	return nil
 }
 
-// pinExisting pins the chunk if it is stored and tells whether it is. A pinned
-// chunk is not swept.
+// pinExisting reports whether a chunk is stored, and if so pins it. Sweep does not free a pinned
+// chunk.
 func (s *Store) pinExisting(h tree.Hash) (bool, error) {
 	s.gate.RLock()
 	defer s.gate.RUnlock()

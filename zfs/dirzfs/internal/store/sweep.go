@@ -11,16 +11,16 @@ import (
 	"tarn/zfs/dirzfs/internal/tree"
 )
 
-// sweeper is one Sweep.
+// sweeper is the state of one call of Sweep.
 type sweeper struct {
 	s     *Store
-	holes []loc            // of chunks that are gone
-	died  map[uint32]int64 // bytes of them by pack
+	holes []loc            // positions of the deleted chunks
+	died  map[uint32]int64 // deleted bytes by pack
 	empty []uint32         // packs without chunks
 }
 
-// Sweep deletes what has no references: records first, then bytes. A crash in
-// between costs the bytes of a hole until its pack goes.
+// Sweep deletes unreferenced objects and chunks: first their records, then their data. A crash in
+// between leaks the space until the whole pack is removed.
 func (s *Store) Sweep() error {
 	s.gate.Lock()
 	defer s.gate.Unlock()
@@ -34,11 +34,11 @@ func (s *Store) Sweep() error {
 	w := &sweeper{s: s, died: map[uint32]int64{}}
 	err = s.db.Update(func(tx *bolt.Tx) error {
 		for _, k := range dead {
-			if err := w.bury(tx, k); err != nil {
+			if err := w.deleteIfUnused(tx, k); err != nil {
 				return err
 			}
 		}
-		return w.settlePacks(tx)
+		return w.updatePacks(tx)
 	})
 	if err != nil {
 		return err
@@ -54,15 +54,15 @@ func (s *Store) Sweep() error {
 	return errors.Join(errs...)
 }
 
-// bury removes what is marked, unless it is referred to again.
-func (w *sweeper) bury(tx *bolt.Tx, key []byte) error {
+// deleteIfUnused deletes a marked object or chunk, unless it has been referenced again or is pinned.
+func (w *sweeper) deleteIfUnused(tx *bolt.Tx, key []byte) error {
 	var err error
 	if h := tree.Hash(key[1:]); key[0] == 'o' {
 		if counts, ok := refCounts(tx, h); ok && counts == [2]uint32{} {
 			err = errors.Join(tx.Bucket(bucketObject).Delete(h[:]), tx.Bucket(bucketRef).Delete(h[:]))
 		}
 	} else if w.s.pinned(h) {
-		return nil // stays marked: the batch may give up
+		return nil // keep the mark, in case the pinning batch is not committed
 	} else if v := tx.Bucket(bucketChunk).Get(h[:]); v != nil {
 		if refs, at := decodeChunk(v); refs == 0 {
 			w.holes, w.died[at.pack] = append(w.holes, at), w.died[at.pack]+int64(at.len)
@@ -72,7 +72,7 @@ func (w *sweeper) bury(tx *bolt.Tx, key []byte) error {
 	return errors.Join(err, tx.Bucket(bucketDead).Delete(key))
 }
 
-func (w *sweeper) settlePacks(tx *bolt.Tx) error {
+func (w *sweeper) updatePacks(tx *bolt.Tx) error {
 	for id, died := range w.died {
 		key := binary.BigEndian.AppendUint32(nil, id)
 		size, live := decodePair(tx.Bucket(bucketPack).Get(key))

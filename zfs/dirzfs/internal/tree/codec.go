@@ -214,7 +214,7 @@ func (d *decoder) entry(root bool) Entry {
 	e.Nodes = 1
 	e.Xattrs = d.xattrs()
 	if len(e.Xattrs) > 0 && e.Kind != File && e.Kind != Dir {
-		// Setting them would follow a symlink, or fail for ever.
+		// Setting them would follow a symlink, or could never succeed.
 		d.fail("node kind %d with attributes", e.Kind)
 	}
 	switch e.Kind {
@@ -285,12 +285,12 @@ func (d *decoder) end() error {
 	return d.err
 }
 
-// ValidName tells whether a file of this name stays in its directory.
+// ValidName reports whether n is a valid file name that cannot escape its directory.
 func ValidName(n string) bool {
 	return n != "" && n != "." && n != ".." && len(n) <= 255 && strings.IndexByte(n, '/') < 0 && strings.IndexByte(n, 0) < 0
 }
 
-// ValidPath tells whether p is a relative path that stays inside its tree.
+// ValidPath reports whether p is a relative path that stays inside its tree.
 func ValidPath(p string) bool {
 	for _, c := range strings.Split(p, "/") {
 		if !ValidName(c) {
@@ -360,7 +360,7 @@ func DecodeList(payload []byte) ([]Ref, error) {
 	return list, d.end()
 }
 
-// Children gives what a payload of any kind refers to, with repetitions.
+// Children returns the objects and chunks that a payload of any kind refers to, including duplicates.
 func Children(payload []byte) (objects, chunks []Hash, err error) {
 	if len(payload) == 0 {
 		return nil, nil, errMalformed("empty")

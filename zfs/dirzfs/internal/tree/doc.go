@@ -2,7 +2,6 @@
 // that names a directory, directories cut into segments of entries, files cut into
 // chunks. An object's hash covers all below it, so unchanged parts are shared.
 //
-// It is pure: bytes in, values out. Decoders accept any input and refuse what
-// could write outside the tree (names with slashes, "..", NUL) or is not canonical:
-// one value has one encoding.
+// The package does no I/O. Decoders are safe on any input. They reject names that could escape the
+// tree (slashes, "..", NUL) and non-canonical encodings: each value has exactly one encoding.
 package tree

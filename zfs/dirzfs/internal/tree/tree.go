@@ -25,13 +25,13 @@ const (
 // Hash is the BLAKE3-256 of a chunk or of an object's payload. Zero is "none".
 type Hash [32]byte
 
-// String is the hexadecimal form.
+// String returns the hash in hexadecimal.
 func (h Hash) String() string { return hex.EncodeToString(h[:]) }
 
-// IsZero tells whether h names nothing.
+// IsZero reports whether h is the zero hash, which refers to nothing.
 func (h Hash) IsZero() bool { return h == Hash{} }
 
-// MarshalText and UnmarshalText give the hexadecimal form; "" is zero.
+// MarshalText encodes the hash in hexadecimal, and the zero hash as "".
 func (h Hash) MarshalText() ([]byte, error) {
 	if h.IsZero() {
 		return nil, nil
@@ -102,34 +102,34 @@ type Entry struct {
 	Nodes  int64   // nodes below and including this one
 }
 
-// ChunkLen is the length of chunk i of a file of size bytes.
+// ChunkLen returns the length of chunk i of a file of size bytes.
 func ChunkLen(size int64, i int) int {
 	return int(min(ChunkSize, size-int64(i)*ChunkSize))
 }
 
-// ChunkCount is how many chunks a file of size bytes has.
+// ChunkCount returns the number of chunks in a file of size bytes.
 func ChunkCount(size int64) int { return int((size + ChunkSize - 1) / ChunkSize) }
 
 // Getter reads an object's payload.
 type Getter func(Hash) ([]byte, error)
 
-// Putter takes a new object. The payload belongs to the receiver of the call.
+// Putter stores a new object. It may retain the payload.
 type Putter func(Hash, []byte) error
 
-// MaxFile is the size in bytes of the largest file that a tree can hold, 16 TiB: holes cost
-// nothing on the disk, so that a file of any size is made with one call.
+// MaxFile is the size in bytes of the largest file that a tree can hold, 16 TiB. A limit is needed
+// because a client can create a sparse file of any size with one call.
 const MaxFile = 1 << 44
 
-// Run is some of a file's chunks in a row.
+// Run is a sequence of consecutive chunks of a file.
 type Run struct {
-	First int // number of the first
+	First int // index of the first chunk
 	Refs  []Ref
-	Hole  bool // all of them are
+	Hole  bool // all chunks are holes
 }
 
-// Fill gives a file of e.Size bytes its chunks, in lists when there are many, and counts its
-// bytes. read is called for one run of them after the other, and sets each that is no hole, or
-// reports that all are; refs are read's until it returns.
+// Fill sets the chunks of a file of e.Size bytes, in list objects if there are many, and computes
+// e.Bytes. It calls read for each run in order. read must set the refs of the chunks that hold data,
+// or return true if the whole run is a hole. It must not retain refs.
 func (e *Entry) Fill(put Putter, read func(first int, refs []Ref) (hole bool, err error)) error {
 	e.Refs, e.Lists, e.Bytes = nil, nil, 0
 	count := ChunkCount(e.Size)
@@ -139,7 +139,7 @@ func (e *Entry) Fill(put Putter, read func(first int, refs []Ref) (hole bool, er
 		return err
 	}
 	buf := make([]Ref, listRefs)
-	var nothing Hash // of a list of holes
+	var nothing Hash // cached hash of a full list of holes
 	for first := 0; first < count; first += listRefs {
 		refs := buf[:min(listRefs, count-first)]
 		hole, err := e.fill(first, refs, read)
@@ -173,8 +173,8 @@ func (e *Entry) fill(first int, refs []Ref, read func(first int, refs []Ref) (bo
 	return false, nil
 }
 
-// Runs calls fn for one run of the file's chunks after the other, and checks that they fit
-// its size. fn must not keep a run.
+// Runs calls fn for each run of the file's chunks in order, and checks that their number matches the
+// file's size. fn must not retain a run.
 func (e *Entry) Runs(get Getter, fn func(Run) error) error {
 	count := ChunkCount(e.Size)
 	if len(e.Lists) == 0 {
@@ -188,7 +188,7 @@ func (e *Entry) Runs(get Getter, fn func(Run) error) error {
 	}
 	var run Run
 	for i, h := range e.Lists {
-		if i == 0 || h != e.Lists[i-1] { // those of a hole are all the same
+		if i == 0 || h != e.Lists[i-1] { // a large hole repeats the same list, so read it only once
 			refs, err := readList(h, get)
 			if err != nil {
 				return err
@@ -205,8 +205,8 @@ func (e *Entry) Runs(get Getter, fn func(Run) error) error {
 	return nil
 }
 
-// RefsAt gives the chunks of the run that Runs has at first, nil behind the file's end. It
-// does not check them.
+// RefsAt returns the chunks of the run that starts at chunk first, or nil beyond the end of the file.
+// It does not validate them.
 func (e *Entry) RefsAt(first int, get Getter) ([]Ref, error) {
 	switch i := first / listRefs; {
 	case i < len(e.Lists):
@@ -217,8 +217,8 @@ func (e *Entry) RefsAt(first int, get Getter) ([]Ref, error) {
 	return nil, nil
 }
 
-// SameRun tells whether another file has the same run at first, without reading it. False
-// says nothing.
+// SameRun reports whether the run that starts at chunk first is known to be equal in both files,
+// judging by the list hashes alone. False does not imply a difference.
 func (e *Entry) SameRun(first int, other *Entry) bool {
 	i := first / listRefs
 	return i < len(e.Lists) && i < len(other.Lists) && e.Lists[i] == other.Lists[i]
@@ -279,8 +279,7 @@ func Root(h Hash, get Getter) (Entry, error) {
 	return DecodeRoot(payload)
 }
 
-// ReadDir gives all entries of a directory, sorted by name. The zero hash is the
-// empty directory.
+// ReadDir returns all entries of a directory, sorted by name. The zero hash is the empty directory.
 func ReadDir(h Hash, get Getter) ([]Entry, error) {
 	if h.IsZero() {
 		return nil, nil

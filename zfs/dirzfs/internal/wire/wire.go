@@ -1,7 +1,7 @@
-// Package wire frames the records of a stream: type, length, number, payload, and
-// the CRC-32C of everything since the first byte of the stream. A cut is
-// ErrTruncated; a flipped bit, a lost or repeated record and bytes after the end
-// are ErrCorrupt. The content's own hashes are the caller's business.
+// Package wire frames the records of a stream: type, length, sequence number, payload, and a running
+// CRC-32C from the first byte of the stream. A stream that ends early yields ErrTruncated. A flipped
+// bit, a lost or repeated record, or data after the end yield ErrCorrupt. The caller verifies the
+// hashes of the content.
 package wire
 
 import (
@@ -20,13 +20,13 @@ type Type uint8
 
 // Record types, in the order in which a stream has them.
 const (
-	Head   Type = 1 + iota // what the stream is
+	Head   Type = 1 + iota // describes the stream
 	Chunk                  // bytes of a file
 	Object                 // a node of the tree
 	End                    // nothing follows
 )
 
-// Sizes of a frame beside its payload, in bytes.
+// Sizes in bytes of the parts of a frame around its payload.
 const (
 	HeaderSize  = 12
 	TrailerSize = 4
@@ -54,10 +54,10 @@ type Framer struct {
 	seq uint32
 }
 
-// castagnoli is computed once by the runtime: MakeTable returns a shared table.
+// castagnoli returns the CRC-32C table, which package crc32 computes only once.
 func castagnoli() *crc32.Table { return crc32.MakeTable(crc32.Castagnoli) }
 
-// Start gives the first bytes of the stream.
+// Start returns the first bytes of the stream: Magic.
 func (f *Framer) Start() []byte {
 	f.sum = crc32.Update(f.sum, castagnoli(), []byte(Magic))
 	return []byte(Magic)
@@ -76,7 +76,7 @@ func (f *Framer) Seal(t Type, buf []byte) {
 	binary.BigEndian.PutUint32(buf[end:], f.sum)
 }
 
-// Reader takes a stream apart.
+// Reader parses and verifies the records of a stream.
 type Reader struct {
 	r         io.Reader
 	maxObject int
@@ -88,7 +88,7 @@ type Reader struct {
 // are refused.
 func NewReader(r io.Reader, maxObject int) *Reader { return &Reader{r: r, maxObject: maxObject} }
 
-// Start reads the first bytes.
+// Start reads and checks Magic.
 func (r *Reader) Start() error {
 	buf := make([]byte, len(Magic))
 	if err := r.fill(buf); err != nil {
@@ -101,8 +101,8 @@ func (r *Reader) Start() error {
 	return nil
 }
 
-// Next reads one record. alloc gives a buffer of at least the given length for its
-// payload. After End it checks that nothing follows.
+// Next reads one record. alloc must return a buffer of at least the given length for the payload.
+// After an End record, Next checks that no data follow.
 func (r *Reader) Next(alloc func(int) []byte) (Type, []byte, error) {
 	var head [HeaderSize]byte
 	if err := r.fill(head[:]); err != nil {
@@ -147,8 +147,8 @@ func (r *Reader) parse(head [HeaderSize]byte) (Type, int, error) {
 	return t, int(n), nil
 }
 
-// payload grows a large buffer as bytes arrive: a damaged length must not
-// allocate what never comes.
+// payload reads a payload of n bytes. For a large object it grows the buffer as data arrive, so that a
+// corrupt length cannot cause a huge allocation.
 func (r *Reader) payload(t Type, n int, alloc func(int) []byte) ([]byte, error) {
 	if t == Object && n > maxChunk {
 		var b bytes.Buffer
