@@ -23,23 +23,23 @@ import (
 	"tarn/zfs/dirzfs/internal/tree"
 )
 
-// applier turns the live files of a dataset from one tree into another. Every
-// step can be repeated: after a crash the same apply is run again.
+// applier changes the live files of a dataset from one tree to another. Every step is idempotent,
+// because after a crash the same apply runs again.
 type applier struct {
 	p    *pool
 	ds   *datasetRec
 	top  *dir
-	tmp  *dir // on the same file system, out of reach of clients
+	tmp  *dir // on the same file system, but not reachable by clients
 	from tree.Getter
 	to   tree.Getter
-	root bool // we are the superuser
+	root bool // the process runs as root
 
 	mu    sync.Mutex
 	index indexChange
 }
 
-// apply makes the files below top, of dataset ds, those of the tree to, starting
-// from the tree from.
+// apply changes the files of dataset ds below top from the tree from to the tree to. It returns the
+// resulting changes to the index.
 func (p *pool) apply(ctx context.Context, ds *datasetRec, top *dir, from, to tree.Hash, getFrom tree.Getter) (*indexChange, error) {
 	tmp, err := openTop(filepath.Join(p.dir, "tmp"))
 	if err != nil {
@@ -71,8 +71,9 @@ func (a *applier) run(ctx context.Context, from, to tree.Hash) error {
 	return a.remember(a.top, "", &e)
 }
 
-// awaitClock makes young signatures trustworthy by letting the file system's
-// clock move on, when reading the files again would cost more.
+// awaitClock handles the new signatures that are too recent to be trusted (see granularity). If their
+// files are large, it waits until they can be trusted. Otherwise it drops them, and the files are read
+// again later.
 func (a *applier) awaitClock(ctx context.Context) error {
 	const worthWaiting = 4 << 20
 	var young []string
@@ -92,12 +93,12 @@ func (a *applier) awaitClock(ctx context.Context) error {
 	}
 	for _, k := range young {
 		delete(a.index.put, k)
-		a.index.drop = append(a.index.drop, []byte(k)) // the old one was another content's
+		a.index.drop = append(a.index.drop, []byte(k)) // the previous signature describes other content
 	}
 	return nil
 }
 
-// dir makes a directory that of e; from is what it has now.
+// dir updates directory d to match e. from is the hash of its current entries.
 func (a *applier) dir(ctx context.Context, d *dir, from tree.Hash, e *tree.Entry) error {
 	if from != e.Child {
 		if err := a.entries(ctx, d, from, e.Child); err != nil {
@@ -108,7 +109,7 @@ func (a *applier) dir(ctx context.Context, d *dir, from tree.Hash, e *tree.Entry
 }
 
 func (a *applier) entries(ctx context.Context, d *dir, from, to tree.Hash) error {
-	if !a.root { // who may not write to the directory changes it all the same
+	if !a.root { // an unprivileged process needs write permission, whatever the final mode
 		if err := d.chmod("", 0o700); err != nil {
 			return err
 		}
@@ -144,14 +145,14 @@ func (a *applier) entries(ctx context.Context, d *dir, from, to tree.Hash) error
 			g.Go(work)
 			continue
 		}
-		if err := work(); err != nil { // in order: later names are links to this one
+		if err := work(); err != nil { // not in parallel: later names may be hard links to this one
 			return errors.Join(err, g.Wait())
 		}
 	}
 	return g.Wait()
 }
 
-// removeOld removes what is gone, and what becomes a directory or was one.
+// removeOld removes the entries that are not in want, and those that change from or to a directory.
 func (a *applier) removeOld(d *dir, before map[string]*tree.Entry, want []tree.Entry) error {
 	gone := maps.Clone(before)
 	for i := range want {
@@ -170,7 +171,7 @@ func (a *applier) removeOld(d *dir, before map[string]*tree.Entry, want []tree.E
 	return nil
 }
 
-// change makes one node what it has to be.
+// change updates one node from old, which may be nil, to e.
 func (a *applier) change(ctx context.Context, d *dir, old, e *tree.Entry) error {
 	switch {
 	case e.Kind == tree.Dir:
@@ -191,7 +192,7 @@ func (a *applier) change(ctx context.Context, d *dir, old, e *tree.Entry) error 
 	case e.Kind == tree.File:
 		return a.file(ctx, d, old, e)
 	case !a.root && (e.Kind == tree.CharDevice || e.Kind == tree.BlockDevice):
-		return nil // the walk knows that an ordinary user has no devices
+		return nil // an unprivileged process cannot create devices; the walk allows for that
 	}
 	return a.replace(d, e, func(name string) error {
 		kind := map[tree.Kind]uint32{tree.Fifo: unix.S_IFIFO, tree.CharDevice: unix.S_IFCHR, tree.BlockDevice: unix.S_IFBLK}[e.Kind]
@@ -215,14 +216,14 @@ func (a *applier) openOrMake(d *dir, name string) (*dir, error) {
 	return d.openDir(name)
 }
 
-// sameContent tells whether only metadata differ. A symlink has none worth the
-// difference.
+// sameContent reports whether two entries differ at most in metadata. It is always false for a
+// symlink, which is cheaper to recreate.
 func sameContent(old, e *tree.Entry) bool {
 	return old.Kind == e.Kind && e.Kind != tree.Symlink && old.Size == e.Size && old.Link == e.Link && old.Rdev == e.Rdev &&
 		reflect.DeepEqual(old.Refs, e.Refs) && reflect.DeepEqual(old.Lists, e.Lists)
 }
 
-// replace makes a node beside the tree and moves it to its name when it is complete.
+// replace creates a node in the temporary directory and renames it into place when it is complete.
 func (a *applier) replace(d *dir, e *tree.Entry, make func(name string) error) error {
 	name := a.tempName()
 	err := make(name)
@@ -233,15 +234,15 @@ func (a *applier) replace(d *dir, e *tree.Entry, make func(name string) error) e
 		err = unix.Renameat(a.tmp.fd(), name, d.fd(), e.Name)
 	}
 	if err != nil {
-		return errors.Join(fmt.Errorf("make %s: %w", d.path(e.Name), err), a.tmp.removeAll(name)) // its space may be what is missing
+		return errors.Join(fmt.Errorf("make %s: %w", d.path(e.Name), err), a.tmp.removeAll(name)) // free its space, in case the disk is full
 	}
 	return nil
 }
 
 func (a *applier) tempName() string { return fmt.Sprint(a.p.serial.Add(1)) }
 
-// link makes a second name of a file that is already complete. It fails where that is not there,
-// is a directory, or has too many names. A tree that lies about its links still has the content.
+// link creates a hard link to the already complete file e.Link. It fails if that file is missing, is a
+// directory, or has too many links. The caller then writes the content, which every entry carries.
 func (a *applier) link(d *dir, e *tree.Entry) error {
 	name := a.tempName()
 	err := a.top.at(e.Link, func(parent *dir, base string) error {
@@ -250,15 +251,15 @@ func (a *applier) link(d *dir, e *tree.Entry) error {
 	if err == nil {
 		err = unix.Renameat(a.tmp.fd(), name, d.fd(), e.Name)
 	}
-	return errors.Join(err, a.tmp.removeAll(name)) // between two names of one file rename does nothing and leaves both
+	return errors.Join(err, a.tmp.removeAll(name)) // rename leaves both names if they are links to the same file
 }
 
-// patchInPlace is the size from which a file that changed in few places is changed where it
-// is: copying it all would make every increment cost its whole size. Readers may see such a
-// change half done, as they may on the host where it was made.
+// patchInPlace is the size from which a file is modified in place, because rewriting it would make
+// every increment cost its whole size. Readers may see such a change half done, as they may on the
+// source.
 const patchInPlace = 64 << 20
 
-// file brings a file's content and metadata in.
+// file writes a regular file's content and metadata.
 func (a *applier) file(ctx context.Context, d *dir, old, e *tree.Entry) error {
 	if old != nil && old.Kind == tree.File && old.Link == e.Link && e.Size >= patchInPlace {
 		if f, err := d.open(e.Name, unix.O_WRONLY); err == nil {
@@ -278,8 +279,8 @@ func (a *applier) file(ctx context.Context, d *dir, old, e *tree.Entry) error {
 	})
 }
 
-// write fills a file with chunks, but for those that it has from its old entry, if there is
-// one. Zero blocks become holes.
+// write writes the chunks of e to f. If old is not nil, it skips the chunks that are the same in old.
+// Zero blocks become holes.
 func (a *applier) write(ctx context.Context, f *os.File, e, old *tree.Entry) error {
 	if err := f.Truncate(e.Size); err != nil {
 		return err
@@ -309,7 +310,8 @@ func (a *applier) write(ctx context.Context, f *os.File, e, old *tree.Entry) err
 	})
 }
 
-// writeChunk writes chunk n of a file of size bytes, over another one or into a hole.
+// writeChunk writes chunk n of a file of size bytes. over is true if it overwrites existing data, so
+// that zero blocks cannot be skipped.
 func (a *applier) writeChunk(f *os.File, size int64, n int, r tree.Ref, over bool, buf []byte) error {
 	off, length := int64(n)*tree.ChunkSize, tree.ChunkLen(size, n)
 	data := buf[:length]
@@ -339,7 +341,7 @@ func (a *applier) writeChunk(f *os.File, size int64, n int, r tree.Ref, over boo
 	return nil
 }
 
-// metadata sets those of a node; name "" is the directory d itself.
+// metadata sets a node's extended attributes, owner, mtime and mode. The name "" means d itself.
 func (a *applier) metadata(d *dir, name string, e *tree.Entry) error {
 	if err := a.setXattrs(d, name, e); err != nil {
 		return err
@@ -349,7 +351,7 @@ func (a *applier) metadata(d *dir, name string, e *tree.Entry) error {
 			return fmt.Errorf("change owner of %s: %w", d.path(name), err)
 		}
 	}
-	// The time first: without search permission a directory's is out of reach.
+	// Set the time before the mode, which may remove the directory's search permission.
 	times := []unix.Timespec{{Nsec: unix.UTIME_OMIT}, unix.NsecToTimespec(e.MTime)}
 	if err := unix.UtimesNanoAt(d.fd(), cmp.Or(name, "."), times, unix.AT_SYMLINK_NOFOLLOW); err != nil {
 		return fmt.Errorf("set time of %s: %w", d.path(name), err)
@@ -360,11 +362,11 @@ func (a *applier) metadata(d *dir, name string, e *tree.Entry) error {
 	return d.chmod(name, liveMode(e.Mode, a.root))
 }
 
-// setXattrs brings the user.* attributes in line. Others are left out: a stream
-// must not give itself capabilities.
+// setXattrs makes a node's user.* attributes match e. It ignores other namespaces, so that a stream
+// cannot grant file capabilities.
 func (a *applier) setXattrs(d *dir, name string, e *tree.Entry) error {
 	if e.Kind != tree.File && e.Kind != tree.Dir {
-		return nil // what follows a name would follow a symlink
+		return nil // the calls below could follow a symlink
 	}
 	have, err := d.xattrs(name, e.Kind)
 	if err != nil || reflect.DeepEqual(have, e.Xattrs) {
@@ -391,12 +393,12 @@ func (a *applier) setXattrs(d *dir, name string, e *tree.Entry) error {
 	return nil
 }
 
-// remember puts a node's signature into the index, unless somebody has written to it since:
-// then it no longer has the time that it was given.
+// remember adds a node's signature to the index. If its mtime or size shows that another process has
+// modified it meanwhile, it drops the signature instead.
 func (a *applier) remember(d *dir, name string, e *tree.Entry) error {
 	st, err := d.stat(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // a device of an ordinary user
+		return nil // a device that an unprivileged process did not create
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -9,12 +9,12 @@ import (
 	"tarn/zfs"
 )
 
-// Clone makes a filesystem that starts from a snapshot. Its files come into being
-// with its first mount; until then it costs nothing.
+// Clone creates a filesystem from a snapshot. Its files are written at the first mount; until then it
+// takes no space.
 func (h *Host) Clone(ctx context.Context, snapshot, name string, props map[string]string) (err error) {
 	defer h.meter.Time(&ctx, "clone", &err)()
-	return h.on(ctx, "clone", snapshot, func(p *pool) error {
-		if !p.has(name) {
+	return h.onPool(ctx, "clone", snapshot, func(p *pool) error {
+		if !p.contains(name) {
 			return fmt.Errorf("%w: %q is not in the pool of %s", zfs.ErrInvalid, name, snapshot)
 		}
 		return p.create(ctx, name, props, func(m meta, clean map[string]string) error {
@@ -28,7 +28,7 @@ func (h *Host) Clone(ctx context.Context, snapshot, name string, props map[strin
 			}
 			ds.Origin = s.TXG
 			p.origins.Store(s.TXG, nil)
-			return m.want(ds, s.Root, false)
+			return m.setWant(ds, s.Root, false)
 		})
 	})
 }
@@ -37,7 +37,7 @@ func (h *Host) Clone(ctx context.Context, snapshot, name string, props map[strin
 // ones and of the bookmarks up to it; the former owner becomes a clone of it.
 func (h *Host) Promote(ctx context.Context, name string) (err error) {
 	defer h.meter.Time(&ctx, "promote", &err)()
-	return h.on(ctx, "promote", name, func(p *pool) error {
+	return h.onPool(ctx, "promote", name, func(p *pool) error {
 		list, unlock, err := p.lock(ctx, func(m meta) ([]*datasetRec, error) { return m.withOwner(name) })
 		defer unlock()
 		if err != nil {
@@ -47,7 +47,7 @@ func (h *Host) Promote(ctx context.Context, name string) (err error) {
 	})
 }
 
-// withOwner gives a clone, and the dataset that has its origin.
+// withOwner returns the records of a clone and of the dataset that owns its origin snapshot.
 func (m meta) withOwner(name string) ([]*datasetRec, error) {
 	ds, err := m.dataset(name)
 	if err != nil {
@@ -94,7 +94,7 @@ func (m meta) promote(clone, old *datasetRec) error {
 	return errors.Join(m.putDataset(clone), m.putDataset(old))
 }
 
-// moveBookmarks gives a clone the bookmarks up to its origin.
+// moveBookmarks moves the bookmarks up to the clone's origin from the former owner to the clone.
 func (m meta) moveBookmarks(from, to *datasetRec) error {
 	list, err := m.bookmarks(from.GUID)
 	if err != nil {
@@ -115,21 +115,20 @@ func (m meta) moveBookmarks(from, to *datasetRec) error {
 	return nil
 }
 
-// Rollback returns the head to its newest snapshot, which has to be the one named.
-// What was written since is gone: that is what is asked for.
+// Rollback resets the live files to snapshot, which must be the newest, and discards all later writes.
 func (h *Host) Rollback(ctx context.Context, snapshot string) error {
 	name, _, err := zfs.ValidateSnapshot(snapshot)
 	if err != nil {
 		return fail("rollback", snapshot, err)
 	}
-	return h.locked(ctx, "rollback", name, func(p *pool, ds *datasetRec) error {
+	return h.withLock(ctx, "rollback", name, func(p *pool, ds *datasetRec) error {
 		if err := p.notReceiving(ds); err != nil {
 			return err
 		}
 		if err := p.view(func(m meta) error { return m.checkLatest(snapshot) }); err != nil {
 			return err
 		}
-		if err := p.settleUnlessLazy(ctx, ds); err != nil || ds.Pending {
+		if err := p.applyUnlessLazy(ctx, ds); err != nil || ds.Pending {
 			return err
 		}
 		err := p.update(func(m meta) error {
@@ -138,16 +137,16 @@ func (h *Host) Rollback(ctx context.Context, snapshot string) error {
 				return err
 			}
 			ds.Started = true
-			return m.want(ds, s.Root, true)
+			return m.setWant(ds, s.Root, true)
 		})
 		if err != nil {
 			return err
 		}
-		return p.settle(ctx, ds)
+		return p.applyPending(ctx, ds)
 	})
 }
 
-// checkLatest refuses when anything is newer, bookmarks included, as ZFS does.
+// checkLatest returns ErrNotLatest if a newer snapshot or bookmark exists, as ZFS does.
 func (m meta) checkLatest(snapshot string) error {
 	ds, s, err := m.namedSnapshot(snapshot)
 	if err != nil {

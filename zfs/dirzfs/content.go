@@ -15,7 +15,7 @@ import (
 	"tarn/zfs/dirzfs/internal/tree"
 )
 
-// chunkBuffers lends buffers of one chunk.
+// chunkBuffers is a pool of buffers of tree.ChunkSize bytes.
 var chunkBuffers = sync.Pool{New: func() any { b := make([]byte, tree.ChunkSize); return &b }}
 
 // content reads a file's chunks into the entry.
@@ -40,7 +40,7 @@ func (w *walker) content(ctx context.Context, d *dir, name string, e *tree.Entry
 		return err
 	}
 	e.Size = st.Size
-	isHole := func(i, n int) bool { return st.Blocks*512 < st.Size && hole(f, i, n) }
+	isHole := func(i, n int) bool { return st.Blocks*512 < st.Size && isHoleRange(f, i, n) }
 	buf := chunkBuffers.Get().(*[]byte)
 	defer chunkBuffers.Put(buf)
 	return e.Fill(w.putNew, func(first int, refs []tree.Ref) (bool, error) {
@@ -62,20 +62,22 @@ func (w *walker) content(ctx context.Context, d *dir, name string, e *tree.Entry
 	})
 }
 
-// hole asks the file system whether n chunks from i on have no data.
-func hole(f *os.File, i, n int) bool {
+// isHoleRange reports whether the n chunks starting at chunk i contain no data, according to
+// SEEK_DATA.
+func isHoleRange(f *os.File, i, n int) bool {
 	off := int64(i) * tree.ChunkSize
 	data, err := unix.Seek(int(f.Fd()), off, unix.SEEK_DATA)
 	return errors.Is(err, unix.ENXIO) || err == nil && data >= off+int64(n)*tree.ChunkSize
 }
 
-// chunk reads chunk i of a file into data, and stores it if the walk does.
+// chunk reads chunk i of a file into data and returns its reference. It also stores the chunk if
+// w.keep is set.
 func (w *walker) chunk(f *os.File, i int, data []byte) (ref tree.Ref, err error) {
 	n, err := f.ReadAt(data, int64(i)*tree.ChunkSize)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return ref, err
 	}
-	clear(data[n:]) // the file became shorter: the second stat will tell
+	clear(data[n:]) // the file shrank; the stat after the read detects that
 	full, part := zeros(data)
 	if full {
 		return ref, nil
@@ -87,29 +89,29 @@ func (w *walker) chunk(f *os.File, i int, data []byte) (ref tree.Ref, err error)
 	return ref, w.batch.Chunk(ref.Hash, data)
 }
 
-// cleanPages writes a file's dirty pages out before they are read: a store through a
-// mapping changes the ctime only when its page was clean, and would be seen by no later
-// walk. Nobody maps files that are unmounted and without holders.
+// cleanPages writes back a file's dirty pages before it is read. A write through mmap updates the
+// ctime only if the page was clean, so later walks would otherwise miss it. It skips datasets that are
+// unmounted and unused, whose files cannot be mapped.
 func (w *walker) cleanPages(f *os.File) error {
-	if w.p.quiet.isFree(w.ds.GUID) {
+	if w.p.tracker.isFree(w.ds.GUID) {
 		return nil
 	}
 	var fs unix.Statfs_t
 	if err := unix.Fstatfs(int(f.Fd()), &fs); err != nil {
 		return err
 	}
-	if fs.Type == unix.OVERLAYFS_SUPER_MAGIC { // the pages are those of a file below it, which only this reaches
+	if fs.Type == unix.OVERLAYFS_SUPER_MAGIC { // on overlayfs only fdatasync reaches the pages of the underlying file
 		return unix.Fdatasync(int(f.Fd()))
 	}
 	const all = unix.SYNC_FILE_RANGE_WAIT_BEFORE | unix.SYNC_FILE_RANGE_WRITE | unix.SYNC_FILE_RANGE_WAIT_AFTER
 	err := unix.SyncFileRange(int(f.Fd()), 0, 0, all)
 	if errors.Is(err, unix.ENOSYS) || errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ESPIPE) {
-		return f.Sync() // a file system without it
+		return f.Sync() // the file system lacks sync_file_range
 	}
 	return err
 }
 
-// zeros tells whether all of data is zero, and whether any whole block is.
+// zeros reports whether data is all zeros, and whether it contains a whole block of zeros.
 func zeros(data []byte) (all, some bool) {
 	all = true
 	var zero [tree.BlockSize]byte

@@ -19,7 +19,7 @@ import (
 // Create makes a filesystem. It is mounted only if props say canmount=on.
 func (h *Host) Create(ctx context.Context, name string, props map[string]string, parents bool) (err error) {
 	defer h.meter.Time(&ctx, "create", &err)()
-	return h.on(ctx, "create", name, func(p *pool) error {
+	return h.onPool(ctx, "create", name, func(p *pool) error {
 		return p.create(ctx, name, props, func(m meta, clean map[string]string) error {
 			if parents {
 				if err := m.newParents(name); err != nil {
@@ -32,7 +32,8 @@ func (h *Host) Create(ctx context.Context, name string, props map[string]string,
 	})
 }
 
-// create checks the properties, makes a dataset, and mounts it if they say so.
+// create validates props, calls make in a transaction to add the dataset, and mounts it if canmount is
+// on.
 func (p *pool) create(ctx context.Context, name string, props map[string]string, make func(meta, map[string]string) error) error {
 	clean, err := p.checkProperties(name, props)
 	if err != nil {
@@ -83,12 +84,11 @@ func (m meta) newDataset(name string, props map[string]string) (*datasetRec, err
 	if err := m.p.makeHead(ds); err != nil {
 		return nil, err
 	}
-	m.p.quiet.setFree(ds.GUID, true)
+	m.p.tracker.setFree(ds.GUID, true)
 	return ds, m.putDataset(ds)
 }
 
-// makeHead makes a dataset's empty directory, open to its owner as a new ZFS
-// filesystem is.
+// makeHead creates a dataset's empty root directory with mode 0755, like a new ZFS filesystem.
 func (p *pool) makeHead(ds *datasetRec) error {
 	path := p.headDir(ds.GUID)
 	if err := os.Mkdir(path, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
@@ -101,7 +101,7 @@ func (p *pool) makeHead(ds *datasetRec) error {
 // children.
 func (h *Host) Destroy(ctx context.Context, name string) (err error) {
 	defer h.meter.Time(&ctx, "destroy", &err)()
-	return h.locked(ctx, "destroy", name, func(p *pool, ds *datasetRec) error {
+	return h.withLock(ctx, "destroy", name, func(p *pool, ds *datasetRec) error {
 		if err := p.view(func(m meta) error { return m.destroyable(ds) }); err != nil {
 			return err
 		}
@@ -112,8 +112,8 @@ func (h *Host) Destroy(ctx context.Context, name string) (err error) {
 			return err
 		}
 		p.step("dataset destroyed")
-		p.quiet.destroyed(ds.GUID)
-		_ = os.Remove(fenceFile(p.dir, name)) // without its dataset it does nothing
+		p.tracker.removeDataset(ds.GUID)
+		_ = os.Remove(fenceFile(p.dir, name)) // a leftover fence file is harmless
 		p.sweep()
 		return p.removeHead(ds)
 	})
@@ -146,7 +146,7 @@ func (m meta) destroyable(ds *datasetRec) error {
 	return cmp.Or(err, m.p.notReceiving(ds))
 }
 
-// deleteDataset removes a record with all that depends on it.
+// deleteDataset removes a dataset's record with its bookmarks, index, partial receive and references.
 func (m meta) deleteDataset(ds *datasetRec) error {
 	marks, err := m.bookmarks(ds.GUID)
 	if err != nil {
@@ -169,11 +169,11 @@ func (m meta) deleteDataset(ds *datasetRec) error {
 		m.tx.Bucket(bucketName).Delete(id), m.tx.Bucket(bucketDataset).Delete([]byte(ds.Name)))
 }
 
-// Rename moves a filesystem with its children inside the pool. Mounted ones move
-// their mountpoint, and must not be in use.
+// Rename moves a filesystem and its children within the pool. Mounted ones are remounted at the new
+// location and must not be in use.
 func (h *Host) Rename(ctx context.Context, from, to string) (err error) {
 	defer h.meter.Time(&ctx, "rename", &err)()
-	return h.on(ctx, "rename", from, func(p *pool) error {
+	return h.onPool(ctx, "rename", from, func(p *pool) error {
 		if err := p.renamable(from, to); err != nil {
 			return err
 		}

@@ -7,22 +7,22 @@ import (
 	"tarn/zfs"
 )
 
-// Dataset gives one filesystem as it is now. Written is measured by a walk.
+// Dataset returns the current state of one filesystem. It walks the files to measure Written.
 func (h *Host) Dataset(ctx context.Context, name string) (d zfs.Dataset, err error) {
 	defer h.meter.Time(&ctx, "get", &err)()
-	err = h.on(ctx, "get", name, func(p *pool) error {
+	err = h.onPool(ctx, "get", name, func(p *pool) error {
 		d, err = p.describe(ctx, name, p.written)
 		return err
 	})
 	return d, err
 }
 
-// Datasets gives root and all below it in name order. Written is -1 for one whose files
-// cannot be read, or not be brought for want of space: Dataset says why, and the others of
-// the pool go on.
+// Datasets returns root and all filesystems below it, sorted by name. If a filesystem's files cannot
+// be read, or cannot be updated for lack of space, its Written is -1 and the listing continues.
+// Dataset returns the error.
 func (h *Host) Datasets(ctx context.Context, root string) (list []zfs.Dataset, err error) {
 	defer h.meter.Time(&ctx, "list", &err)()
-	err = h.on(ctx, "list", root, func(p *pool) error {
+	err = h.onPool(ctx, "list", root, func(p *pool) error {
 		var all []*datasetRec
 		if err := p.view(func(m meta) (err error) { all, err = m.below(root); return err }); err != nil {
 			return err
@@ -30,7 +30,7 @@ func (h *Host) Datasets(ctx context.Context, root string) (list []zfs.Dataset, e
 		for _, ds := range all {
 			d, err := p.describe(ctx, ds.Name, p.written)
 			if err != nil && !errors.Is(err, zfs.ErrNotExist) && errors.Join(ctx.Err(), p.closing.Err()) == nil {
-				p.log.Debug("files not measured", "dataset", ds.Name, "err", err) // Dataset says it
+				p.log.Debug("files not measured", "dataset", ds.Name, "err", err) // Dataset reports this error
 				d, err = p.describe(ctx, ds.Name, func(context.Context, *datasetRec) (int64, error) { return -1, nil })
 			}
 			if errors.Is(err, zfs.ErrNotExist) {
@@ -46,7 +46,7 @@ func (h *Host) Datasets(ctx context.Context, root string) (list []zfs.Dataset, e
 	return list, err
 }
 
-// describe locks a dataset's files while they are measured.
+// describe returns the state of a dataset. It holds the dataset's lock while measure computes Written.
 func (p *pool) describe(ctx context.Context, name string, measure func(context.Context, *datasetRec) (int64, error)) (d zfs.Dataset, err error) {
 	list, unlock, err := p.lock(ctx, named(name))
 	defer unlock()
@@ -129,7 +129,7 @@ func (m meta) describeLinks(ds *datasetRec, out *zfs.Dataset) error {
 	return err
 }
 
-// Written returns for each snapshot of a dataset the bytes that the snapshot before it lacks.
+// Written returns, for each snapshot of a dataset, the bytes that it added to the previous snapshot.
 func (h *Host) Written(ctx context.Context, dataset string) (out map[zfs.GUID]int64, err error) {
 	err = h.read(ctx, "list", dataset, func(m meta, ds *datasetRec) error {
 		list, err := m.snapshots(ds.GUID)
@@ -142,8 +142,8 @@ func (h *Host) Written(ctx context.Context, dataset string) (out map[zfs.GUID]in
 	return out, err
 }
 
-// Compare tells whether two snapshots of a dataset have the same files. No access times are kept, so
-// every change counts as one of the data.
+// Compare reports whether two snapshots of a dataset differ. Access times are not stored, so every
+// difference counts as zfs.ChangeData.
 func (h *Host) Compare(ctx context.Context, previous, next zfs.Version) (change zfs.Change, err error) {
 	err = h.read(ctx, "get", next.Dataset, func(m meta, ds *datasetRec) error {
 		a, err := m.snapshot(ds, previous.Name)

@@ -7,15 +7,15 @@ import (
 	"tarn/zfs/dirzfs/internal/tree"
 )
 
-// differ enumerates what the tree to has and the tree from lacks, children before
-// parents, each once, in an order that only the two roots decide: a resumed stream
-// relies on that.
+// differ enumerates the objects and chunks that are in the tree to but not in the tree from. It emits
+// each once, children before parents. The order depends only on the two roots, which resumed streams
+// rely on.
 type differ struct {
 	from, to tree.Getter
-	have     map[tree.Hash]struct{} // in from, or emitted
+	have     map[tree.Hash]struct{} // hashes that are in from or were already emitted
 	object   func(h tree.Hash, payload []byte) error
 	chunk    func(h tree.Hash, length int) error
-	check    func(h tree.Hash, length int) error // of every chunk of a changed file; may be nil
+	check    func(h tree.Hash, length int) error // called for every chunk of a changed file; may be nil
 }
 
 func newDiffer(from, to tree.Getter) *differ {
@@ -33,9 +33,9 @@ func (d *differ) add(h tree.Hash) bool {
 	return true
 }
 
-// learnDir notes all of from that could be missed in to: what is there under another name is
-// not sent again. It reads no chunks, and looks only into directories that differ. The zero
-// hash of to stands for a directory that is gone.
+// learnDir adds to d.have the hashes in the parts of from that differ from to, so that renamed content
+// is not sent again. It reads no chunks and descends only into directories that differ. A zero hash
+// for to means that the directory was removed.
 func (d *differ) learnDir(from, to tree.Hash) error {
 	if from == to || !d.add(from) {
 		return nil
@@ -73,7 +73,7 @@ func (d *differ) learnSegments(dir tree.Hash) error {
 
 func (d *differ) learnEntry(e, want *tree.Entry) error {
 	if want != nil && reflect.DeepEqual(*e, *want) {
-		return nil // never looked at again, unless it is elsewhere too
+		return nil // unchanged entries are skipped by emit, so they need not be recorded
 	}
 	if e.Kind == tree.Dir {
 		var child tree.Hash
@@ -229,7 +229,7 @@ func (d *differ) emitRun(size int64, run tree.Run) error {
 	return nil
 }
 
-// measure counts what emit would give: items, and bytes of chunks and objects.
+// measure returns the number and total size of the chunks and objects that emit would produce.
 func (d *differ) measure(from, to tree.Hash) (items, bytes int64, err error) {
 	d.object = func(_ tree.Hash, payload []byte) error {
 		items, bytes = items+1, bytes+int64(len(payload))

@@ -11,7 +11,7 @@ import (
 	"tarn/zfs/dirzfs/internal/tree"
 )
 
-// classes are what an inner error may wrap, the more telling ones first.
+// classes returns the error classes that an internal error may wrap, the most specific first.
 func classes() []error {
 	return []error{
 		zfs.ErrInvalid, zfs.ErrTokenInvalid, zfs.ErrStreamCorrupt, zfs.ErrStreamTruncated, zfs.ErrNotResumable,
@@ -21,8 +21,8 @@ func classes() []error {
 	}
 }
 
-// fail turns any error into a *zfs.Error; nil stays nil and a context's end stays
-// recognisable.
+// fail converts an error to a *zfs.Error, and returns nil for nil. A context's error can still be
+// detected with errors.Is.
 func fail(op, object string, err error) error {
 	if err == nil {
 		return nil
@@ -56,5 +56,5 @@ func classOf(err error) error {
 	case errors.Is(err, store.ErrMissing), errors.Is(err, tree.ErrMalformed), errors.Is(err, store.ErrCorrupt):
 		return zfs.ErrPoolUnavailable
 	}
-	return zfs.ErrPoolUnavailable // an I/O error: nothing the caller asked wrongly
+	return zfs.ErrPoolUnavailable // an I/O error, not a mistake of the caller
 }

@@ -37,6 +37,6 @@ func (h *Host) Signatures(pool string, of zfs.GUID) (n int, err error) {
 // Forget makes the next look at a dataset one at all of its files.
 func (h *Host) Forget(of zfs.GUID) {
 	for _, p := range h.pools {
-		p.quiet.destroyed(of)
+		p.tracker.removeDataset(of)
 	}
 }

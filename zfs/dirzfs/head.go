@@ -16,8 +16,9 @@ import (
 	"tarn/zfs/dirzfs/internal/tree"
 )
 
-// findHead tells where a dataset's files are. Their place is the truth about being
-// mounted; a fence may move them at any moment, hence the second look.
+// findHead returns the directory with a dataset's live files (its head). That location is the only
+// record of whether the dataset is mounted. A fence may move the directory at any moment, so findHead
+// checks twice.
 func (p *pool) findHead(ds *datasetRec) (path string, mounted bool, err error) {
 	for range 2 {
 		if isDir(p.headDir(ds.GUID)) {
@@ -40,8 +41,8 @@ func (p *pool) isMounted(ds *datasetRec) bool {
 	return mounted && err == nil
 }
 
-// openHead opens the top of a dataset's files. The descriptor stays good when they
-// are moved.
+// openHead opens the root directory of a dataset's live files. The descriptor stays valid if the
+// directory is moved.
 func (p *pool) openHead(ds *datasetRec) (*dir, error) {
 	for try := 0; ; try++ {
 		path, _, err := p.findHead(ds)
@@ -55,9 +56,9 @@ func (p *pool) openHead(ds *datasetRec) (*dir, error) {
 	}
 }
 
-// settle finishes what has to happen to a dataset's files: those of a received
-// snapshot, of a clone, or a rollback. The caller holds the head's lock.
-func (p *pool) settle(ctx context.Context, ds *datasetRec) error {
+// applyPending brings a dataset's live files to the tree ds.Want, if a receive, clone or rollback has
+// left that pending. The caller holds the dataset's lock.
+func (p *pool) applyPending(ctx context.Context, ds *datasetRec) error {
 	if ds.Masked {
 		if err := p.unmask(ds); err != nil {
 			return err
@@ -73,7 +74,7 @@ func (p *pool) settle(ctx context.Context, ds *datasetRec) error {
 		}
 	}
 	p.step("settle started")
-	change, err := p.bringFiles(ctx, ds)
+	change, err := p.updateFiles(ctx, ds)
 	if err != nil {
 		return err
 	}
@@ -88,16 +89,16 @@ func (p *pool) settle(ctx context.Context, ds *datasetRec) error {
 			return err
 		}
 	}
-	if err := p.update(func(m meta) error { return m.settled(ds, change, writable) }); err != nil {
+	if err := p.update(func(m meta) error { return m.recordApplied(ds, change, writable) }); err != nil {
 		return err
 	}
 	p.step("settle recorded")
-	p.quiet.remember(ds.GUID, ds.At, 0)
+	p.tracker.remember(ds.GUID, ds.At, 0)
 	p.sweep()
 	return nil
 }
 
-func (p *pool) bringFiles(ctx context.Context, ds *datasetRec) (*indexChange, error) {
+func (p *pool) updateFiles(ctx context.Context, ds *datasetRec) (*indexChange, error) {
 	top, err := p.openHead(ds)
 	if err != nil {
 		return nil, err
@@ -115,7 +116,7 @@ func (p *pool) bringFiles(ctx context.Context, ds *datasetRec) (*indexChange, er
 	return p.apply(ctx, ds, top, live.root, ds.Want, batch.Get)
 }
 
-// setAt records a root as that of the files.
+// setAt records root as the tree from which the live files start.
 func (m meta) setAt(ds *datasetRec, root tree.Hash) error {
 	if err := store.Ref(m.tx, root, store.Full); err != nil {
 		return err
@@ -127,17 +128,17 @@ func (m meta) setAt(ds *datasetRec, root tree.Hash) error {
 	return m.putDataset(ds)
 }
 
-// commit ends a batch in one transaction with other records.
+// commit commits a batch and the record changes of fn in one transaction.
 func (p *pool) commit(b *store.Batch, fn func(m meta) error) error {
 	return b.Commit(func(tx *bolt.Tx) error { return fn(meta{p, tx}) })
 }
 
-// settled records that the files are those of Want.
-func (m meta) settled(ds *datasetRec, change *indexChange, synced bool) error {
+// recordApplied records that the live files now equal ds.Want. synced says whether they are on disk.
+func (m meta) recordApplied(ds *datasetRec, change *indexChange, synced bool) error {
 	if err := store.Unref(m.tx, ds.At, store.Full); err != nil {
 		return err
 	}
-	ds.At, ds.Want = ds.Want, tree.Hash{} // At takes over the reference
+	ds.At, ds.Want = ds.Want, tree.Hash{} // At inherits Want's reference
 	ds.Pending, ds.Started, ds.Revert = false, false, false
 	ds.Boot = m.p.boot
 	if synced {
@@ -146,8 +147,8 @@ func (m meta) settled(ds *datasetRec, change *indexChange, synced bool) error {
 	return errors.Join(change.write(m.tx, ds.GUID), m.putDataset(ds))
 }
 
-// want asks for the files of a root; settle brings them.
-func (m meta) want(ds *datasetRec, root tree.Hash, revert bool) error {
+// setWant records that the live files must become the tree root. applyPending carries that out.
+func (m meta) setWant(ds *datasetRec, root tree.Hash, revert bool) error {
 	if err := store.Ref(m.tx, root, store.Full); err != nil {
 		return err
 	}
@@ -167,8 +168,8 @@ func (p *pool) syncFiles() error {
 	return errors.Join(unix.Syncfs(int(f.Fd())), f.Close())
 }
 
-// makeDurable syncs files that a settle left to the page cache. It comes before
-// clients may write: until then, a crash of the machine is repaired from the tree.
+// makeDurable syncs the files that applyPending left in the page cache. Call it before clients may
+// write: until then, files lost in a machine crash can be restored from the tree.
 func (p *pool) makeDurable(ds *datasetRec) error {
 	if ds.Boot == "" {
 		return nil
@@ -180,7 +181,8 @@ func (p *pool) makeDurable(ds *datasetRec) error {
 	return p.update(func(m meta) error { return m.putDataset(ds) })
 }
 
-// recover finishes what the last process left, and frees what it dropped.
+// recover completes the operations that the previous process left unfinished, and frees unreferenced
+// data.
 func (p *pool) recover() error {
 	if err := eachName(p.dir+"/tmp", (*dir).removeAll); err != nil {
 		return err
@@ -197,7 +199,7 @@ func (p *pool) recover() error {
 			if err != nil {
 				return err
 			}
-			if ds.Inconsistent && part == nil { // its first receive left nothing to resume
+			if ds.Inconsistent && part == nil { // its first receive was interrupted and cannot be resumed
 				err = m.deleteDataset(ds)
 			} else {
 				all = append(all, ds)
@@ -216,18 +218,18 @@ func (p *pool) recover() error {
 		return err
 	}
 	for _, ds := range all {
-		// Who looks at mounted files mounts nothing, and would see those of before.
+		// Update a mounted dataset now: its readers do not call Mount and would see the old files.
 		if ds.Pending && (ds.Started || p.isMounted(ds)) || ds.Masked {
-			if err := p.settle(p.closing, ds); err != nil { // for want of space: it is settled before its next use
+			if err := p.applyPending(p.closing, ds); err != nil { // for example out of space; it is retried before the next use
 				p.log.Error("finish files", "dataset", ds.Name, "err", err)
 			}
 		}
 	}
 	p.sweep()
-	return p.findQuiet(all)
+	return p.markUnused(all)
 }
 
-// dropStages releases what unfinished snapshots stored; unfinished receives keep it.
+// dropStages releases the staged data that belong to no resumable receive.
 func (m meta) dropStages() error {
 	for _, owner := range store.StageOwners(m.tx) {
 		part, err := m.partial(zfs.GUID(owner))
@@ -241,7 +243,8 @@ func (m meta) dropStages() error {
 	return nil
 }
 
-// distrustFiles is for files that the page cache of another boot had.
+// distrustFiles schedules a restore from the tree if the dataset's files were written without a sync
+// before the last reboot.
 func (m meta) distrustFiles(ds *datasetRec) error {
 	if ds.Boot == "" || ds.Boot == m.p.boot {
 		return nil
@@ -251,16 +254,16 @@ func (m meta) distrustFiles(ds *datasetRec) error {
 		ds.Revert = true
 		return m.putDataset(ds)
 	}
-	return m.want(ds, ds.At, true)
+	return m.setWant(ds, ds.At, true)
 }
 
-// recoverHeads deletes directories of datasets that were destroyed, and makes those whose
-// creation was committed a moment before the crash.
+// recoverHeads deletes the directories of destroyed datasets, and creates those of datasets whose
+// creation was committed just before a crash.
 func (p *pool) recoverHeads(all []*datasetRec) error {
 	known := map[string]bool{}
 	for _, ds := range all {
 		known[ds.GUID.String()] = true
-		at := p.mountDir(ds.Name) // build c0f5323 could leave files beside it
+		at := p.mountDir(ds.Name) // build c0f5323 could leave the files in a sibling directory
 		if err := move(filepath.Join(filepath.Dir(at), ".moving-"+filepath.Base(at)), p.headDir(ds.GUID)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -278,15 +281,15 @@ func (p *pool) recoverHeads(all []*datasetRec) error {
 	})
 }
 
-// findQuiet looks once for holders of all unmounted files.
-func (p *pool) findQuiet(all []*datasetRec) error {
+// markUnused marks all unmounted datasets as unused, if no process has a file of any of them open.
+func (p *pool) markUnused(all []*datasetRec) error {
 	held, err := p.holders(p.closing, p.dir+"/heads")
 	if err != nil || len(held) > 0 {
 		return err
 	}
 	for _, ds := range all {
 		if !p.isMounted(ds) {
-			p.quiet.setFree(ds.GUID, true)
+			p.tracker.setFree(ds.GUID, true)
 		}
 	}
 	return nil
@@ -301,13 +304,13 @@ func eachName(path string, fn func(d *dir, name string) error) error {
 	return d.each("", fn)
 }
 
-// written is the bytes by which the head differs from what it started from; 0
-// means that it does not.
+// written returns the bytes by which the live files differ from their base snapshot, or 0 if they are
+// equal.
 func (p *pool) written(ctx context.Context, ds *datasetRec) (int64, error) {
 	if ds.Pending && !ds.Started || ds.Inconsistent {
-		return 0, nil // the files are still to come: nobody can have changed them
+		return 0, nil // the files have not been created yet, so they cannot have changed
 	}
-	if err := p.settle(ctx, ds); err != nil {
+	if err := p.applyPending(ctx, ds); err != nil {
 		return 0, err
 	}
 	var base *snapRec
@@ -315,7 +318,7 @@ func (p *pool) written(ctx context.Context, ds *datasetRec) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	if n, ok := p.quiet.written(ds.GUID, base.Root); ok {
+	if n, ok := p.tracker.written(ds.GUID, base.Root); ok {
 		return n, nil
 	}
 	return p.measureHead(ctx, ds, base.Root)
@@ -328,7 +331,7 @@ func (p *pool) measureHead(ctx context.Context, ds *datasetRec, base tree.Hash) 
 	if err != nil {
 		return 0, err
 	}
-	if err := p.learn(ds, &live.index); err != nil {
+	if err := p.saveSignatures(ds, &live.index); err != nil {
 		return 0, err
 	}
 	var n int64
@@ -338,15 +341,15 @@ func (p *pool) measureHead(ctx context.Context, ds *datasetRec, base tree.Hash) 
 		}
 		n = max(n, 1)
 	}
-	p.quiet.remember(ds.GUID, base, n)
+	p.tracker.remember(ds.GUID, base, n)
 	return n, nil
 }
 
-// learn keeps signatures that a walk found to be those of the tree.
-func (p *pool) learn(ds *datasetRec, change *indexChange) error {
+// saveSignatures adds to the index the signatures of nodes that a walk found equal to the tree.
+func (p *pool) saveSignatures(ds *datasetRec, change *indexChange) error {
 	if len(change.put) == 0 {
 		return nil
 	}
-	change.drop, change.gone = nil, nil // a walk that stores nothing forgets nothing
+	change.drop, change.gone = nil, nil // a walk that only measures must not remove entries
 	return p.update(func(m meta) error { return change.write(m.tx, ds.GUID) })
 }

@@ -16,22 +16,22 @@ import (
 	"tarn/zfs"
 )
 
-// Pool is where one pool lives.
+// Pool configures one pool.
 type Pool struct {
 	Name string // one component of a dataset name
 	Dir  string // made by Open
-	// Capacity bounds the bytes of stored chunks; 0 leaves it to the file system.
-	// Live files come on top: keep Dir's file system twice as large.
+	// Capacity limits the bytes of stored chunks; with 0 only the file system limits them. Live files
+	// need additional space, so Dir's file system should be twice as large.
 	Capacity int64
 }
 
-// Config is what Open needs.
+// Config is the argument of Open.
 type Config struct {
 	Pools  []Pool
 	Logger *slog.Logger // required
 	Meter  zfs.Meter
 
-	// step is told where an operation is; tests end the process there.
+	// step is called at named points inside operations. Tests use it to crash the process there.
 	step func(point string)
 	// window replaces receiveWindow in tests.
 	window int64
@@ -62,8 +62,8 @@ type Host struct {
 	meter zfs.Meter
 }
 
-// Open locks the pools, creates what is missing, and finishes what a crash cut
-// short. A pool that another process has open is zfs.ErrBusy.
+// Open locks the pools, creates those that are missing, and completes operations that a crash
+// interrupted. It returns zfs.ErrBusy if another process has a pool open.
 func Open(cfg Config) (*Host, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
@@ -89,8 +89,9 @@ func (h *Host) Close() error {
 	return errors.Join(errs...)
 }
 
-// on runs an operation on the pool of a dataset, "dataset@snapshot" or "dataset#bookmark".
-func (h *Host) on(ctx context.Context, op, object string, run func(*pool) error) error {
+// onPool runs an operation on the pool of object (a dataset, snapshot or bookmark name), and converts
+// its error with fail.
+func (h *Host) onPool(ctx context.Context, op, object string, run func(*pool) error) error {
 	p, err := h.pool(ctx, object)
 	if err == nil {
 		err = run(p)
@@ -114,14 +115,14 @@ func (h *Host) pool(ctx context.Context, object string) (*pool, error) {
 	return p, nil
 }
 
-// read runs an operation on the records of a dataset.
+// read runs an operation on a dataset's records in a read-only transaction.
 func (h *Host) read(ctx context.Context, op, dataset string, run func(meta, *datasetRec) error) error {
-	return h.on(ctx, op, dataset, func(p *pool) error { return p.view(withDataset(dataset, run)) })
+	return h.onPool(ctx, op, dataset, func(p *pool) error { return p.view(withDataset(dataset, run)) })
 }
 
-// change does so in a transaction.
+// change runs an operation on a dataset's records in a read-write transaction.
 func (h *Host) change(ctx context.Context, op, dataset string, run func(meta, *datasetRec) error) error {
-	return h.on(ctx, op, dataset, func(p *pool) error { return p.update(withDataset(dataset, run)) })
+	return h.onPool(ctx, op, dataset, func(p *pool) error { return p.update(withDataset(dataset, run)) })
 }
 
 func withDataset(name string, run func(meta, *datasetRec) error) func(meta) error {
@@ -134,9 +135,9 @@ func withDataset(name string, run func(meta, *datasetRec) error) func(meta) erro
 	}
 }
 
-// locked runs an operation on the files of a dataset, with their lock.
-func (h *Host) locked(ctx context.Context, op, dataset string, run func(*pool, *datasetRec) error) error {
-	return h.on(ctx, op, dataset, func(p *pool) error {
+// withLock runs an operation while holding the lock on a dataset's files.
+func (h *Host) withLock(ctx context.Context, op, dataset string, run func(*pool, *datasetRec) error) error {
+	return h.onPool(ctx, op, dataset, func(p *pool) error {
 		list, unlock, err := p.lock(ctx, named(dataset))
 		defer unlock()
 		if err != nil {
@@ -146,7 +147,7 @@ func (h *Host) locked(ctx context.Context, op, dataset string, run func(*pool, *
 	})
 }
 
-// Capabilities says that everything is there but what belongs to ZFS records.
+// Capabilities reports all features except encryption and the stream flags of ZFS.
 func (h *Host) Capabilities(ctx context.Context) (zfs.Capabilities, error) {
 	version := "devel"
 	if info, ok := debug.ReadBuildInfo(); ok && info.Main.Version != "" {
@@ -158,18 +159,18 @@ func (h *Host) Capabilities(ctx context.Context) (zfs.Capabilities, error) {
 	}, ctx.Err()
 }
 
-// Sync does nothing: Written is measured when it is asked for.
+// Sync does nothing, because Written is measured on demand.
 func (h *Host) Sync(ctx context.Context, name string) error {
-	return h.on(ctx, "sync", name, func(*pool) error { return nil })
+	return h.onPool(ctx, "sync", name, func(*pool) error { return nil })
 }
 
-// Damage is none: what cannot be read is found when it is read.
+// Damage always returns nil. Corruption is detected when the data are read.
 func (h *Host) Damage(context.Context, string) ([]zfs.Damage, error) { return nil, nil }
 
-// Shared is none: this engine exports nothing itself.
+// Shared always returns nil, because this engine exports nothing itself.
 func (h *Host) Shared(context.Context, string) (map[string][]string, error) { return nil, nil }
 
-// LoadKey fails: nothing is encrypted here.
+// LoadKey returns zfs.ErrUnsupported, because this engine has no encryption.
 func (h *Host) LoadKey(ctx context.Context, name, _ string) (err error) {
 	defer h.meter.Time(&ctx, "load_key", &err)()
 	return &zfs.Error{Op: "load-key", Object: name, Class: zfs.ErrUnsupported, Text: "a directory pool cannot encrypt"}
@@ -188,8 +189,8 @@ func (h *Host) Pools(ctx context.Context) ([]zfs.PoolStatus, error) {
 	return list, ctx.Err()
 }
 
-// makeDirs creates the folders of a pool, closed to others: snapshots in them
-// keep files that a client may have made private since.
+// makeDirs creates a pool's directories with mode 0700, because snapshots contain files that a client
+// may have made private since.
 func makeDirs(dir string) error {
 	for _, sub := range []string{"", "mnt", "heads", "orphans", "tmp", "fence"} {
 		if err := os.MkdirAll(filepath.Join(dir, sub), 0o700); err != nil {

@@ -13,14 +13,15 @@ import (
 	"tarn/zfs/dirzfs/internal/tree"
 )
 
-// The index of a dataset remembers, per path, the signature that a live node had
-// when it was equal to the node of that path in the tree At.
+// A dataset's index maps each path to the signature that the live node had when it last equalled the
+// node at that path in the tree datasetRec.At.
 
-// granularity bounds how coarse a file system's clock may be: a change within this
-// time after a read could leave the ctime as it was, so such a read is not trusted.
+// granularity is the coarsest resolution assumed for file timestamps. A node that changed less than
+// this before it was read could change again with the same ctime, so its signature is not trusted.
 const granularity = 20e6 // ns
 
-// indexKey sorts a directory's entries together: parent, NUL, name. The top is "/", NUL.
+// indexKey returns an entry's key in the index: parent path, NUL, name. That keeps a directory's
+// entries adjacent. The root's key is "/", NUL.
 func (d *dir) indexKey(name string) string {
 	if name == "" {
 		return "/\x00"
@@ -39,7 +40,7 @@ func dropSubBucket(tx *bolt.Tx, parent []byte, ds zfs.GUID) error {
 	return tx.Bucket(parent).DeleteBucket(idKey(uint64(ds)))
 }
 
-// loadIndex reads what is known of one directory's entries.
+// loadIndex returns the indexed signatures of one directory's entries, by name.
 func (p *pool) loadIndex(ds zfs.GUID, dir string) (map[string]signature, error) {
 	list := map[string]signature{}
 	err := p.db.View(func(tx *bolt.Tx) error {
@@ -57,11 +58,11 @@ func (p *pool) loadIndex(ds zfs.GUID, dir string) (map[string]signature, error) 
 	return list, err
 }
 
-// indexChange is what a walk or an apply learnt. The zero value is empty.
+// indexChange collects the index updates of a walk or an apply. The zero value is empty.
 type indexChange struct {
 	put  map[string]signature
 	drop [][]byte
-	gone []string // directories with all below
+	gone []string // directories whose whole subtree is removed
 }
 
 func (c *indexChange) set(d *dir, name string, s signature) {
@@ -73,7 +74,7 @@ func (c *indexChange) set(d *dir, name string, s signature) {
 
 func (c *indexChange) forget(d *dir, name string) { c.drop = append(c.drop, []byte(d.indexKey(name))) }
 
-// remove forgets a node that is gone, with all that was below it.
+// remove drops the index entries of a deleted node and of its descendants.
 func (c *indexChange) remove(d *dir, name string, was *tree.Entry) {
 	c.forget(d, name)
 	if was.Kind == tree.Dir {
@@ -99,9 +100,9 @@ func (c *indexChange) write(tx *bolt.Tx, ds zfs.GUID) error {
 			return err
 		}
 	}
-	for _, k := range slices.Sorted(maps.Keys(c.put)) { // bbolt moves all keys above for one that is put below them
+	for _, k := range slices.Sorted(maps.Keys(c.put)) { // sorted, because bbolt shifts all greater keys on each insert
 		if len(k) > bolt.MaxKeySize {
-			continue // what is not in the index is read
+			continue // a node without an index entry is simply read again
 		}
 		s := c.put[k]
 		if err := b.Put([]byte(k), s[:]); err != nil {
@@ -127,11 +128,11 @@ func dropDir(b *bolt.Bucket, dir string) error {
 	return nil
 }
 
-// bootKey has the boot in which the pool was used last.
+// bootKey stores the id of the boot in which the pool was last opened.
 var bootKey = []byte("boot")
 
-// distrustIndexes forgets all signatures after a boot: a loss of power can leave a file's
-// new content with its old times, or the other way round.
+// distrustIndexes discards all signatures after a reboot, because a power loss can leave a file with
+// new content and old timestamps, or the reverse.
 func (m meta) distrustIndexes() error {
 	b := m.tx.Bucket(bucketPool)
 	if string(b.Get(bootKey)) == m.p.boot {
@@ -146,8 +147,8 @@ func (m meta) distrustIndexes() error {
 	return b.Put(bootKey, []byte(m.p.boot))
 }
 
-// settled tells whether a node changed long enough ago for its signature to catch
-// every later change.
-func settled(st *unix.Stat_t, now int64) bool {
+// isStable reports whether a node last changed long enough ago that any later change will alter its
+// signature.
+func isStable(st *unix.Stat_t, now int64) bool {
 	return st.Ctim.Nano()+granularity < now
 }

@@ -29,9 +29,9 @@ var (
 	bucketPartial = []byte("partial") // dataset GUID -> partialRec
 )
 
-// datasetRec is a dataset. At, Want and the flags describe its directory:
-// the files are those of At as far as the index says so, unless clients changed
-// them; Want, when Pending, is what they have to become.
+// datasetRec is the stored record of a dataset. At is the tree from which its live files start: they
+// equal it wherever their signatures match the index. If Pending is set, the files still have to be
+// changed to the tree Want.
 type datasetRec struct {
 	Name     string `json:"-"`
 	GUID     zfs.GUID
@@ -43,16 +43,16 @@ type datasetRec struct {
 	At      tree.Hash `json:",omitzero"`
 	Want    tree.Hash `json:",omitzero"`
 	Pending bool      `json:",omitempty"`
-	// Started: files of Want may be there already.
+	// Started is true if some files may already have been changed to Want.
 	Started bool `json:",omitempty"`
-	// Revert: differences to At are to be undone (rollback, or a crash of the
-	// machine before the files were synced).
+	// Revert is true if live changes relative to At must be undone too: after a rollback, or after a
+	// machine crash before the files were synced.
 	Revert bool `json:",omitempty"`
 	// Boot is the boot in which the files were written without a sync, "" if synced.
 	Boot string `json:",omitempty"`
-	// Masked: an older build cleared the files' write bits, see unmask.
+	// Masked is true if an older build cleared the files' write bits; see unmask.
 	Masked bool `json:",omitempty"`
-	// Inconsistent: the first receive has not finished.
+	// Inconsistent is true until the dataset's first receive has finished.
 	Inconsistent bool `json:",omitempty"`
 }
 
@@ -69,7 +69,8 @@ type snapRec struct {
 	Dataset    zfs.GUID         `json:"-"`
 }
 
-// markRec is a bookmark. Root keeps the objects, not the chunks.
+// markRec is the stored record of a bookmark. Its reference to Root keeps the tree's objects, but not
+// the chunks.
 type markRec struct {
 	Name     string `json:"-"`
 	GUID     zfs.GUID
@@ -78,11 +79,11 @@ type markRec struct {
 	Root     tree.Hash
 }
 
-// partialRec is a receive that was cut.
+// partialRec is the stored state of an interrupted receive.
 type partialRec struct {
 	Head  streamHead
-	Snap  string // name to give
-	Items int64  // complete and durable
+	Snap  string // name of the snapshot to create
+	Items int64  // number of stream items stored durably
 	Bytes int64
 }
 
@@ -145,7 +146,7 @@ func (m meta) nextTXG() (uint64, error) {
 	return n, m.setNumber("txg", n)
 }
 
-// dataset finds one by name.
+// dataset returns the record of the named dataset.
 func (m meta) dataset(name string) (*datasetRec, error) {
 	data := m.tx.Bucket(bucketDataset).Get([]byte(name))
 	if data == nil {
@@ -187,7 +188,7 @@ func list[T any](b *bolt.Bucket, prefix []byte, known *decoded[T], fill func(v *
 	return all, nil
 }
 
-// below gives root, which has to exist, and everything below it, by name.
+// below returns the records of root, which must exist, and of all its descendants, sorted by name.
 func (m meta) below(root string) ([]*datasetRec, error) {
 	top, err := m.dataset(root)
 	if err != nil {
@@ -197,7 +198,8 @@ func (m meta) below(root string) ([]*datasetRec, error) {
 	return append([]*datasetRec{top}, all...), err
 }
 
-// cloneOf names a clone of the snapshot; "" if it has none. Only the records of clones are decoded.
+// cloneOf returns the name of one clone of a snapshot, or "" if there is none. It decodes only the
+// records of clones.
 func (m meta) cloneOf(s *snapRec) (string, error) {
 	if _, may := m.p.origins.Load(s.TXG); !may {
 		return "", nil
@@ -214,7 +216,7 @@ func (m meta) cloneOf(s *snapRec) (string, error) {
 	return "", nil
 }
 
-// snapshots gives those of a dataset in createtxg order.
+// snapshots returns a dataset's snapshots, ordered by createtxg.
 func (m meta) snapshots(ds zfs.GUID) ([]*snapRec, error) {
 	return list(m.tx.Bucket(bucketSnap), idKey(uint64(ds)), &m.p.snapshots, func(s *snapRec, _ string) {
 		s.Dataset, s.Holds = ds, maps.Clone(s.Holds)
@@ -280,7 +282,7 @@ func (m meta) deleteSnapshot(s *snapRec) error {
 		m.tx.Bucket(bucketSnapID).Delete(idKey(s.TXG)))
 }
 
-// bookmarks gives those of a dataset in name order.
+// bookmarks returns a dataset's bookmarks, sorted by name.
 func (m meta) bookmarks(ds zfs.GUID) ([]*markRec, error) {
 	return list(m.tx.Bucket(bucketMark), idKey(uint64(ds)), &m.p.bookmarks, func(b *markRec, name string) { b.Name = name })
 }
@@ -307,8 +309,8 @@ func (m meta) partial(ds zfs.GUID) (*partialRec, error) {
 	return &p, nil
 }
 
-// base is what the files started from: the newest snapshot, the origin of a clone, or nothing,
-// which is the zero record.
+// base returns the snapshot on which a dataset's live files are based: its newest snapshot, or else
+// its origin. If there is neither, it returns an empty record.
 func (m meta) base(d *datasetRec) (*snapRec, error) {
 	s, err := m.newest(d.GUID)
 	if err == nil && s == nil && d.Origin != 0 {

@@ -18,17 +18,16 @@ import (
 	"tarn/zfs/dirzfs/internal/tree"
 )
 
-// fenceFile names the GUID of a mounted dataset for Fence, which cannot open the
-// database.
+// fenceFile returns the path of the file that holds a mounted dataset's GUID. Fence needs it because
+// it cannot open the database.
 func fenceFile(poolDir, dataset string) string {
 	return filepath.Join(poolDir, "fence", strings.ReplaceAll(dataset, "/", "%"))
 }
 
-// Fence makes a dataset unreachable without the help of the process that has the
-// pool open, which may be stopped: it moves the files away from the mountpoint, in
-// one rename, and is idempotent. Handles that are open keep working on the files
-// until Unmount replaces them. It takes no lock; a Mount running at the same time
-// may come after it.
+// Fence makes a dataset unreachable by moving its files away from the mountpoint in one rename. It
+// does not depend on the process that has the pool open, which may be stopped. It is idempotent. Open
+// file handles keep working until Unmount replaces the files. Fence takes no lock, so a concurrent
+// Mount may take effect after it.
 func Fence(poolDir, dataset string) error {
 	if err := zfs.ValidateDataset(dataset); err != nil {
 		return fail("fence", dataset, err)
@@ -41,7 +40,7 @@ func Fence(poolDir, dataset string) error {
 		return fail("fence", dataset, err)
 	}
 	mountpoint := filepath.Join(poolDir, "mnt", dataset)
-	// Any other name would be taken for a file system whose files are away already.
+	// Validate the GUID: with a wrong one the rename below could fail in a way that counts as success.
 	if n, err := strconv.ParseUint(string(id), 10, 64); err != nil || n == 0 {
 		if _, err := os.Lstat(mountpoint); errors.Is(err, fs.ErrNotExist) {
 			return nil // not mounted, whatever its GUID is
@@ -51,13 +50,13 @@ func Fence(poolDir, dataset string) error {
 	}
 	err = move(mountpoint, filepath.Join(poolDir, "heads", string(id)))
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrExist) {
-		return nil // not mounted: its files are away already
+		return nil // not mounted: the files were already moved
 	}
 	return fail("fence", dataset, err)
 }
 
-// move renames a directory onto nothing. Its parent changes with it, for which an ordinary
-// user needs the right to write to it.
+// move renames a directory to a path that must not exist. Changing a directory's parent requires write
+// permission on the directory, which move grants temporarily if needed.
 func move(from, to string) error {
 	err := rename(from, to)
 	if !errors.Is(err, unix.EACCES) {
@@ -87,10 +86,10 @@ func rename(from, to string) error {
 	return nil
 }
 
-// Mount makes a filesystem's files reachable at its mountpoint.
+// Mount moves a filesystem's files to its mountpoint.
 func (h *Host) Mount(ctx context.Context, name string) (err error) {
 	defer h.meter.Time(&ctx, "mount", &err)()
-	return h.on(ctx, "mount", name, func(p *pool) error { return p.mount(ctx, name) })
+	return h.onPool(ctx, "mount", name, func(p *pool) error { return p.mount(ctx, name) })
 }
 
 func (p *pool) mount(ctx context.Context, name string) error {
@@ -113,7 +112,7 @@ func (p *pool) mountLocked(ctx context.Context, ds *datasetRec) error {
 	case props[zfs.PropCanMount].Value == "off", props[zfs.PropMountpoint].Value == "none":
 		return fmt.Errorf("%w: %s has canmount=off or no mountpoint", zfs.ErrInvalid, ds.Name)
 	}
-	if err := p.settle(ctx, ds); err != nil {
+	if err := p.applyPending(ctx, ds); err != nil {
 		return err
 	}
 	if props[zfs.PropReadOnly].Value == "off" {
@@ -160,30 +159,30 @@ func (p *pool) moveToMountpoint(ds *datasetRec) error {
 	if err := os.MkdirAll(filepath.Dir(target), 0o700); err != nil {
 		return err
 	}
-	if err := os.Remove(target); err != nil && !errors.Is(err, fs.ErrNotExist) { // an empty parent of old mounts
+	if err := os.Remove(target); err != nil && !errors.Is(err, fs.ErrNotExist) { // an empty directory left by earlier mounts of children
 		return fmt.Errorf("%w: mountpoint %s: %w", zfs.ErrBusy, target, err)
 	}
-	p.quiet.setFree(ds.GUID, false)
+	p.tracker.setFree(ds.GUID, false)
 	p.step("before mount")
 	err := move(p.headDir(ds.GUID), target)
 	p.step("mounted")
 	return err
 }
 
-// Unmount ends reachability first, by moving the files away, and then looks for
-// processes that still have some open. Without force they make it fail with
-// ErrBusy, and the files return. With force they keep the old files, aside in the
-// pool's orphans directory, and the dataset gets a copy that they cannot reach.
+// Unmount moves the files away from the mountpoint and then checks for processes that still have some
+// open. If there are any and force is false, it moves the files back and returns ErrBusy. With force,
+// those processes keep the old files, which move to the pool's orphans directory, and the dataset gets
+// a copy that they cannot reach.
 //
-// Holders are looked for in /proc: an ordinary user sees only processes of its own.
+// The check reads /proc, where an unprivileged process sees only processes of the same user.
 func (h *Host) Unmount(ctx context.Context, name string, force bool) (err error) {
 	defer h.meter.Time(&ctx, "unmount", &err)()
-	return h.locked(ctx, "unmount", name, func(p *pool, ds *datasetRec) error { return p.unmountLocked(ctx, ds, force) })
+	return h.withLock(ctx, "unmount", name, func(p *pool, ds *datasetRec) error { return p.unmountLocked(ctx, ds, force) })
 }
 
 func (p *pool) unmountLocked(ctx context.Context, ds *datasetRec, force bool) error {
 	_, mounted, err := p.findHead(ds)
-	if err != nil || !mounted && p.quiet.isFree(ds.GUID) {
+	if err != nil || !mounted && p.tracker.isFree(ds.GUID) {
 		return err
 	}
 	if mounted {
@@ -199,7 +198,7 @@ func (p *pool) unmountLocked(ctx context.Context, ds *datasetRec, force bool) er
 	if len(held) > 0 && !force {
 		err := fmt.Errorf("%w: open in %s", zfs.ErrBusy, strings.Join(held, ", "))
 		if !mounted {
-			return err // fenced, and it stays so
+			return err // it was fenced, so do not mount it again
 		}
 		p.mounts.Lock()
 		defer p.mounts.Unlock()
@@ -211,13 +210,13 @@ func (p *pool) unmountLocked(ctx context.Context, ds *datasetRec, force bool) er
 			return err
 		}
 	}
-	p.quiet.setFree(ds.GUID, true)
+	p.tracker.setFree(ds.GUID, true)
 	return nil
 }
 
-// holders lists the processes that have something of a tree open, mapped, or as working or
-// root directory. The kernel shows the present and real path of an open file, so the tree is
-// found wherever it has been moved to.
+// holders lists the processes that have a file below dir open or mapped, or their working or root
+// directory there. /proc shows the current, resolved path of an open file, so this works after the
+// tree has been moved.
 func (p *pool) holders(ctx context.Context, dir string) ([]string, error) {
 	dir, err := filepath.EvalSymlinks(dir)
 	if err != nil {
@@ -226,10 +225,11 @@ func (p *pool) holders(ctx context.Context, dir string) ([]string, error) {
 	return p.users.Of(ctx, dir)
 }
 
-// moveToHead also removes the empty directories above the former mountpoint.
+// moveToHead moves a dataset's files from the mountpoint to headDir, and removes the empty directories
+// above the mountpoint.
 func (p *pool) moveToHead(ds *datasetRec) error {
 	err := move(p.mountDir(ds.Name), p.headDir(ds.GUID))
-	if err != nil && !isDir(p.headDir(ds.GUID)) { // otherwise a fence was faster
+	if err != nil && !isDir(p.headDir(ds.GUID)) { // if headDir exists, a fence has already moved them
 		return err
 	}
 	p.mounts.Lock()
@@ -240,10 +240,10 @@ func (p *pool) moveToHead(ds *datasetRec) error {
 	return nil
 }
 
-// replaceFiles gives the dataset a copy of its files, in one exchange, and leaves
-// the originals to those who have them open.
+// replaceFiles atomically exchanges the dataset's files for a copy. The originals go to the orphans
+// directory, for the processes that have them open.
 func (p *pool) replaceFiles(ctx context.Context, ds *datasetRec) error {
-	if err := p.settle(ctx, ds); err != nil {
+	if err := p.applyPending(ctx, ds); err != nil {
 		return err
 	}
 	if err := p.captureHead(ctx, ds); err != nil {
@@ -262,7 +262,7 @@ func (p *pool) replaceFiles(ctx context.Context, ds *datasetRec) error {
 		return errors.Join(fmt.Errorf("replace files: %w", err), os.RemoveAll(aside))
 	}
 	p.step("head exchanged")
-	p.quiet.forget(ds.GUID)
+	p.tracker.forget(ds.GUID)
 	p.log.Warn("files kept aside for their holders", "dataset", ds.Name, "dir", aside)
 	return p.update(func(m meta) error {
 		ds.Boot = ""
@@ -292,11 +292,11 @@ func (p *pool) copyHead(ctx context.Context, ds *datasetRec, to string) (*indexC
 	return change, cmp.Or(err, p.syncFiles())
 }
 
-// SetRoot gives the root directory of a mounted filesystem its owner, group and mode. An
-// ordinary user can only set the mode: all files of this storage are that user's.
+// SetRoot sets the owner, group and mode of the root directory of a mounted filesystem. An
+// unprivileged process sets only the mode, because all files of this storage belong to its user.
 func (h *Host) SetRoot(ctx context.Context, name string, want zfs.RootDir) (err error) {
 	defer h.meter.Time(&ctx, "set_root", &err)()
-	return h.locked(ctx, "set root directory", name, func(p *pool, ds *datasetRec) error {
+	return h.withLock(ctx, "set root directory", name, func(p *pool, ds *datasetRec) error {
 		if !p.isMounted(ds) {
 			return zfs.ErrNotMounted
 		}

@@ -17,9 +17,9 @@ import (
 	"tarn/zfs/dirzfs/internal/tree"
 )
 
-// dir is an open directory of a dataset. Everything below it is reached through
-// the descriptor and never through a symlink, so neither a client that swaps names
-// nor a fence that moves the tree away can redirect the work.
+// dir is an open directory of a dataset. Its entries are accessed relative to the descriptor and
+// without following symlinks, so neither a client that swaps names nor a fence that moves the tree can
+// redirect an operation.
 type dir struct {
 	f   *os.File
 	rel string // path inside the dataset, "" for its top
@@ -35,7 +35,7 @@ func openTop(path string) (*dir, error) {
 
 func (d *dir) fd() int { return int(d.f.Fd()) }
 
-// path is that of an entry inside the dataset; name "" is the directory itself.
+// path returns an entry's path within the dataset. The name "" means d itself.
 func (d *dir) path(name string) string {
 	if d.rel == "" || name == "" {
 		return d.rel + name
@@ -45,8 +45,8 @@ func (d *dir) path(name string) string {
 
 func (d *dir) close() { _ = d.f.Close() } // opened for reading
 
-// open opens a node below without following it. A node whose owner, us, has no
-// right to read it is made readable for that moment.
+// open opens an entry of d without following symlinks. If this process owns the entry but lacks read
+// permission, it grants that temporarily.
 func (d *dir) open(name string, flags int) (*os.File, error) {
 	flags |= unix.O_NOFOLLOW | unix.O_CLOEXEC | unix.O_NONBLOCK
 	fd, err := openat(d.fd(), name, flags)
@@ -113,7 +113,7 @@ func (d *dir) chmod(name string, mode uint32) error {
 	return unix.Fchmodat(d.fd(), name, mode, 0)
 }
 
-// each calls fn for every name in a directory below, or in d itself for "".
+// each calls fn for every entry of the subdirectory name, or of d itself if name is "".
 func (d *dir) each(name string, fn func(in *dir, name string) error) error {
 	if name != "" {
 		sub, err := d.openDir(name)
@@ -141,12 +141,13 @@ func (d *dir) names() ([]string, error) {
 	return list, err
 }
 
-// proc is a path to a node that works for calls without an at-variant.
+// proc returns an entry's path through /proc/self/fd, for system calls that have no *at variant.
 func (d *dir) proc(name string) string {
 	return "/proc/self/fd/" + strconv.Itoa(d.fd()) + "/" + name
 }
 
-// at calls fn with the directory of a path below, which no symlink leads to, and its last name.
+// at resolves a path relative to d without following symlinks, and calls fn with its parent directory
+// and last component.
 func (d *dir) at(path string, fn func(parent *dir, name string) error) error {
 	first, rest, deeper := strings.Cut(path, "/")
 	if !deeper {
@@ -160,8 +161,8 @@ func (d *dir) at(path string, fn func(parent *dir, name string) error) error {
 	return sub.at(rest, fn)
 }
 
-// removeAll deletes a node with everything below it, and never follows a symlink.
-// Nothing there is fine.
+// removeAll deletes an entry and everything below it without following symlinks. A missing entry is
+// not an error.
 func (d *dir) removeAll(name string) error {
 	err := unix.Unlinkat(d.fd(), name, 0)
 	if err == nil || errors.Is(err, unix.ENOENT) {
@@ -204,13 +205,14 @@ func kindOf(st *unix.Stat_t) (tree.Kind, bool) {
 	return 0, false // a socket means nothing without its process
 }
 
-// signature is what must be unchanged for a node to be unchanged.
+// signature is a node's inode number, size, mtime and ctime. A node with an unchanged signature is
+// assumed to be unchanged.
 type signature [32]byte
 
 func signatureOf(st *unix.Stat_t) (s signature) {
 	size := st.Size
 	if st.Mode&unix.S_IFMT == unix.S_IFDIR {
-		size = 0 // says nothing, and differs between file systems
+		size = 0 // a directory's size is meaningless and differs between file systems
 	}
 	binary.BigEndian.PutUint64(s[0:], st.Ino)
 	binary.BigEndian.PutUint64(s[8:], uint64(size))

@@ -32,23 +32,23 @@ type pool struct {
 	store *store.Store
 	boot  string
 	step  func(point string)
-	// window is how many bytes a receive holds between two commits.
+	// window is how many bytes a receive accepts between two commits.
 	window int64
 
 	heads sync.Map // GUID -> *sync.Mutex of the dataset's files
 	uses  useTable
 	// origins has the createtxg of each snapshot that may have a clone.
 	origins sync.Map
-	quiet   *quietTable
+	tracker *changeTracker
 	serial  atomic.Int64 // of temporary files
-	mounts  sync.Mutex   // checks that mounts do not nest
+	mounts  sync.Mutex   // held while checking that mounts do not nest
 	users   *zfs.Users
 
 	datasets  decoded[datasetRec]
 	snapshots decoded[snapRec]
 	bookmarks decoded[markRec]
 
-	closing context.Context // ended by close: running streams stop
+	closing context.Context // cancelled by close, to stop running streams
 	stop    context.CancelFunc
 	ops     sync.WaitGroup // streams
 	closed  atomic.Bool
@@ -59,7 +59,7 @@ func openPool(c Pool, log *slog.Logger, cfg Config) (_ *pool, err error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &pool{name: c.Name, dir: dir, log: log, step: cfg.step, window: max(cfg.window, 0), quiet: newQuietTable(), users: zfs.NewUsers()}
+	p := &pool{name: c.Name, dir: dir, log: log, step: cfg.step, window: max(cfg.window, 0), tracker: newChangeTracker(), users: zfs.NewUsers()}
 	if p.window == 0 {
 		p.window = receiveWindow
 	}
@@ -78,7 +78,7 @@ func openPool(c Pool, log *slog.Logger, cfg Config) (_ *pool, err error) {
 	if err := p.openDB(c.Capacity); err != nil {
 		return nil, err
 	}
-	if err := p.quiet.open(); err != nil {
+	if err := p.tracker.open(); err != nil {
 		log.Warn("every look at files reads all of their directories", "err", err)
 	}
 	return p, p.recover()
@@ -86,7 +86,7 @@ func openPool(c Pool, log *slog.Logger, cfg Config) (_ *pool, err error) {
 
 func (p *pool) openDB(capacity int64) (err error) {
 	p.db, err = bolt.Open(filepath.Join(p.dir, "meta.db"), 0o600, &bolt.Options{
-		Timeout:        1, // waits for no other process
+		Timeout:        1, // fail at once if another process holds the lock
 		NoFreelistSync: true, FreelistType: bolt.FreelistMapType, InitialMmapSize: 64 << 20,
 	})
 	if errors.Is(err, bolterrors.ErrTimeout) {
@@ -95,7 +95,7 @@ func (p *pool) openDB(capacity int64) (err error) {
 	if err != nil {
 		return fmt.Errorf("open meta.db: %w", err)
 	}
-	p.db.MaxBatchDelay = time.Millisecond // of small changes that share a commit
+	p.db.MaxBatchDelay = time.Millisecond // how long small changes wait to share a commit
 	if err := p.update(func(m meta) error { return errors.Join(m.create(), m.createRoot()) }); err != nil {
 		return err
 	}
@@ -140,8 +140,8 @@ func (p *pool) update(fn func(meta) error) error {
 	return p.db.Update(func(tx *bolt.Tx) error { return fn(meta{p, tx}) })
 }
 
-// sweep frees what the last operation dropped. It never fails an operation that
-// is already committed.
+// sweep frees the data that are no longer referenced. It only logs errors, because the calling
+// operation is already committed.
 func (p *pool) sweep() {
 	if err := p.store.Sweep(); err != nil {
 		p.log.Warn("sweep", "err", err)
@@ -154,7 +154,7 @@ func (p *pool) close() error {
 	if !p.closed.CompareAndSwap(false, true) {
 		return nil
 	}
-	errs := []error{p.quiet.close()}
+	errs := []error{p.tracker.close()}
 	if p.db != nil {
 		errs = append(errs, p.db.Close())
 	}
@@ -174,8 +174,8 @@ func (p *pool) status() (zfs.PoolStatus, error) {
 	return s, err
 }
 
-// room is the pool's size and free bytes: its capacity, never more than the file
-// system has left.
+// room returns the pool's size and free bytes. The free bytes never exceed those of the underlying
+// file system.
 func (p *pool) room() (size, free int64, err error) {
 	var st unix.Statfs_t
 	if err := unix.Statfs(p.dir, &st); err != nil {
@@ -189,19 +189,19 @@ func (p *pool) room() (size, free int64, err error) {
 	return used + left, left, nil
 }
 
-// has tells whether a dataset of this name is in the pool.
-func (p *pool) has(dataset string) bool {
+// contains reports whether a dataset name belongs to this pool. The dataset need not exist.
+func (p *pool) contains(dataset string) bool {
 	return dataset == p.name || strings.HasPrefix(dataset, p.name+"/")
 }
 
-// headDir is where an unmounted dataset's files are.
+// headDir returns the directory that holds a dataset's files while it is unmounted.
 func (p *pool) headDir(id zfs.GUID) string { return filepath.Join(p.dir, "heads", id.String()) }
 
-// mountDir is where a dataset's files are while clients can reach them.
+// mountDir returns the directory that holds a dataset's files while it is mounted.
 func (p *pool) mountDir(name string) string { return filepath.Join(p.dir, "mnt", name) }
 
-// lock locks the files of the datasets that choose finds, and gives their records as they
-// are under the lock. unlock is never nil.
+// lock locks the files of the datasets that choose selects, and returns their records as read under
+// the lock. unlock is never nil.
 func (p *pool) lock(ctx context.Context, choose func(meta) ([]*datasetRec, error)) (list []*datasetRec, unlock func(), err error) {
 	look := func() (list []*datasetRec, err error) {
 		err = p.view(func(m meta) error { list, err = choose(m); return err })
@@ -217,11 +217,11 @@ func (p *pool) lock(ctx context.Context, choose func(meta) ([]*datasetRec, error
 		if err == nil && slices.EqualFunc(before, list, func(a, b *datasetRec) bool { return a.GUID == b.GUID }) {
 			return list, unlock, nil
 		}
-		unlock() // renamed or destroyed while we waited: look again
+		unlock() // renamed or destroyed while waiting for the lock: retry
 	}
 }
 
-// named chooses datasets by name, allBelow one with all below it.
+// named returns a selector for pool.lock that selects datasets by name.
 func named(names ...string) func(meta) ([]*datasetRec, error) {
 	return func(m meta) (list []*datasetRec, err error) {
 		for _, n := range names {
@@ -239,7 +239,7 @@ func allBelow(name string) func(meta) ([]*datasetRec, error) {
 	return func(m meta) ([]*datasetRec, error) { return m.below(name) }
 }
 
-// lockAll locks in the order of GUIDs, so that no two callers wait for each other.
+// lockAll locks datasets in the order of their GUIDs, to prevent deadlocks.
 func (p *pool) lockAll(list []*datasetRec) (unlock func()) {
 	var held []*sync.Mutex
 	for _, ds := range slices.SortedFunc(slices.Values(list), func(a, b *datasetRec) int { return cmp.Compare(a.GUID, b.GUID) }) {
@@ -254,7 +254,8 @@ func (p *pool) lockAll(list []*datasetRec) (unlock func()) {
 	}
 }
 
-// useTable counts the streams into datasets, by GUID, and those from snapshots, by createtxg.
+// useTable counts running streams: receives by the target's GUID, and sends by the snapshot's
+// createtxg.
 type useTable struct {
 	mu    sync.Mutex
 	count map[uint64]int
@@ -275,7 +276,7 @@ func (t *useTable) add(id uint64, n int) int {
 	return now
 }
 
-// notReceiving refuses to change a dataset while a stream comes in.
+// notReceiving returns ErrBusy if a receive into the dataset is running.
 func (p *pool) notReceiving(ds *datasetRec) error {
 	if p.uses.add(uint64(ds.GUID), 0) > 0 {
 		return fmt.Errorf("%w: %s is being received", zfs.ErrBusy, ds.Name)

@@ -12,7 +12,7 @@ import (
 	"tarn/zfs"
 )
 
-// checkProperty validates one property and gives its canonical value.
+// checkProperty validates one property and returns its canonical value.
 func (p *pool) checkProperty(ds, name, value string) (string, error) {
 	bad := func(rule string) (string, error) {
 		return "", fmt.Errorf("%w: property %s=%q: %s", zfs.ErrInvalid, name, value, rule)
@@ -50,7 +50,7 @@ func (p *pool) checkProperty(ds, name, value string) (string, error) {
 	return value, zfs.ValidateUserProperty(name, value)
 }
 
-// defaults are the native properties of a dataset that has none of its own.
+// defaults returns the default values of a dataset's native properties.
 func (p *pool) defaults(ds string) map[string]zfs.Property {
 	all := map[string]zfs.Property{}
 	for name, value := range map[string]string{
@@ -62,7 +62,7 @@ func (p *pool) defaults(ds string) map[string]zfs.Property {
 	return all
 }
 
-// inherited tells whether a property with this value holds for the datasets below.
+// inherited reports whether child datasets inherit a property with this value.
 func inherited(name, value string) bool {
 	switch name {
 	case zfs.PropQuota, zfs.PropRefQuota, zfs.PropCanMount:
@@ -71,7 +71,7 @@ func inherited(name, value string) bool {
 	return name != zfs.PropMountpoint || value == "none"
 }
 
-// properties gives all effective values of a dataset.
+// properties returns the effective values of all properties of a dataset.
 func (m meta) properties(ds *datasetRec) (map[string]zfs.Property, error) {
 	all := m.p.defaults(ds.Name)
 	for d, source := ds, zfs.SourceLocal; ; source = zfs.SourceInherited {
@@ -103,9 +103,9 @@ func (p *pool) isReadOnly(ds *datasetRec) (on bool, err error) {
 	return on, err
 }
 
-// Get answers with effective values and sources; an unset user property is "-"
-// with zfs.SourceNone. Without names it gives the native and all set user
-// properties.
+// Get returns the effective values and sources of properties. An unset user property is "-" with
+// zfs.SourceNone. Without names, Get returns the native properties and all user properties that are
+// set.
 func (h *Host) Get(ctx context.Context, name string, props ...string) (out map[string]zfs.Property, err error) {
 	err = h.read(ctx, "get", name, func(m meta, ds *datasetRec) error {
 		all, err := m.properties(ds)
@@ -145,8 +145,8 @@ func (h *Host) AllProperties(ctx context.Context, root string, below bool) (out 
 	return out, err
 }
 
-// Set writes local values. A quota below what is used is zfs.ErrNoSpace; a
-// changed readonly leaves the files as they are.
+// Set sets local property values. A quota below the current usage fails with zfs.ErrNoSpace. Changing
+// readonly does not change the files' permissions.
 func (h *Host) Set(ctx context.Context, name string, props map[string]string) (err error) {
 	defer h.meter.Time(&ctx, "set", &err)()
 	return h.changeProperties(ctx, "set", name, func(m meta, ds *datasetRec) error {
@@ -186,9 +186,10 @@ func (h *Host) Inherit(ctx context.Context, name, prop string) error {
 	})
 }
 
-// changeProperties makes the files of all that clients may write to afterwards durable.
+// changeProperties applies change to a dataset's record. It then syncs the files of that dataset and
+// its descendants if they are mounted and writable.
 func (h *Host) changeProperties(ctx context.Context, op, name string, change func(meta, *datasetRec) error) error {
-	return h.on(ctx, op, name, func(p *pool) error {
+	return h.onPool(ctx, op, name, func(p *pool) error {
 		list, unlock, err := p.lock(ctx, allBelow(name))
 		defer unlock()
 		if err != nil {
@@ -241,14 +242,14 @@ func (m meta) quotaFits(ds *datasetRec, props map[string]string) error {
 	return err
 }
 
-// parseQuota reads a checked value; 0 is no limit.
+// parseQuota parses an already validated quota. 0 means no limit.
 func parseQuota(v string) int64 {
-	n, _ := strconv.ParseInt(v, 10, 64) // 0 where there is none
+	n, _ := strconv.ParseInt(v, 10, 64) // 0 if unset
 	return n
 }
 
-// usedBelow is what the history of a dataset and of all below it occupies: each snapshot
-// counts what its predecessor lacks. Live changes come on top.
+// usedBelow returns the bytes used by the snapshots of a dataset and its descendants: the sum of each
+// snapshot's Written. Live changes are not included.
 func (m meta) usedBelow(name string) (n int64, err error) {
 	all, err := m.below(name)
 	for _, d := range all {
@@ -263,8 +264,8 @@ func (m meta) usedBelow(name string) (n int64, err error) {
 	return n, err
 }
 
-// quotaRoom is what the quotas of a dataset and its ancestors leave; 1<<63-1 when
-// there are none.
+// quotaRoom returns the bytes left under the quotas of a dataset and its ancestors, or math.MaxInt64
+// if none has a quota.
 func (m meta) quotaRoom(ds *datasetRec) (int64, error) {
 	room := int64(math.MaxInt64)
 	for d := ds; ; {

@@ -19,16 +19,16 @@ import (
 	"tarn/zfs/dirzfs/internal/wire"
 )
 
-// receiveWindow is how many bytes a receive holds before they are made durable, and thus
-// what a crash can cost of it.
+// receiveWindow is how many bytes a receive accepts before it makes them durable, and so the most that
+// a crash can lose.
 const receiveWindow = 64 << 20
 
-// Receive reads one stream to its end. nil means that the snapshot is durable; the
-// files of a mounted filesystem show it then. A cut of ctx is noticed between
-// records: close the stream to interrupt a read.
+// Receive reads one stream to its end. If it returns nil, the snapshot is durable, and a mounted
+// filesystem shows its files. Cancellation of ctx is noticed only between records; close the stream to
+// interrupt a read.
 func (h *Host) Receive(ctx context.Context, req zfs.ReceiveRequest, stream io.Reader) (err error) {
 	defer h.meter.Time(&ctx, "receive", &err)()
-	return h.on(ctx, "receive", req.Target, func(p *pool) error {
+	return h.onPool(ctx, "receive", req.Target, func(p *pool) error {
 		p.ops.Add(1)
 		defer p.ops.Done()
 		return p.receive(ctx, req, stream)
@@ -42,12 +42,12 @@ type receiver struct {
 	req  zfs.ReceiveRequest
 	wire *wire.Reader
 
-	durable partialRec   // what has been made durable
-	batch   *store.Batch // what has come since
-	items   int64        // received in all
+	durable partialRec   // progress as of the last commit
+	batch   *store.Batch // data received since that commit
+	items   int64        // total received so far
 	bytes   int64
-	ended   bool  // the stream was complete: what fails now is the commit
-	total   int64 // of items, as its end says
+	ended   bool  // the end record arrived, so only the commit can still fail
+	total   int64 // number of items according to the end record
 }
 
 func (p *pool) receive(ctx context.Context, req zfs.ReceiveRequest, stream io.Reader) error {
@@ -70,7 +70,7 @@ func (p *pool) receive(ctx context.Context, req zfs.ReceiveRequest, stream io.Re
 		err = r.commit(ctx)
 	}
 	if err != nil {
-		return errors.Join(err, r.giveUp(err))
+		return errors.Join(err, r.cleanUpFailed(err))
 	}
 	p.sweep()
 	return nil
@@ -90,8 +90,8 @@ func (r *receiver) readHead() error {
 	return nil
 }
 
-// begin decides whether the stream fits its target and reserves it. The dataset of a full
-// stream is made here, and is incomplete until its end.
+// begin checks that the stream matches its target, and reserves the target against other receives. For
+// a full stream it creates the dataset, which stays Inconsistent until the stream ends.
 func (r *receiver) begin(ctx context.Context) (release func(), err error) {
 	name, _, _ := strings.Cut(r.req.Target, "@")
 	props, err := r.p.checkProperties(name, r.req.Properties)
@@ -105,7 +105,7 @@ func (r *receiver) begin(ctx context.Context) (release func(), err error) {
 		}
 		defer func() {
 			if err != nil {
-				err = errors.Join(err, r.p.forget(made))
+				err = errors.Join(err, r.p.discardReceive(made))
 			}
 		}()
 	}
@@ -142,7 +142,7 @@ func (m meta) newTarget(name string, props map[string]string) (*datasetRec, erro
 	return ds, m.putDataset(ds)
 }
 
-// check holds the stream against the target as it is now.
+// check validates the stream's head against the current state of the target.
 func (r *receiver) check(ctx context.Context) error {
 	err := r.p.view(func(m meta) error {
 		old, err := m.partial(r.ds.GUID)
@@ -183,7 +183,7 @@ func (r *receiver) checkContinuation(old *partialRec) error {
 	}
 	want := old.Head
 	want.Skip = old.Items
-	want.Dataset, want.Snapshot = head.Dataset, head.Snapshot // names may change, identity not
+	want.Dataset, want.Snapshot = head.Dataset, head.Snapshot // the source may have been renamed; the GUIDs and roots must match
 	if want != head {
 		return fmt.Errorf("%w: the stream does not continue what %s has", zfs.ErrTokenInvalid, r.ds.Name)
 	}
@@ -216,7 +216,7 @@ func (m meta) checkBase(ds *datasetRec, head streamHead) error {
 	return nil
 }
 
-// readBody stores what comes until the end record.
+// readBody stores the stream's records up to the end record, and commits after each window.
 func (r *receiver) readBody(ctx context.Context) error {
 	for {
 		if err := r.readWindow(ctx); err != nil || r.ended {
@@ -228,8 +228,8 @@ func (r *receiver) readBody(ctx context.Context) error {
 	}
 }
 
-// readWindow reads until there is enough for a commit, or the stream ends. Hashing happens in
-// the background; on return it is complete.
+// readWindow reads records until a window is full or the stream ends. It hashes chunks on other
+// goroutines, and waits for them before it returns.
 func (r *receiver) readWindow(ctx context.Context) (err error) {
 	g := &errgroup.Group{}
 	g.SetLimit(runtime.NumCPU() + 1)
@@ -240,7 +240,7 @@ func (r *receiver) readWindow(ctx context.Context) (err error) {
 			items, bytes = items+1, bytes+int64(n)
 		}
 	}
-	if failed := g.Wait(); failed != nil { // the window has gaps: it does not count
+	if failed := g.Wait(); failed != nil { // a chunk was not stored, so discard the whole window
 		err = errors.Join(failed, r.batch.Close())
 		r.batch = r.p.store.NewBatch()
 		return err
@@ -271,7 +271,7 @@ func (r *receiver) readRecord(ctx context.Context, g *errgroup.Group) (n int, er
 			return r.batch.Chunk(tree.Sum(payload), payload)
 		})
 	case wire.Object:
-		if _, _, err = tree.Children(payload); err == nil { // it is well formed
+		if _, _, err = tree.Children(payload); err == nil { // only checks that it is well formed
 			err = r.batch.Object(tree.Sum(payload), append([]byte(nil), payload...))
 		}
 	case wire.End:
@@ -286,14 +286,14 @@ func (r *receiver) readRecord(ctx context.Context, g *errgroup.Group) (n int, er
 	return len(payload), nil
 }
 
-// flush makes what has come durable.
+// flush commits the data received so far, and for a resumable receive its progress.
 func (r *receiver) flush() error {
 	batch, now := r.batch, r.durable
 	now.Items, now.Bytes = r.items, r.bytes
 	r.batch = r.p.store.NewBatch()
 	err := r.p.commit(batch, func(m meta) error {
 		if err := batch.Stage(m.tx, uint64(r.ds.GUID)); err != nil || !r.req.Resumable {
-			return err // recovery finds the stage without an owner and drops it
+			return err // without a partialRec, recovery drops the staged data
 		}
 		return put(m.tx.Bucket(bucketPartial), idKey(uint64(r.ds.GUID)), now)
 	})
@@ -304,7 +304,8 @@ func (r *receiver) flush() error {
 	return missingIsCorrupt(err)
 }
 
-// missingIsCorrupt: a stream that refers to what it did not bring is damaged.
+// missingIsCorrupt converts store.ErrMissing to zfs.ErrStreamCorrupt, because a stream that refers to
+// data that it did not deliver is damaged.
 func missingIsCorrupt(err error) error {
 	if errors.Is(err, store.ErrMissing) {
 		return fmt.Errorf("%w: %w", zfs.ErrStreamCorrupt, err)
@@ -312,8 +313,8 @@ func missingIsCorrupt(err error) error {
 	return err
 }
 
-// commit makes the snapshot, if everything it consists of is here and the target
-// is still what the stream is for, and brings the files.
+// commit creates the snapshot and updates the live files. It first checks that all data have arrived
+// and that the target still matches the stream.
 func (r *receiver) commit(ctx context.Context) error {
 	if r.total != r.items {
 		return fmt.Errorf("%w: %d records of %d", zfs.ErrStreamCorrupt, r.items, r.total)
@@ -335,7 +336,7 @@ func (r *receiver) commit(ctx context.Context) error {
 	if lazy && !r.p.isMounted(ds) {
 		return nil
 	}
-	return r.p.settle(ctx, ds)
+	return r.p.applyPending(ctx, ds)
 }
 
 func (r *receiver) record(m meta, ds *datasetRec) error {
@@ -348,12 +349,13 @@ func (r *receiver) record(m meta, ds *datasetRec) error {
 		return missingIsCorrupt(err)
 	}
 	ds.Inconsistent = false
-	return errors.Join(m.want(ds, head.ToRoot, false), m.dropPartial(ds.GUID))
+	return errors.Join(m.setWant(ds, head.ToRoot, false), m.dropPartial(ds.GUID))
 }
 
-// giveUp keeps what came of a stream that failed, if another one can go on from there, or
-// removes its traces. A complete stream whose parts do not fit together would fail again.
-func (r *receiver) giveUp(cause error) error {
+// cleanUpFailed handles a failed receive. It keeps the received data if the receive can be resumed,
+// and otherwise removes them. A complete but inconsistent stream is not kept, because resuming it
+// would fail again.
+func (r *receiver) cleanUpFailed(cause error) error {
 	hopeless := r.ended && (errors.Is(cause, zfs.ErrStreamCorrupt) || errors.Is(cause, zfs.ErrExists))
 	keep := r.req.Resumable && !hopeless
 	var err error
@@ -364,12 +366,12 @@ func (r *receiver) giveUp(cause error) error {
 	if keep && r.durable.Items > 0 {
 		return err
 	}
-	return errors.Join(err, r.p.forget(r.ds))
+	return errors.Join(err, r.p.discardReceive(r.ds))
 }
 
-// forget drops half-received state; a dataset that a full stream was to create
-// goes with it.
-func (p *pool) forget(ds *datasetRec) error {
+// discardReceive drops the state of an interrupted receive. If that was a full stream, it also removes
+// the dataset.
+func (p *pool) discardReceive(ds *datasetRec) error {
 	var gone bool
 	err := p.update(func(m meta) error {
 		now, err := m.byGUID(ds.GUID)
@@ -388,15 +390,16 @@ func (p *pool) forget(ds *datasetRec) error {
 	return p.removeHead(ds)
 }
 
-// dropPartial forgets a receive that was cut, with all it stored.
+// dropPartial deletes the record of an interrupted receive and releases its staged data.
 func (m meta) dropPartial(ds zfs.GUID) error {
 	return errors.Join(store.DropStage(m.tx, uint64(ds)), m.tx.Bucket(bucketPartial).Delete(idKey(uint64(ds))))
 }
 
-// AbortReceive drops half-received state; zfs.ErrNotResumable when there is none.
+// AbortReceive discards the state of an interrupted receive, or returns zfs.ErrNotResumable if there
+// is none.
 func (h *Host) AbortReceive(ctx context.Context, dataset string) (err error) {
 	defer h.meter.Time(&ctx, "abort_receive", &err)()
-	return h.locked(ctx, "receive", dataset, func(p *pool, ds *datasetRec) error {
+	return h.withLock(ctx, "receive", dataset, func(p *pool, ds *datasetRec) error {
 		if err := p.notReceiving(ds); err != nil {
 			return err
 		}
@@ -408,6 +411,6 @@ func (h *Host) AbortReceive(ctx context.Context, dataset string) (err error) {
 		if err != nil {
 			return err
 		}
-		return p.forget(ds)
+		return p.discardReceive(ds)
 	})
 }

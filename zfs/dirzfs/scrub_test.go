@@ -17,7 +17,7 @@ import (
 // against what refers to it, every dataset's files in exactly one place. An error
 // means damage or a bug.
 func (h *Host) Scrub(ctx context.Context, name string) error {
-	return h.on(ctx, "scrub", name, func(p *pool) error {
+	return h.onPool(ctx, "scrub", name, func(p *pool) error {
 		err := p.view(func(m meta) error {
 			c := &scrubber{tx: m.tx, objects: map[tree.Hash][2]uint32{}, chunks: map[tree.Hash]uint32{}}
 			return errors.Join(c.countAll(m), c.compareObjects(), c.compareChunks(p.store))

@@ -15,14 +15,15 @@ import (
 	"tarn/zfs/dirzfs/internal/wire"
 )
 
-// plan is what a SendRequest comes to.
+// plan is a SendRequest resolved to GUIDs and trees.
 type plan struct {
 	p    *pool
 	head streamHead
 	txg  uint64 // of the snapshot sent
 }
 
-// plan finds the snapshots of a request. The one to send is in use until release.
+// plan resolves the snapshots of a request. The snapshot to send cannot be destroyed until release is
+// called.
 func (h *Host) plan(ctx context.Context, req zfs.SendRequest) (pl *plan, release func(), err error) {
 	var token *streamHead
 	if req.ResumeToken != "" {
@@ -35,7 +36,7 @@ func (h *Host) plan(ctx context.Context, req zfs.SendRequest) (pl *plan, release
 		}
 		token, req = &t.Head, zfs.SendRequest{Dataset: t.Head.Dataset}
 	}
-	err = h.locked(ctx, "send", req.Dataset, func(p *pool, ds *datasetRec) error {
+	err = h.withLock(ctx, "send", req.Dataset, func(p *pool, ds *datasetRec) error {
 		pl = &plan{p: p}
 		if err := p.view(func(m meta) error { return pl.find(m, ds, req, token) }); err != nil {
 			return err
@@ -49,8 +50,8 @@ func (h *Host) plan(ctx context.Context, req zfs.SendRequest) (pl *plan, release
 	return pl, func() { pl.p.uses.add(pl.txg, -1) }, err
 }
 
-// find looks snapshots up by the names of a request, or by what a token says of them: they may
-// have been renamed.
+// find looks up the target and the base: by name for a new request, and by GUID for a token, since
+// they may have been renamed.
 func (pl *plan) find(m meta, ds *datasetRec, req zfs.SendRequest, token *streamHead) error {
 	snaps, err := m.snapshots(ds.GUID)
 	if err != nil {
@@ -86,8 +87,8 @@ func (pl *plan) find(m meta, ds *datasetRec, req zfs.SendRequest, token *streamH
 	return cmp.Or(err, fmt.Errorf("%w: %s has no %q before @%s", zfs.ErrBaseMissing, ds.Name, req.From, to.Name))
 }
 
-// bases are the possible incremental sources, by "@name" or "#name": snapshots and bookmarks
-// of the dataset, and the origin of a clone.
+// bases returns the possible incremental sources, keyed by "@name" or "#name": the dataset's snapshots
+// and bookmarks, and the origin of a clone.
 func (m meta) bases(ds *datasetRec, snaps []*snapRec) (map[string]markRec, error) {
 	all := map[string]markRec{}
 	if ds.Origin != 0 {
@@ -109,7 +110,7 @@ func (m meta) bases(ds *datasetRec, snaps []*snapRec) (map[string]markRec, error
 	return all, err
 }
 
-// Estimate is the size of the stream in bytes, exact but for its head.
+// Estimate returns the size of the stream in bytes, without its head and end records.
 func (h *Host) Estimate(ctx context.Context, req zfs.SendRequest) (int64, error) {
 	pl, release, err := h.plan(ctx, req)
 	if err != nil {
@@ -117,19 +118,19 @@ func (h *Host) Estimate(ctx context.Context, req zfs.SendRequest) (int64, error)
 	}
 	defer release()
 	items, bytes, err := newDiffer(pl.p.store.Object, pl.p.store.Object).measure(pl.head.FromRoot, pl.head.ToRoot)
-	if pl.head.Skip > 0 && items > 0 { // what is left, assuming items of one size
+	if pl.head.Skip > 0 && items > 0 { // estimate the remainder, assuming items of equal size
 		left := max(items-pl.head.Skip, 0)
 		bytes, items = int64(float64(bytes)*float64(left)/float64(items)), left
 	}
 	return bytes + items*wire.Overhead, fail("send", req.Dataset, err)
 }
 
-// sender is a running stream. One goroutine makes its frames a little ahead of Read.
+// sender is a running send. A goroutine produces its frames slightly ahead of Read.
 type sender struct {
 	end    func()
 	frames chan []byte // closed at the end
-	rest   []byte      // of the frame that is read
-	err    error       // that ended it early; set before frames is closed
+	rest   []byte      // unread part of the current frame
+	err    error       // error that ended the stream early; set before frames is closed
 }
 
 // Send starts a stream. The snapshot cannot be destroyed until it is closed.
@@ -156,7 +157,7 @@ func (h *Host) Send(ctx context.Context, req zfs.SendRequest) (_ zfs.Stream, err
 	return s, nil
 }
 
-// write gives out the frames of the difference in their order.
+// write calls out with each frame of the stream, in order.
 func (pl *plan) write(out func([]byte) error) error {
 	var framer wire.Framer
 	if err := out(framer.Start()); err != nil {
@@ -170,14 +171,14 @@ func (pl *plan) write(out func([]byte) error) error {
 		framer.Seal(t, buf)
 		return out(buf)
 	}
-	whole := func(t wire.Type, payload []byte) error {
+	writeFrame := func(t wire.Type, payload []byte) error {
 		return frame(t, len(payload), func(to []byte) error { copy(to, payload); return nil })
 	}
 	head, err := json.Marshal(pl.head)
 	if err != nil {
 		return fmt.Errorf("encode stream: %w", err)
 	}
-	if err := whole(wire.Head, head); err != nil {
+	if err := writeFrame(wire.Head, head); err != nil {
 		return err
 	}
 	d := newDiffer(pl.p.store.Object, pl.p.store.Object)
@@ -198,16 +199,16 @@ func (pl *plan) write(out func([]byte) error) error {
 		if items++; items <= pl.head.Skip {
 			return nil
 		}
-		return whole(wire.Object, payload)
+		return writeFrame(wire.Object, payload)
 	}
 	if err := d.emit(pl.head.FromRoot, pl.head.ToRoot); err != nil {
 		return err
 	}
 	end, err := json.Marshal(streamEnd{Items: items})
-	return cmp.Or(err, whole(wire.End, end))
+	return cmp.Or(err, writeFrame(wire.End, end))
 }
 
-// Read gives the next bytes, as many as are there.
+// Read returns the bytes that are ready. It blocks only if there are none.
 func (s *sender) Read(b []byte) (n int, err error) {
 	for n < len(b) {
 		if len(s.rest) == 0 {
@@ -229,11 +230,10 @@ func (s *sender) Read(b []byte) (n int, err error) {
 	return n, nil
 }
 
-// Close ends the stream. It gives the sender's own error; closing before the end
-// is not one.
+// Close ends the stream and returns the sender's error. Closing before the end is not an error.
 func (s *sender) Close() error {
 	s.end()
-	for range s.frames { // what was made ahead
+	for range s.frames { // discard the buffered frames
 	}
 	s.rest = nil
 	if errors.Is(s.err, context.Canceled) {

@@ -12,15 +12,15 @@ import (
 	"tarn/zfs/dirzfs/internal/tree"
 )
 
-// Snapshot takes all of names in one commit, or none. Each file is taken whole;
-// files that are written meanwhile may be of different moments. The snapshot of an
-// unmounted dataset is exact.
+// Snapshot takes all the named snapshots in one commit, or none. Each file is consistent in itself,
+// but files that are written meanwhile may be from different moments. The snapshot of an unmounted
+// dataset is exact.
 func (h *Host) Snapshot(ctx context.Context, names ...string) (err error) {
 	defer h.meter.Time(&ctx, "snapshot", &err)()
 	if len(names) == 0 {
 		return nil
 	}
-	return h.on(ctx, "snapshot", names[0], func(p *pool) error {
+	return h.onPool(ctx, "snapshot", names[0], func(p *pool) error {
 		datasets := make([]string, len(names))
 		wanted := map[string]string{} // dataset -> name of its snapshot
 		for i, full := range names {
@@ -31,7 +31,7 @@ func (h *Host) Snapshot(ctx context.Context, names ...string) (err error) {
 			if wanted[ds] != "" {
 				return fmt.Errorf("%w: two snapshots of %s in one call", zfs.ErrInvalid, ds)
 			}
-			if !p.has(ds) {
+			if !p.contains(ds) {
 				return fmt.Errorf("%w: %s is in another pool than %s", zfs.ErrInvalid, full, names[0])
 			}
 			datasets[i], wanted[ds] = ds, snap
@@ -49,7 +49,7 @@ func (p *pool) takeSnapshots(ctx context.Context, list []*datasetRec, wanted map
 	batch := p.store.NewBatch()
 	found := make([]*walked, len(list))
 	for i, ds := range list {
-		err := p.view(func(m meta) error { return m.canSnapshot(ds, wanted[ds.Name]) }) // before any work
+		err := p.view(func(m meta) error { return m.canSnapshot(ds, wanted[ds.Name]) }) // fail before the expensive walk
 		if err == nil {
 			found[i], err = p.walkToStore(ctx, ds, batch)
 		}
@@ -71,7 +71,7 @@ func (p *pool) takeSnapshots(ctx context.Context, list []*datasetRec, wanted map
 	}
 	p.step("snapshot committed")
 	for i, ds := range list {
-		p.quiet.remember(ds.GUID, found[i].root, 0)
+		p.tracker.remember(ds.GUID, found[i].root, 0)
 	}
 	p.sweep()
 	return nil
@@ -92,10 +92,10 @@ func (m meta) nameIsFree(ds *datasetRec, snap string) error {
 	return cmp.Or(err, fmt.Errorf("%w: %s@%s", zfs.ErrExists, ds.Name, snap))
 }
 
-// walkToStore reads the live files. Those of a clone that nobody needed yet are
-// known without.
+// walkToStore walks the live files and adds their content to batch. For a clone whose files have not
+// been created yet, it returns the known tree without a walk.
 func (p *pool) walkToStore(ctx context.Context, ds *datasetRec, batch *store.Batch) (*walked, error) {
-	if err := p.settleUnlessLazy(ctx, ds); err != nil {
+	if err := p.applyUnlessLazy(ctx, ds); err != nil {
 		return nil, err
 	}
 	if ds.Pending {
@@ -104,12 +104,13 @@ func (p *pool) walkToStore(ctx context.Context, ds *datasetRec, batch *store.Bat
 	return p.walk(ctx, ds, batch, true)
 }
 
-// settleUnlessLazy leaves files alone that nobody needed yet.
-func (p *pool) settleUnlessLazy(ctx context.Context, ds *datasetRec) error {
+// applyUnlessLazy calls applyPending, unless the pending change has not started and can stay deferred,
+// as for a clone that was never mounted.
+func (p *pool) applyUnlessLazy(ctx context.Context, ds *datasetRec) error {
 	if ds.Pending && !ds.Started {
 		return nil
 	}
-	return p.settle(ctx, ds)
+	return p.applyPending(ctx, ds)
 }
 
 func (m meta) recordSnapshot(ds *datasetRec, name string, live *walked) error {
@@ -118,12 +119,13 @@ func (m meta) recordSnapshot(ds *datasetRec, name string, live *walked) error {
 		return err
 	}
 	if ds.Pending {
-		return nil // the files are still those of the tree before
+		return nil // the live files have not been updated, so At must not change
 	}
 	return errors.Join(m.setAt(ds, live.root), live.index.write(m.tx, ds.GUID))
 }
 
-// addSnapshot records a snapshot as the newest of its dataset, inside the quota.
+// addSnapshot records s as the newest snapshot of its dataset, or returns ErrQuota if it exceeds a
+// quota.
 func (m meta) addSnapshot(ds *datasetRec, s *snapRec) error {
 	if err := m.nameIsFree(ds, s.Name); err != nil {
 		return err
@@ -154,8 +156,8 @@ func (m meta) addSnapshot(ds *datasetRec, s *snapRec) error {
 	return m.putSnapshot(s)
 }
 
-// sizeSnapshot measures a snapshot against its predecessor, and checks that a tree which came
-// in a stream can become files.
+// sizeSnapshot sets a snapshot's Referenced and Written, relative to the tree base. It also checks the
+// lengths of the chunks, since the tree may come from a stream.
 func (m meta) sizeSnapshot(s *snapRec, base tree.Hash) error {
 	object := func(h tree.Hash) ([]byte, error) { return store.ObjectIn(m.tx, h) }
 	top, err := tree.Root(s.Root, object)
@@ -192,11 +194,11 @@ func (h *Host) RenameSnapshot(ctx context.Context, dataset, from, to string) err
 	})
 }
 
-// DestroySnapshots removes snapshots of one filesystem, all or none. Names that do not
-// exist are passed over as long as one does.
+// DestroySnapshots destroys snapshots of one filesystem, all or none. Names that do not exist are
+// skipped, provided that at least one exists.
 func (h *Host) DestroySnapshots(ctx context.Context, dataset string, names ...string) (err error) {
 	defer h.meter.Time(&ctx, "destroy_snapshots", &err)()
-	return h.locked(ctx, "destroy", dataset, func(p *pool, ds *datasetRec) error {
+	return h.withLock(ctx, "destroy", dataset, func(p *pool, ds *datasetRec) error {
 		err := p.update(func(m meta) error {
 			var missing error
 			destroyed := false
@@ -252,11 +254,10 @@ func (m meta) removable(ds *datasetRec, s *snapRec) error {
 	if newest, err := m.newest(ds.GUID); err != nil || newest.GUID != s.GUID {
 		return err
 	}
-	return m.p.notReceiving(ds) // into which this is the base
+	return m.p.notReceiving(ds) // the newest snapshot is the base of any running receive
 }
 
-// resizeNext measures the successor of a snapshot that is gone against its new
-// predecessor.
+// resizeNext recomputes the size of a destroyed snapshot's successor, relative to its new predecessor.
 func (m meta) resizeNext(ds *datasetRec, gone *snapRec) error {
 	list, err := m.snapshots(ds.GUID)
 	if err != nil {
@@ -280,8 +281,8 @@ func (m meta) resizeNext(ds *datasetRec, gone *snapRec) error {
 	return nil
 }
 
-// Reclaimable is the bytes of data that destroying exactly these snapshots of one
-// filesystem would free, holds and clones aside. Nothing is changed.
+// Reclaimable returns the bytes that destroying exactly these snapshots of one filesystem would free,
+// ignoring holds and clones. It changes nothing.
 func (h *Host) Reclaimable(ctx context.Context, dataset string, names ...string) (_ int64, err error) {
 	defer h.meter.Time(&ctx, "reclaimable", &err)()
 	var freed int64
@@ -298,7 +299,7 @@ func (h *Host) Reclaimable(ctx context.Context, dataset string, names ...string)
 			}
 		}
 		freed, tried = store.Unused(m.tx)-before, true
-		return errors.New("only tried") // which undoes it
+		return errors.New("only tried") // roll the transaction back
 	})
 	if tried {
 		return freed, nil

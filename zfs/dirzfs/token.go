@@ -21,10 +21,10 @@ type streamHead struct {
 	FromRoot tree.Hash `json:",omitzero"`
 	ToRoot   tree.Hash
 	Creation int64
-	Skip     int64 `json:",omitempty"` // items left out: the receiver has them
+	Skip     int64 `json:",omitempty"` // number of leading items omitted because the receiver has them
 }
 
-// streamEnd is the last.
+// streamEnd is the last record of a stream.
 type streamEnd struct{ Items int64 }
 
 func (h streamHead) validate() error {
@@ -40,21 +40,22 @@ func (h streamHead) validate() error {
 	return nil
 }
 
-// tokenBody is what a resume token says.
+// tokenBody is the content of a resume token.
 type tokenBody struct {
 	Head  streamHead
 	Bytes int64
 }
 
-// tokenPrefix names the version; the checksum is a prefix of the body's hash: it
-// tells damage, not forgery. A sender trusts nothing in a token but looks it up.
+// A token is tokenPrefix, which names the version, followed by a checksum and the body. The checksum
+// is the first tokenSum bytes of the body's hash and detects damage, not forgery. So a sender verifies
+// everything in a token against its own records.
 const (
 	tokenPrefix = "1-"
 	tokenSum    = 16
 	tokenMax    = 8 << 10
 )
 
-// token is the resume token of a receive that was cut.
+// token returns the resume token of an interrupted receive.
 func (r *partialRec) token() (string, error) {
 	head := r.Head
 	head.Skip = r.Items
@@ -92,7 +93,7 @@ func parseToken(token string) (tokenBody, error) {
 	return t, nil
 }
 
-// DecodeToken reads a resume token. It looks nothing up.
+// DecodeToken parses a resume token without checking it against any pool.
 func (h *Host) DecodeToken(ctx context.Context, token string) (zfs.TokenInfo, error) {
 	t, err := parseToken(token)
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"tarn/zfs/dirzfs/internal/tree"
 )
 
-// unmask gives the files of a read-only dataset their modes back: build c0f5323 kept them
-// without write bits. It can be repeated after a crash. The caller holds the head's lock.
+// unmask restores the file modes of a read-only dataset, whose write bits build c0f5323 cleared. It
+// can be repeated after a crash. The caller holds the dataset's lock.
 func (p *pool) unmask(ds *datasetRec) error {
 	modes := map[string]uint32{} // by "/path", of files that had changed since the tree was taken
 	err := p.view(func(m meta) error {
@@ -36,12 +36,12 @@ func (p *pool) unmask(ds *datasetRec) error {
 	p.step("modes unmasked")
 	return p.update(func(m meta) error {
 		ds.Masked = false
-		// The signatures are of before: all files are read again once.
+		// The signatures are outdated, so drop the index. All files are then read once more.
 		return errors.Join(dropSubBucket(m.tx, bucketModes, ds.GUID), dropSubBucket(m.tx, bucketIndex, ds.GUID), m.putDataset(ds))
 	})
 }
 
-// unmaskNode does so for a node and all below it. base is its entry in the tree, if it has one.
+// unmaskNode restores the modes of a node and its descendants. base is its entry in the tree, or nil.
 func (p *pool) unmaskNode(d *dir, name string, base *tree.Entry, modes map[string]uint32) error {
 	st, err := d.stat(name)
 	kind, ok := kindOf(&st)
@@ -53,7 +53,8 @@ func (p *pool) unmaskNode(d *dir, name string, base *tree.Entry, modes map[strin
 		mode, known = base.Mode, true
 	}
 	want, live := liveMode(mode, os.Geteuid() == 0), st.Mode&0o7777
-	// What the superuser changed since is left alone. The top may have its bit, to be moved.
+	// Skip modes that root has changed since. The top directory may have kept its owner's write bit,
+	// which moving it requires.
 	if known && live != want && live&^0o200 == want&^0o222 {
 		if err := d.chmod(name, want); err != nil {
 			return err

@@ -25,7 +25,7 @@ func (h *Host) Versions(ctx context.Context, dataset string) (list []zfs.Version
 	return list, err
 }
 
-// VersionsBelow does so for root and all below it, in one read of the pool.
+// VersionsBelow lists the versions of root and of all filesystems below it, in one transaction.
 func (h *Host) VersionsBelow(ctx context.Context, root string) (_ map[string][]zfs.Version, err error) {
 	defer h.meter.Time(&ctx, "versions_below", &err)()
 	out := map[string][]zfs.Version{}
@@ -40,7 +40,8 @@ func (h *Host) VersionsBelow(ctx context.Context, root string) (_ map[string][]z
 	})
 }
 
-// versions merges snapshots and bookmarks; at one createtxg the bookmark is first.
+// versions returns a dataset's snapshots and bookmarks, ordered by createtxg. A bookmark precedes its
+// snapshot.
 func (m meta) versions(ds *datasetRec) ([]zfs.Version, error) {
 	snaps, err := m.snapshots(ds.GUID)
 	if err != nil {
@@ -68,8 +69,8 @@ func (m meta) versions(ds *datasetRec) ([]zfs.Version, error) {
 	return list, nil
 }
 
-// Named gives the snapshots of these full names in their order, the zero Version for
-// one that is not there.
+// Named returns the snapshots with the given full names, in the same order, with the zero Version for
+// a missing one.
 func (h *Host) Named(ctx context.Context, names ...string) (_ []zfs.Version, err error) {
 	defer h.meter.Time(&ctx, "named", &err)()
 	found := make([]zfs.Version, len(names))
@@ -91,7 +92,7 @@ func (h *Host) Named(ctx context.Context, names ...string) (_ []zfs.Version, err
 	return found, nil
 }
 
-// Hold adds a tag to snapshots, all or none; a tag that is there already is fine.
+// Hold adds a tag to snapshots, all or none per pool. An existing tag is not an error.
 func (h *Host) Hold(ctx context.Context, tag string, snapshots ...string) (err error) {
 	defer h.meter.Time(&ctx, "hold", &err)()
 	return h.eachHold(ctx, "hold", tag, snapshots, func(s *snapRec) {
@@ -104,21 +105,21 @@ func (h *Host) Hold(ctx context.Context, tag string, snapshots ...string) (err e
 	})
 }
 
-// Release removes a tag; a tag that is not there is fine.
+// Release removes a tag from snapshots. A missing tag is not an error.
 func (h *Host) Release(ctx context.Context, tag string, snapshots ...string) (err error) {
 	defer h.meter.Time(&ctx, "release", &err)()
 	return h.eachHold(ctx, "release", tag, snapshots, func(s *snapRec) { delete(s.Holds, tag) })
 }
 
-// eachHold changes the holds of snapshots, in one commit a pool. Callers that come at once
-// share it: on a disk that takes milliseconds to be sure, a hundred holds cost as much as one.
+// eachHold applies change to snapshots, in one commit per pool. Concurrent callers share a commit, so
+// a hundred holds cost only one fsync.
 func (h *Host) eachHold(ctx context.Context, op, tag string, snapshots []string, change func(*snapRec)) error {
 	if tag == "" || len(tag) > 255 {
 		return fail(op, tag, fmt.Errorf("%w: tag of %d bytes, must be 1 to 255", zfs.ErrInvalid, len(tag)))
 	}
 	byPool := map[*pool][]string{}
 	for _, s := range snapshots {
-		if err := h.on(ctx, op, s, func(p *pool) error { byPool[p] = append(byPool[p], s); return nil }); err != nil {
+		if err := h.onPool(ctx, op, s, func(p *pool) error { byPool[p] = append(byPool[p], s); return nil }); err != nil {
 			return err
 		}
 	}
@@ -146,7 +147,7 @@ func (h *Host) eachHold(ctx context.Context, op, tag string, snapshots []string,
 
 // Holds lists the tags of a snapshot by name.
 func (h *Host) Holds(ctx context.Context, snapshot string) (list []zfs.Hold, err error) {
-	err = h.on(ctx, "holds", snapshot, func(p *pool) error {
+	err = h.onPool(ctx, "holds", snapshot, func(p *pool) error {
 		return p.view(func(m meta) error {
 			_, s, err := m.namedSnapshot(snapshot)
 			if err != nil {
@@ -198,7 +199,7 @@ func (h *Host) DestroyBookmark(ctx context.Context, bookmark string) error {
 	if err != nil {
 		return fail("destroy", bookmark, err)
 	}
-	return h.on(ctx, "destroy", bookmark, func(p *pool) error {
+	return h.onPool(ctx, "destroy", bookmark, func(p *pool) error {
 		defer p.sweep()
 		return p.update(withDataset(dataset, func(m meta, ds *datasetRec) error {
 			b, err := m.bookmark(ds, name)

@@ -19,42 +19,42 @@ import (
 	"tarn/zfs/dirzfs/internal/tree"
 )
 
-// walker turns the live files of a dataset into a tree. It stats every node and
-// reads those whose signature is not the one in the index.
+// walker builds a tree from the live files of a dataset. It stats every node and reads only those
+// whose signature differs from the index.
 type walker struct {
 	p     *pool
 	ds    *datasetRec
 	batch *store.Batch
-	// keep stores chunks; otherwise they are hashed only.
+	// keep is true if chunks are stored, and false if they are only hashed.
 	keep bool
 
 	mu    sync.Mutex
 	index indexChange
 	links map[uint64]string // inode -> first path, of files with several names
-	root  bool              // we are the superuser
-	// known are directories of the walk before, by path, seen those of this one.
+	root  bool              // the process runs as root
+	// known caches the directories of the previous walk by path, and seen those of this walk.
 	known, seen map[string]knownDir
-	stirred     map[string]bool // others of known are what they were; nil: none is for sure
+	dirty       map[string]bool // directories that may have changed; nil means all
 }
 
-// walked is what a walk found.
+// walked is the result of a walk.
 type walked struct {
 	root  tree.Hash
 	top   tree.Entry
 	index indexChange
 }
 
-// walk reads the live tree below top. Objects, and chunks if keep is set, go to
-// batch; committing it is the caller's.
+// walk builds the tree of a dataset's live files. It adds the objects to batch, and the chunks too if
+// keep is set. The caller commits the batch.
 func (p *pool) walk(ctx context.Context, ds *datasetRec, batch *store.Batch, keep bool) (_ *walked, err error) {
-	// What a snapshot has, and what a rollback begins with, is exact.
-	known, stirred := p.quiet.begin(ds.GUID, keep || ds.Revert)
+	// A snapshot and a rollback need the exact state, so they request a full walk.
+	known, dirty := p.tracker.begin(ds.GUID, keep || ds.Revert)
 	defer func() {
 		if err != nil {
-			p.quiet.unread(ds.GUID, stirred)
+			p.tracker.abort(ds.GUID, dirty)
 		}
 	}()
-	if len(known) == 0 { // many files may be dirty: to sync one after the other takes longer
+	if len(known) == 0 { // first walk: one syncfs is faster than syncing many dirty files one by one
 		if err := p.syncFiles(); err != nil {
 			return nil, err
 		}
@@ -65,8 +65,8 @@ func (p *pool) walk(ctx context.Context, ds *datasetRec, batch *store.Batch, kee
 	}
 	defer top.close()
 	w := &walker{p: p, ds: ds, batch: batch, keep: keep, links: map[uint64]string{}, root: os.Geteuid() == 0,
-		known: known, stirred: stirred, seen: known}
-	if stirred == nil {
+		known: known, dirty: dirty, seen: known}
+	if dirty == nil {
 		w.seen = map[string]knownDir{}
 	}
 	base, err := p.treeRoot(ds.At)
@@ -86,11 +86,11 @@ func (p *pool) walk(ctx context.Context, ds *datasetRec, batch *store.Batch, kee
 	if err != nil {
 		return nil, err
 	}
-	if stirred != nil && len(w.links) > 0 { // a file may have changed under a name in another directory
-		p.quiet.forget(ds.GUID)
+	if dirty != nil && len(w.links) > 0 { // hard links: a file may have been changed through another directory
+		p.tracker.forget(ds.GUID)
 		return p.walk(ctx, ds, batch, keep)
 	}
-	p.quiet.end(ds.GUID, w.seen)
+	p.tracker.end(ds.GUID, w.seen)
 	h, err := tree.PutRoot(*e, batch.Object)
 	return &walked{root: h, top: *e, index: w.index}, err
 }
@@ -104,7 +104,7 @@ func (p *pool) treeRoot(h tree.Hash) (*tree.Entry, error) {
 	return &e, err
 }
 
-// seen is what is known of a path: its entry in At and the signature it had then.
+// seen is the recorded state of a path: its entry in the tree At and its signature in the index.
 type seen struct {
 	base  *tree.Entry
 	sig   signature
@@ -138,7 +138,7 @@ func (w *walker) entry(ctx context.Context, d *dir, name string, kind tree.Kind,
 	return w.read(ctx, d, name, kind, st, before.base)
 }
 
-// descend fills in a directory's content.
+// descend walks a directory and sets Child, Bytes and Nodes in its entry e.
 func (w *walker) descend(ctx context.Context, d *dir, name string, e, base *tree.Entry) error {
 	sub := d
 	if name != "" {
@@ -167,11 +167,11 @@ func (w *walker) dir(ctx context.Context, d *dir, base tree.Hash) (h tree.Hash, 
 		return h, 0, 0, err
 	}
 	k := w.known[d.rel]
-	if k.whole && k.ino == st.Ino && k.hash == base && w.stirred != nil && !w.stirred[d.rel] {
+	if k.whole && k.ino == st.Ino && k.hash == base && w.dirty != nil && !w.dirty[d.rel] {
 		return k.hash, k.bytes, k.nodes, nil
 	}
 	delete(w.seen, d.rel)
-	w.p.quiet.watch(w.ds.GUID, d) // before it is read
+	w.p.tracker.watch(w.ds.GUID, d) // before reading, so that no change is missed
 	w.p.step("directory read")
 	begun := time.Now().UnixNano()
 	l, err := d.list()
@@ -179,7 +179,7 @@ func (w *walker) dir(ctx context.Context, d *dir, base tree.Hash) (h tree.Hash, 
 		return h, 0, 0, err
 	}
 	if k.ino == st.Ino && k.stamp == l.stamp && k.hash == base {
-		return w.knownBelow(ctx, d, k)
+		return w.walkCached(ctx, d, k)
 	}
 	s, err := w.scan(d, base, l)
 	if err != nil {
@@ -189,7 +189,7 @@ func (w *walker) dir(ctx context.Context, d *dir, base tree.Hash) (h tree.Hash, 
 		return h, 0, 0, err
 	}
 	if h, bytes, nodes, err = s.put(w, d); err == nil {
-		w.learn(d, s, begun, knownDir{ino: st.Ino, hash: h, bytes: bytes, nodes: nodes})
+		w.cacheIfStable(d, s, begun, knownDir{ino: st.Ino, hash: h, bytes: bytes, nodes: nodes})
 	}
 	return h, bytes, nodes, err
 }
@@ -205,7 +205,7 @@ func (w *walker) visitAll(ctx context.Context, d *dir, s *scan) error {
 	return g.Wait()
 }
 
-// scan is one directory while it is read.
+// scan is the state of one directory during its walk.
 type scan struct {
 	*listing
 	base  map[string]*tree.Entry
@@ -226,8 +226,8 @@ func (w *walker) scan(d *dir, base tree.Hash, l *listing) (*scan, error) {
 	return s, err
 }
 
-// visit reads entry i: directories and unchanged nodes at once, files that have
-// to be read in the background.
+// visit processes entry i of a directory. It handles directories and unchanged nodes directly, and
+// reads other nodes on a goroutine of g.
 func (w *walker) visit(ctx context.Context, g *errgroup.Group, d *dir, s *scan, i int, name string) error {
 	sig, known := s.known[name]
 	before := seen{s.base[name], sig, known}
@@ -252,8 +252,8 @@ func (w *walker) visit(ctx context.Context, g *errgroup.Group, d *dir, s *scan, 
 	return nil
 }
 
-// link gives the first path of a node with several names, by walk order. Those of one whose
-// path is too long for that become files of their own.
+// link returns the first path, in walk order, of a node with several hard links, and "" for other
+// nodes. If that path is too long to store, the links become independent files.
 func (w *walker) link(d *dir, name string, kind tree.Kind, st *unix.Stat_t) string {
 	if kind == tree.Dir || st.Nlink < 2 {
 		return ""
@@ -269,8 +269,8 @@ func (w *walker) link(d *dir, name string, kind tree.Kind, st *unix.Stat_t) stri
 	return ""
 }
 
-// linkOf keeps a recorded link to itself: its other names may be gone, which does
-// not change this one.
+// linkOf returns the value for e.Link. An entry that is recorded as linking to itself keeps that
+// value, so that the removal of its other names does not count as a change of this one.
 func (w *walker) linkOf(link string, e *tree.Entry, own string) string {
 	if link == "" && e.Link == own {
 		return own
@@ -278,7 +278,8 @@ func (w *walker) linkOf(link string, e *tree.Entry, own string) string {
 	return link
 }
 
-// put stores the directory unless it is what the base has.
+// put adds the directory's objects to the batch, and drops removed entries from the index and the
+// cache.
 func (s *scan) put(w *walker, d *dir) (h tree.Hash, bytes, nodes int64, err error) {
 	var list []tree.Entry
 	live := make(map[string]tree.Kind, len(s.names))
@@ -291,13 +292,13 @@ func (s *scan) put(w *walker, d *dir) (h tree.Hash, bytes, nodes int64, err erro
 	for name, b := range s.base {
 		kind, ok := live[name]
 		if b.Kind == tree.Dir && kind != tree.Dir {
-			w.unknow(d.path(name))
+			w.uncacheTree(d.path(name))
 		}
 		if ok {
 			continue
 		}
 		if !w.root && (b.Kind == tree.CharDevice || b.Kind == tree.BlockDevice) {
-			list = append(list, *b) // never made here: not a change
+			list = append(list, *b) // an unprivileged process never created it, so this is no change
 			continue
 		}
 		w.mu.Lock()
@@ -310,7 +311,7 @@ func (s *scan) put(w *walker, d *dir) (h tree.Hash, bytes, nodes int64, err erro
 
 func (w *walker) putNew(h tree.Hash, payload []byte) error { return w.batch.Object(h, payload) }
 
-// read makes the entry of a node that has to be looked at.
+// read builds the entry of a new or changed node. It retries if the node changes during the read.
 func (w *walker) read(ctx context.Context, d *dir, name string, kind tree.Kind, st *unix.Stat_t, base *tree.Entry) (e *tree.Entry, err error) {
 	for try := range readTries {
 		begun := time.Now().UnixNano()
@@ -327,7 +328,7 @@ func (w *walker) read(ctx context.Context, d *dir, name string, kind tree.Kind, 
 		}
 		*st = after
 		if k, ok := kindOf(st); !ok || k != kind {
-			return nil, nil // replaced by something else while we looked: as if gone
+			return nil, nil // replaced by a node of another kind during the read: treat it as deleted
 		}
 	}
 	if errors.Is(err, fs.ErrNotExist) {
@@ -347,7 +348,7 @@ const readTries = 3
 
 // remember puts the node's signature into the index, if it can be trusted.
 func (w *walker) remember(d *dir, name string, e, base *tree.Entry, st *unix.Stat_t, begun int64) {
-	if !settled(st, begun) {
+	if !isStable(st, begun) {
 		if w.keep {
 			w.forget(d, name)
 		}
@@ -361,8 +362,8 @@ func (w *walker) remember(d *dir, name string, e, base *tree.Entry, st *unix.Sta
 	w.index.set(d, name, signatureOf(st))
 }
 
-// forget drops the signature of a node whose entry is new and whose own signature cannot
-// be trusted: the one of before would be taken for that of the new entry.
+// forget drops the indexed signature of a node that was read again but whose new signature cannot be
+// trusted. Otherwise the old signature would be associated with the new entry.
 func (w *walker) forget(d *dir, name string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -378,7 +379,7 @@ func (w *walker) readOnce(ctx context.Context, d *dir, name string, kind tree.Ki
 		return nil, err
 	}
 	e := &tree.Entry{Name: name, Kind: kind, UID: st.Uid, GID: st.Gid, Mode: st.Mode & 0o7777, MTime: st.Mtim.Nano(), Nodes: 1}
-	w.trueOwner(e, base)
+	w.restoreOwner(e, base)
 	if e.Xattrs, err = d.xattrs(name, kind); err != nil {
 		return nil, err
 	}
@@ -396,9 +397,9 @@ func (w *walker) readOnce(ctx context.Context, d *dir, name string, kind tree.Ki
 	return e, nil
 }
 
-// trueOwner undoes what an ordinary user could not give the file: another owner, and
-// setuid bits.
-func (w *walker) trueOwner(e, base *tree.Entry) {
+// restoreOwner copies from base the attributes that an unprivileged process could not set on the live
+// file: owner, group, and the setuid and setgid bits.
+func (w *walker) restoreOwner(e, base *tree.Entry) {
 	if w.root || base == nil || base.Kind != e.Kind || int(e.UID) != os.Geteuid() {
 		return
 	}
@@ -408,8 +409,8 @@ func (w *walker) trueOwner(e, base *tree.Entry) {
 	}
 }
 
-// liveMode is the mode that a file of the tree gets: setuid and setgid only from
-// the superuser's hand.
+// liveMode returns the mode for a live file. It clears setuid and setgid unless the process runs as
+// root.
 func liveMode(mode uint32, root bool) uint32 {
 	if root {
 		return mode
@@ -417,8 +418,8 @@ func liveMode(mode uint32, root bool) uint32 {
 	return mode &^ 0o6000
 }
 
-// sameNode compares entries but for what lies below a directory and the link,
-// which the walk computes anew.
+// sameNode reports whether two entries are equal, ignoring the name, the link and a directory's
+// content, which the walk computes afresh.
 func sameNode(a, b *tree.Entry) bool {
 	x, y := *a, *b
 	x.Child, x.Bytes, x.Nodes, x.Link, x.Name = y.Child, y.Bytes, y.Nodes, y.Link, y.Name

@@ -13,22 +13,22 @@ import (
 	"tarn/zfs/dirzfs/internal/tree"
 )
 
-// knownDir is a directory as a walk found it. As long as its stamp is the same, so are its
-// entries, but for what lies below its directories.
+// knownDir caches the result of walking a directory. While its stamp is unchanged, so are its entries,
+// apart from the content of its subdirectories.
 type knownDir struct {
 	ino   uint64
-	stamp tree.Hash // of names and signatures
-	hash  tree.Hash // what it is in a tree
+	stamp tree.Hash // hash of the entries' names and signatures
+	hash  tree.Hash // hash of the directory object
 	bytes int64
 	nodes int64
-	below []tree.Entry // its directories, with name and content only
-	whole bool         // all below is known
+	below []tree.Entry // its subdirectories, with name and content only
+	whole bool         // all descendant directories are cached too
 }
 
-// listing is a directory's names with what the file system says of them.
+// listing is the names in a directory with their stat results.
 type listing struct {
 	names []string
-	stats []unix.Stat_t // without a mode for what vanished meanwhile
+	stats []unix.Stat_t // Mode is 0 for an entry that vanished meanwhile
 	stamp tree.Hash
 }
 
@@ -50,8 +50,9 @@ func (d *dir) list() (*listing, error) {
 	return l, nil
 }
 
-// knownBelow is dir for a directory whose own entries are known.
-func (w *walker) knownBelow(ctx context.Context, d *dir, k knownDir) (h tree.Hash, bytes, nodes int64, err error) {
+// walkCached is the fast path of walker.dir for a directory whose entries are unchanged. It only
+// descends into the subdirectories.
+func (w *walker) walkCached(ctx context.Context, d *dir, k knownDir) (h tree.Hash, bytes, nodes int64, err error) {
 	changed := map[string]tree.Entry{}
 	below := make([]tree.Entry, len(k.below))
 	for i, old := range k.below {
@@ -78,16 +79,16 @@ func (w *walker) knownBelow(ctx context.Context, d *dir, k knownDir) (h tree.Has
 		}
 		k.below = below
 	}
-	w.know(d, k)
+	w.cacheDir(d, k)
 	return k.hash, k.bytes, k.nodes, nil
 }
 
-// learn keeps a directory that was read from begun on, if the signatures in it can be
-// trusted. Names of one file in several directories depend on each other.
-func (w *walker) learn(d *dir, s *scan, begun int64, k knownDir) {
+// cacheIfStable caches a directory whose read started at begun, if all its signatures can be trusted.
+// A directory with hard links is not cached, because they depend on other directories.
+func (w *walker) cacheIfStable(d *dir, s *scan, begun int64, k knownDir) {
 	for i := range s.stats {
 		st, e := &s.stats[i], s.found[i]
-		if e == nil || !settled(st, begun) || e.Kind != tree.Dir && st.Nlink > 1 {
+		if e == nil || !isStable(st, begun) || e.Kind != tree.Dir && st.Nlink > 1 {
 			return
 		}
 		if e.Kind == tree.Dir {
@@ -95,15 +96,16 @@ func (w *walker) learn(d *dir, s *scan, begun int64, k knownDir) {
 		}
 	}
 	k.stamp = s.stamp
-	w.know(d, k)
+	w.cacheDir(d, k)
 }
 
-// unknow drops a directory that is not there with all below: it may be elsewhere, and return.
-func (w *walker) unknow(path string) {
+// uncacheTree removes a vanished directory and its descendants from the cache. It may have been moved,
+// and may be moved back later.
+func (w *walker) uncacheTree(path string) {
 	maps.DeleteFunc(w.seen, func(dir string, _ knownDir) bool { return strings.HasPrefix(dir+"/", path+"/") })
 }
 
-func (w *walker) know(d *dir, k knownDir) {
+func (w *walker) cacheDir(d *dir, k knownDir) {
 	k.whole = !slices.ContainsFunc(k.below, func(e tree.Entry) bool { return !w.seen[d.path(e.Name)].whole })
 	w.seen[d.rel] = k
 }

@@ -5,17 +5,18 @@ import (
 	"sync"
 )
 
-// maxDecoded is how many records of one kind are remembered, at about 1 KiB each.
+// maxDecoded limits the number of cached records of one kind, at about 1 KiB each.
 const maxDecoded = 1 << 13
 
-// decoded remembers what the texts of records mean: each listing of a pool reads all of them
-// several times. It goes by the text, so nothing in it can be outdated. Safe for concurrent use.
+// decoded caches decoded JSON records, because each listing of a pool reads all records several times.
+// The key is the JSON text, so an entry cannot become stale. It is safe for concurrent use.
 type decoded[T any] struct {
 	mu     sync.Mutex
 	values map[string]T
 }
 
-// decode returns the record of a text. Its maps are shared: clone them before a change.
+// decode returns the record for a JSON text. Its maps are shared with other callers: clone them before
+// modifying them.
 func (d *decoded[T]) decode(text []byte) (T, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
