@@ -7,7 +7,7 @@ import (
 	"tarn/zfs"
 )
 
-// Bookmark remembers a snapshot as a base; idempotent for an equal GUID.
+// Bookmark creates a bookmark of a snapshot. An existing bookmark with the same GUID is not an error.
 func (h *Host) Bookmark(ctx context.Context, snapshot, bookmark string) error {
 	return h.do(ctx, "bookmark", snapshot, func() error {
 		s, err := h.snapshotNamed("bookmark", snapshot)
@@ -18,7 +18,7 @@ func (h *Host) Bookmark(ctx context.Context, snapshot, bookmark string) error {
 		if err != nil || ds != s.of.name {
 			return fail("bookmark", bookmark, zfs.ErrInvalid)
 		}
-		if old, ok := s.of.marked(name); ok {
+		if old, ok := s.of.findBookmark(name); ok {
 			if old.GUID != s.guid {
 				return fail("bookmark", bookmark, zfs.ErrExists)
 			}
@@ -42,7 +42,7 @@ func (h *Host) DestroyBookmark(ctx context.Context, bookmark string) error {
 		if err != nil {
 			return err
 		}
-		if _, ok := d.marked(name); !ok {
+		if _, ok := d.findBookmark(name); !ok {
 			return fail("destroy", bookmark, zfs.ErrNotExist)
 		}
 		d.marks = slices.DeleteFunc(d.marks, func(m zfs.Version) bool { return m.Name == name })
@@ -50,7 +50,7 @@ func (h *Host) DestroyBookmark(ctx context.Context, bookmark string) error {
 	})
 }
 
-func (d *dataset) marked(name string) (zfs.Version, bool) {
+func (d *dataset) findBookmark(name string) (zfs.Version, bool) {
 	for _, m := range d.marks {
 		if m.Name == name {
 			return m, true
@@ -59,10 +59,10 @@ func (d *dataset) marked(name string) (zfs.Version, bool) {
 	return zfs.Version{}, false
 }
 
-// base is the GUID and the place in time of "@snapshot" or "#bookmark".
+// base returns the GUID and createtxg of "@snapshot" or "#bookmark".
 func (d *dataset) base(from string) (guid zfs.GUID, txg uint64, ok bool) {
 	if from[0] == '#' {
-		m, ok := d.marked(from[1:])
+		m, ok := d.findBookmark(from[1:])
 		return m.GUID, m.CreateTXG, ok
 	}
 	if s := d.find(from[1:]); s != nil {

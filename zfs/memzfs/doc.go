@@ -1,8 +1,7 @@
-// Package memzfs is a storage engine in memory, for tests of the agents: strict
-// about what ZFS refuses, quick, and able to die before or after any operation.
+// Package memzfs is an in-memory storage engine for tests of the agent. It is fast, rejects the
+// operations that ZFS rejects, and can inject a failure before or after any operation.
 //
-// It hides how little a filesystem has to be for replication to work on it: the
-// content of a dataset is one run of bytes. It may import zfs only. It promises
-// the semantics of zfstest.Host for the methods it has, and no durability: it
-// stands for a pool that outlives the process under test.
+// The content of a dataset is a single byte slice. The methods that it has follow the semantics of
+// zfstest.Host. Nothing is durable: a Host stands for a pool that outlives the simulated process under
+// test. The package may import only zfs.
 package memzfs

@@ -10,8 +10,8 @@ import (
 	"tarn/zfs"
 )
 
-// secret makes a dataset encrypted: its bytes are kept, snapshotted and sent as they
-// lie, and only a loaded key makes text of them.
+// secret is the key state of an encrypted dataset. Its data are stored, snapshotted and sent as
+// ciphertext, and can be decrypted only while the key is loaded.
 type secret struct {
 	fit  string // fingerprint of the key
 	key  []byte // nil while it is not loaded
@@ -23,7 +23,7 @@ func fingerprint(key []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// encrypt gives a new dataset the key that its properties name.
+// encrypt enables encryption on a new dataset if props ask for it, with the key file that they name.
 func (d *dataset) encrypt(props map[string]string) error {
 	if e := props[zfs.PropEncryption]; e == "" || e == "off" {
 		return nil
@@ -65,7 +65,7 @@ func (h *Host) LoadKey(ctx context.Context, name, file string) error {
 	})
 }
 
-// CheckKey tries a key file, and loads nothing.
+// CheckKey verifies a key file without loading it.
 func (h *Host) CheckKey(ctx context.Context, name, file string) error {
 	return h.do(ctx, "check-key", name, func() error {
 		d, err := h.get("check-key", name)
@@ -79,7 +79,7 @@ func (h *Host) CheckKey(ctx context.Context, name, file string) error {
 	})
 }
 
-// UnloadKeys is what a restart of the host does.
+// UnloadKeys simulates a reboot: it unmounts all datasets and unloads all keys.
 func (h *Host) UnloadKeys() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -91,7 +91,7 @@ func (h *Host) UnloadKeys() {
 	}
 }
 
-// crypt turns text at an offset into what lies on disk, and back.
+// crypt encrypts or decrypts data at an offset by XOR with the key.
 func (d *dataset) crypt(text []byte, offset int) ([]byte, error) {
 	if d.secret == nil {
 		return text, nil
@@ -115,22 +115,23 @@ func (d *dataset) showKey(out *zfs.Dataset) {
 	}
 }
 
-// inherit is what a clone has of its origin's key.
-func (d *dataset) inherit(origin *dataset) {
+// inheritKey makes a clone use the key of its origin.
+func (d *dataset) inheritKey(origin *dataset) {
 	if origin.secret != nil {
 		d.secret = &secret{fit: origin.secret.fit, root: origin.secret.root}
 	}
 }
 
-// takeOver makes a promoted clone the encryption root; the key has to be loaded anew.
-func (d *dataset) takeOver(old *dataset) {
+// becomeEncryptionRoot makes a promoted clone the encryption root in place of old. The key must then
+// be loaded again.
+func (d *dataset) becomeEncryptionRoot(old *dataset) {
 	if d.secret != nil && d.secret.root == old {
 		d.secret.root, d.secret.key = d, nil
 		old.secret.root, old.secret.key = d, nil
 	}
 }
 
-func (d *dataset) fit() string {
+func (d *dataset) keyFingerprint() string {
 	if d.secret == nil {
 		return ""
 	}

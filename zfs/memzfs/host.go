@@ -19,14 +19,15 @@ type Host struct {
 	txg   uint64
 	guid  uint64
 	calls int
-	// Before, if set, is asked before every operation, with the host unlocked; its
-	// error is the operation's. After is asked when the effect is in place.
+	// Before, if set, is called before every operation, without the mutex held. If it returns an
+	// error, the operation fails with it. After is called in the same way once the operation has taken
+	// effect.
 	Before func(call int, op, object string) error
 	After  func(call int, op, object string) error
-	// Busy names datasets that somebody has open: a polite unmount fails, mounted or
-	// not; a forced one ends it.
+	// Busy marks datasets as in use. Unmount then fails, even for an unmounted dataset, unless it is
+	// forced, which clears the mark.
 	Busy map[string]bool
-	// Rooted counts the root directories that were set.
+	// Rooted counts the successful calls of SetRoot.
 	Rooted int
 }
 
@@ -43,7 +44,7 @@ type dataset struct {
 	marks   []zfs.Version
 	partial *partial
 	secret  *secret // nil: not encrypted
-	split   bool    // it came by a stream without large blocks
+	split   bool    // received from a stream without large blocks
 }
 
 type snapshot struct {
@@ -56,8 +57,8 @@ type snapshot struct {
 	holds    map[string]time.Time
 }
 
-// New makes a host with the named pools. Seed tells hosts of one test apart: GUIDs
-// of different seeds never meet.
+// New returns a host with the named pools. Give each host of a test a different seed, so that their
+// GUIDs do not collide.
 func New(seed uint64, pools ...string) *Host {
 	h := &Host{all: map[string]*dataset{}, guid: seed << 32, Busy: map[string]bool{}}
 	for _, p := range pools {
@@ -80,7 +81,7 @@ func fail(op, object string, class error) error {
 	return &zfs.Error{Op: op, Object: object, Class: class}
 }
 
-// enter counts and vets an operation and leaves the host locked.
+// enter counts an operation and runs the Before hook. If it returns nil, the mutex is held.
 func (h *Host) enter(ctx context.Context, op, object string) error {
 	h.mu.Lock()
 	h.calls++
@@ -98,8 +99,8 @@ func (h *Host) enter(ctx context.Context, op, object string) error {
 	return nil
 }
 
-// leave unlocks, and may turn success into the failure of a process that died
-// before it heard of it.
+// leave releases the mutex and, after a success, runs the After hook. An error from the hook simulates
+// a process that died before it saw the result.
 func (h *Host) leave(op, object string, err error) error {
 	call, after := h.calls, h.After
 	h.mu.Unlock()
@@ -109,7 +110,7 @@ func (h *Host) leave(op, object string, err error) error {
 	return err
 }
 
-// do runs f under the lock.
+// do runs f as one operation: with the mutex held, between the hooks.
 func (h *Host) do(ctx context.Context, op, object string, f func() error) error {
 	if err := h.enter(ctx, op, object); err != nil {
 		return err
@@ -202,7 +203,7 @@ func (h *Host) Create(ctx context.Context, name string, props map[string]string,
 	})
 }
 
-// Dataset shows one.
+// Dataset returns the state of one filesystem.
 func (h *Host) Dataset(ctx context.Context, name string) (out zfs.Dataset, err error) {
 	err = h.do(ctx, "get", name, func() error {
 		d, err := h.get("get", name)
@@ -214,7 +215,7 @@ func (h *Host) Dataset(ctx context.Context, name string) (out zfs.Dataset, err e
 	return out, err
 }
 
-// Datasets shows root and all below it in name order.
+// Datasets returns root and all filesystems below it, sorted by name.
 func (h *Host) Datasets(ctx context.Context, root string) (out []zfs.Dataset, err error) {
 	err = h.do(ctx, "list", root, func() error {
 		if _, err := h.get("list", root); err != nil {
@@ -231,7 +232,7 @@ func (h *Host) Datasets(ctx context.Context, root string) (out []zfs.Dataset, er
 	return out, err
 }
 
-// Destroy removes a filesystem that has nothing.
+// Destroy removes an unmounted filesystem that has no snapshots or children.
 func (h *Host) Destroy(ctx context.Context, name string) error {
 	return h.do(ctx, "destroy", name, func() error {
 		d, err := h.get("destroy", name)
@@ -282,7 +283,7 @@ func (h *Host) Rename(ctx context.Context, from, to string) error {
 	})
 }
 
-// Mount makes a filesystem reachable.
+// Mount marks a filesystem as mounted. It fails if the key is not loaded.
 func (h *Host) Mount(ctx context.Context, name string) error {
 	return h.do(ctx, "mount", name, func() error {
 		d, err := h.get("mount", name)
@@ -296,7 +297,7 @@ func (h *Host) Mount(ctx context.Context, name string) error {
 	})
 }
 
-// Unmount ends that, if Busy lets it.
+// Unmount marks a filesystem as unmounted. Without force it fails if Busy is set for it.
 func (h *Host) Unmount(ctx context.Context, name string, force bool) error {
 	return h.do(ctx, "unmount", name, func() error {
 		d, err := h.get("unmount", name)
@@ -312,7 +313,7 @@ func (h *Host) Unmount(ctx context.Context, name string, force bool) error {
 	})
 }
 
-// SetRoot changes nothing but Rooted.
+// SetRoot increments Rooted if the filesystem is mounted and writable. It has no other effect.
 func (h *Host) SetRoot(ctx context.Context, name string, _ zfs.RootDir) error {
 	return h.do(ctx, "set root directory", name, func() error {
 		d, err := h.get("set root directory", name)
@@ -329,7 +330,7 @@ func (h *Host) SetRoot(ctx context.Context, name string, _ zfs.RootDir) error {
 	})
 }
 
-// Fence unmounts behind everybody's back, as the dead-man does.
+// Fence unmounts a filesystem without running the hooks, as the dead-man would from outside the agent.
 func (h *Host) Fence(name string) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -338,8 +339,8 @@ func (h *Host) Fence(name string) {
 	}
 }
 
-// Write appends to a filesystem as a client does: only where it is mounted and
-// writable. Root clients ignore read-only.
+// Write appends text to a filesystem like a client, and fails unless it is mounted and writable. With
+// root set it skips both checks.
 func (h *Host) Write(name, text string, root bool) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -362,7 +363,7 @@ func (h *Host) Write(name, text string, root bool) error {
 	return nil
 }
 
-// Read gives the content of a filesystem.
+// Read returns the decrypted content of a filesystem.
 func (h *Host) Read(name string) (string, error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -374,7 +375,7 @@ func (h *Host) Read(name string) (string, error) {
 	return string(text), err
 }
 
-// Lying is what is on the disk of a filesystem.
+// Lying returns the content of a filesystem as stored, which is ciphertext if it is encrypted.
 func (h *Host) Lying(name string) string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -384,7 +385,7 @@ func (h *Host) Lying(name string) string {
 	return ""
 }
 
-// Calls is how many operations were asked for.
+// Calls returns the number of operations attempted so far.
 func (h *Host) Calls() int {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -398,14 +399,14 @@ func (h *Host) SetHooks(before, after func(call int, op, object string) error) {
 	h.Before, h.After = before, after
 }
 
-// SetBusy says if a filesystem is held open by somebody.
+// SetBusy sets or clears the Busy mark of a filesystem.
 func (h *Host) SetBusy(name string, busy bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.Busy[name] = busy
 }
 
-// Peek looks at a filesystem and its snapshots past all hooks.
+// Peek returns a filesystem and its versions without running the hooks.
 func (h *Host) Peek(name string) (zfs.Dataset, []zfs.Version, bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

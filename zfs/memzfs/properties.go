@@ -8,7 +8,7 @@ import (
 	"tarn/zfs"
 )
 
-// path is where it is or would be mounted.
+// path returns the dataset's mountpoint, or "" for none and legacy.
 func (d *dataset) path() string {
 	switch p, own := d.props[zfs.PropMountpoint]; {
 	case !own:
@@ -20,7 +20,7 @@ func (d *dataset) path() string {
 	}
 }
 
-// Get shows native and user properties; nothing is inherited here.
+// Get returns native and user properties. This engine has no inheritance.
 func (h *Host) Get(ctx context.Context, name string, props ...string) (out map[string]zfs.Property, err error) {
 	err = h.do(ctx, "get", name, func() error {
 		d, err := h.get("get", name)
@@ -39,7 +39,7 @@ func (h *Host) Get(ctx context.Context, name string, props ...string) (out map[s
 	return out, err
 }
 
-// AllProperties shows the properties that were set, and the defaults of a few others.
+// AllProperties returns the properties that were set, and the defaults of a few others.
 func (h *Host) AllProperties(ctx context.Context, root string, below bool) (out map[string]zfs.Properties, err error) {
 	err = h.do(ctx, "get", root, func() error {
 		out = map[string]zfs.Properties{}
@@ -69,7 +69,7 @@ func (h *Host) Set(ctx context.Context, name string, props map[string]string) er
 			maps.Copy(d.props, props)
 			for _, limit := range []string{zfs.PropQuota, zfs.PropRefQuota} {
 				if props[limit] == "none" {
-					delete(d.props, limit) // zfs get calls that the default
+					delete(d.props, limit) // zfs get shows "none" as the default
 				}
 			}
 		}

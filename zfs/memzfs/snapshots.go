@@ -12,7 +12,7 @@ import (
 	"tarn/zfs"
 )
 
-// Snapshot takes all or none.
+// Snapshot takes all the named snapshots atomically.
 func (h *Host) Snapshot(ctx context.Context, names ...string) error {
 	return h.do(ctx, "snapshot", strings.Join(names, ","), func() error {
 		for _, full := range names {
@@ -53,7 +53,7 @@ func (d *dataset) find(name string) *snapshot {
 	return nil
 }
 
-// RenameSnapshot keeps the GUID.
+// RenameSnapshot renames a snapshot. Its GUID does not change.
 func (h *Host) RenameSnapshot(ctx context.Context, ds, from, to string) error {
 	return h.do(ctx, "rename", ds+"@"+from, func() error {
 		s, err := h.snapshotNamed("rename", ds+"@"+from)
@@ -68,7 +68,7 @@ func (h *Host) RenameSnapshot(ctx context.Context, ds, from, to string) error {
 	})
 }
 
-// DestroySnapshots removes all or none.
+// DestroySnapshots destroys all the named snapshots, or none if one is missing, held or cloned.
 func (h *Host) DestroySnapshots(ctx context.Context, ds string, names ...string) error {
 	return h.do(ctx, "destroy", ds+"@"+strings.Join(names, ","), func() error {
 		for _, name := range names {
@@ -114,7 +114,7 @@ func (d *dataset) versions() []zfs.Version {
 	return out
 }
 
-// Versions lists the snapshots of one filesystem.
+// Versions lists the snapshots and bookmarks of one filesystem.
 func (h *Host) Versions(ctx context.Context, name string) (out []zfs.Version, err error) {
 	err = h.do(ctx, "list", name, func() error {
 		d, err := h.get("list", name)
@@ -126,7 +126,7 @@ func (h *Host) Versions(ctx context.Context, name string) (out []zfs.Version, er
 	return out, err
 }
 
-// VersionsBelow lists those of root and all below it.
+// VersionsBelow lists the versions of root and of all filesystems below it.
 func (h *Host) VersionsBelow(ctx context.Context, root string) (map[string][]zfs.Version, error) {
 	out := map[string][]zfs.Version{}
 	err := h.do(ctx, "list", root, func() error {
@@ -140,7 +140,7 @@ func (h *Host) VersionsBelow(ctx context.Context, root string) (map[string][]zfs
 	return out, err
 }
 
-// Named gives snapshots by full name, the zero Version for one that is not there.
+// Named returns snapshots by full name, with the zero Version for a missing one.
 func (h *Host) Named(ctx context.Context, names ...string) ([]zfs.Version, error) {
 	out := make([]zfs.Version, len(names))
 	err := h.do(ctx, "get", strings.Join(names, ","), func() error {
@@ -194,17 +194,18 @@ func (h *Host) Compare(ctx context.Context, previous, next zfs.Version) (change 
 	return change, err
 }
 
-// Hold is idempotent.
+// Hold adds a tag to snapshots. It is idempotent.
 func (h *Host) Hold(ctx context.Context, tag string, names ...string) error {
 	return h.eachHold(ctx, "hold", names, func(holds map[string]time.Time) { holds[tag] = time.Now() })
 }
 
-// Release is idempotent.
+// Release removes a tag from snapshots. It is idempotent.
 func (h *Host) Release(ctx context.Context, tag string, names ...string) error {
 	return h.eachHold(ctx, "release", names, func(holds map[string]time.Time) { delete(holds, tag) })
 }
 
-// eachHold goes on after a snapshot that is missing, as ZFS does.
+// eachHold applies change to the holds of each snapshot. Like ZFS, it continues after a missing
+// snapshot and reports it at the end.
 func (h *Host) eachHold(ctx context.Context, op string, names []string, change func(map[string]time.Time)) error {
 	return h.do(ctx, op, strings.Join(names, ","), func() (missing error) {
 		for _, full := range names {
@@ -245,7 +246,7 @@ func (h *Host) Clone(ctx context.Context, from, name string, props map[string]st
 		}
 		d := h.newDataset(name, props)
 		d.origin, d.data = s, s.data
-		d.inherit(s.of)
+		d.inheritKey(s.of)
 		d.split = s.of.split
 		h.all[name] = d
 		return nil
@@ -282,6 +283,6 @@ func (h *Host) swap(d *dataset) error {
 		s.of = d
 	}
 	d.origin, old.origin = old.origin, origin
-	d.takeOver(old)
+	d.becomeEncryptionRoot(old)
 	return nil
 }

@@ -14,13 +14,13 @@ import (
 	"tarn/zfs"
 )
 
-// partial is half a receive.
+// partial is the state of an interrupted receive.
 type partial struct {
 	head header
 	got  []byte
 }
 
-// header opens a stream; it is the resume token, too.
+// header is the first line of a stream. It also serves as the resume token.
 type header struct {
 	From, To zfs.GUID
 	Name     string
@@ -28,8 +28,8 @@ type header struct {
 	Offset   int
 	Size     int
 	Resume   bool
-	Fit      string // of the key of a raw stream
-	Split    bool   // what was a large block is several
+	Fit      string // fingerprint of the key, for a raw stream
+	Split    bool   // large blocks were split
 }
 
 func (p *partial) token() string {
@@ -48,7 +48,7 @@ func (h *Host) DecodeToken(ctx context.Context, token string) (zfs.TokenInfo, er
 	return zfs.TokenInfo{FromGUID: t.From, ToGUID: t.To, ToName: t.Name, Bytes: int64(t.Offset), Flags: zfs.StreamFlags{Raw: t.Fit != "", LargeBlocks: t.Fit == "" && !t.Split}}, ctx.Err()
 }
 
-// Estimate is the size of the stream's content.
+// Estimate returns the size of the stream in bytes.
 func (h *Host) Estimate(ctx context.Context, req zfs.SendRequest) (int64, error) {
 	s, err := h.stream(ctx, req)
 	if err != nil {
@@ -57,7 +57,7 @@ func (h *Host) Estimate(ctx context.Context, req zfs.SendRequest) (int64, error)
 	return int64(s.Len()), nil
 }
 
-// Send makes a stream: a header line, the content, one last byte.
+// Send returns a stream: a header line, the content, and an end marker of one byte.
 func (h *Host) Send(ctx context.Context, req zfs.SendRequest) (zfs.Stream, error) {
 	s, err := h.stream(ctx, req)
 	if err != nil {
@@ -82,7 +82,7 @@ func (h *Host) stream(ctx context.Context, req zfs.SendRequest) (out *bytes.Buff
 
 func (h *Host) content(req zfs.SendRequest) (header, []byte, error) {
 	if req.ResumeToken != "" {
-		return h.resumed(req.ResumeToken)
+		return h.resumedContent(req.ResumeToken)
 	}
 	s, err := h.snapshotNamed("send", req.Dataset+"@"+req.To)
 	if err != nil {
@@ -91,7 +91,7 @@ func (h *Host) content(req zfs.SendRequest) (header, []byte, error) {
 	if raw := s.of.secret != nil; raw != req.Flags.Raw {
 		return header{}, nil, fail("send", req.Dataset, zfs.ErrStreamFlags) // mixing them ruins the history
 	}
-	head := header{To: s.guid, Name: s.name, Creation: s.creation, Fit: s.of.fit(), Split: s.of.split || !req.Flags.LargeBlocks && !req.Flags.Raw}
+	head := header{To: s.guid, Name: s.name, Creation: s.creation, Fit: s.of.keyFingerprint(), Split: s.of.split || !req.Flags.LargeBlocks && !req.Flags.Raw}
 	if req.From != "" {
 		guid, txg, ok := s.of.base(req.From)
 		if !ok || txg > s.txg {
@@ -102,7 +102,7 @@ func (h *Host) content(req zfs.SendRequest) (header, []byte, error) {
 	return head, s.data, nil
 }
 
-func (h *Host) resumed(token string) (header, []byte, error) {
+func (h *Host) resumedContent(token string) (header, []byte, error) {
 	var t header
 	if err := json.Unmarshal([]byte(token), &t); err != nil {
 		return t, nil, fail("send", "token", zfs.ErrTokenInvalid)
@@ -117,7 +117,7 @@ func (h *Host) resumed(token string) (header, []byte, error) {
 	return t, nil, fail("send", t.Name, zfs.ErrTokenInvalid)
 }
 
-// Receive takes a stream in.
+// Receive reads a stream and creates its snapshot.
 func (h *Host) Receive(ctx context.Context, req zfs.ReceiveRequest, r io.Reader) error {
 	ds, name, err := zfs.ValidateSnapshot(req.Target)
 	if err != nil {
@@ -143,11 +143,11 @@ func (h *Host) Receive(ctx context.Context, req zfs.ReceiveRequest, r io.Reader)
 		cut = errors.Join(err, io.ErrUnexpectedEOF)
 	}
 	return h.do(context.WithoutCancel(ctx), "received", req.Target, func() error {
-		return h.settle(ds, name, head, got, cut != nil, req)
+		return h.finishReceive(ds, name, head, got, cut != nil, req)
 	})
 }
 
-// accept checks that a stream fits.
+// accept checks that a stream matches the state of its target.
 func (h *Host) accept(ds, name string, head header) error {
 	d := h.all[ds]
 	switch {
@@ -165,7 +165,7 @@ func (h *Host) accept(ds, name string, head header) error {
 		return fail("receive", ds+"@"+name, zfs.ErrExists)
 	case head.From == 0:
 		return nil
-	case d.fit() != head.Fit:
+	case d.keyFingerprint() != head.Fit:
 		return fail("receive", ds, zfs.ErrKey)
 	case d.split != head.Split:
 		return fail("receive", ds, zfs.ErrStreamFlags)
@@ -177,8 +177,9 @@ func (h *Host) accept(ds, name string, head header) error {
 	return nil
 }
 
-// settle keeps what arrived: the whole snapshot, or half of it.
-func (h *Host) settle(ds, name string, head header, got []byte, cut bool, req zfs.ReceiveRequest) error {
+// finishReceive creates the snapshot from the received data. If the stream was cut, it returns
+// ErrStreamTruncated and, for a resumable receive, keeps the data.
+func (h *Host) finishReceive(ds, name string, head header, got []byte, cut bool, req zfs.ReceiveRequest) error {
 	d, resumable := h.all[ds], req.Resumable
 	if d == nil {
 		props := map[string]string{zfs.PropReadOnly: "on", zfs.PropCanMount: "noauto"}
@@ -208,7 +209,7 @@ func (h *Host) settle(ds, name string, head header, got []byte, cut bool, req zf
 	return nil
 }
 
-// AbortReceive drops half a receive.
+// AbortReceive discards the state of an interrupted receive.
 func (h *Host) AbortReceive(ctx context.Context, ds string) error {
 	return h.do(ctx, "abort", ds, func() error {
 		d := h.all[ds]
