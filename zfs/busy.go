@@ -10,18 +10,17 @@ import (
 // settleTime bounds the wait for zfs-fuse to notice an unmount.
 const settleTime = 3 * time.Second
 
-// isFuse tells zfs-fuse, the only version without bookmarks that is still about. Its
-// datasets stay busy for some milliseconds after they were unmounted: the kernel's FUSE
-// has let go of them, the daemon has not heard of it. Whatever needs the dataset alone
-// fails until then.
+// isFuse reports whether the host runs zfs-fuse, the only version still in use that lacks bookmarks.
+// Its datasets stay busy for some milliseconds after an unmount, until the daemon learns of it from
+// the kernel. Commands that need exclusive access fail during that time.
 func (h *Host) isFuse() bool { return !h.build.bookmarks }
 
-// leastTries are made however long each takes: on a busy machine one may wait for its turn
-// longer than settleTime, and nothing is known of the dataset then.
+// leastTries is the minimum number of attempts. On a busy machine a single attempt may be queued for
+// longer than settleTime, which says nothing about the dataset.
 const leastTries = 10
 
-// patiently runs a command, on zfs-fuse again and again while the dataset is busy.
-func (h *Host) patiently(ctx context.Context, object string, args ...string) error {
+// runRetryingBusy runs a zfs command. On zfs-fuse it retries while the dataset is busy.
+func (h *Host) runRetryingBusy(ctx context.Context, object string, args ...string) error {
 	try := func() error {
 		_, err := h.run(ctx, args[0], object, args...)
 		return err
@@ -32,25 +31,27 @@ func (h *Host) patiently(ctx context.Context, object string, args ...string) err
 	return untilSettled(ctx, try)
 }
 
-// untilSettled tries for settleTime, and leastTries times at least.
+// untilSettled calls try until it no longer fails with a busy error. It stops once settleTime has
+// passed and leastTries attempts were made.
 func untilSettled(ctx context.Context, try func() error) error {
 	begun, wait := time.Now(), 5*time.Millisecond
 	for tries := 1; ; tries++ {
 		err := try()
-		if !early(err) || tries >= leastTries && time.Since(begun) > settleTime || pause(ctx, wait) != nil {
+		if !isStillBusy(err) || tries >= leastTries && time.Since(begun) > settleTime || pause(ctx, wait) != nil {
 			return err
 		}
 		wait = min(2*wait, 100*time.Millisecond)
 	}
 }
 
-// early tells what is said of a dataset that the daemon has not let go of.
-func early(err error) bool {
+// isStillBusy reports whether err is one that zfs-fuse returns for a dataset that its daemon has not
+// released yet.
+func isStillBusy(err error) bool {
 	var e *Error
 	return errors.As(err, &e) && (e.Class == ErrBusy || strings.Contains(e.Text, "I/O error"))
 }
 
-// pause waits, or gives the error of ctx.
+// pause sleeps for d. If ctx ends first, it returns the context's error.
 func pause(ctx context.Context, d time.Duration) error {
 	select {
 	case <-ctx.Done():
@@ -60,11 +61,13 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// propDetached is the device number, as 0:42, of a mount that Fence detached while it
-// was in use. Only on zfs-fuse: with the kernel module the kernel itself can be asked.
+// propDetached is a user property that holds the device number, such as 0:42, of a mount that Fence
+// detached while it was in use. It is used only on zfs-fuse; with the kernel module the kernel can be
+// queried instead.
 const propDetached = "tarn:detached"
 
-// detachedUsers makes sure that nobody has files of a detached mount open any more.
+// detachedUsers returns ErrBusy if a process still has files open on a mount that Fence detached.
+// Otherwise it clears propDetached.
 func (h *Host) detachedUsers(ctx context.Context, name string) error {
 	got, err := h.Get(ctx, name, propDetached)
 	if err != nil || got[propDetached].Source != SourceLocal {
@@ -73,9 +76,9 @@ func (h *Host) detachedUsers(ctx context.Context, name string) error {
 	device := got[propDetached].Value
 	mounted, err := deviceMounted(device)
 	if err != nil {
-		return unreadable("unmount", name, err)
+		return parseError("unmount", name, err)
 	}
-	if !mounted { // else the number has gone to another filesystem, so the old one has ended
+	if !mounted { // if mounted, the number was reused by another filesystem, so the old one is gone
 		list, err := h.deviceHolders(ctx, device)
 		if err != nil {
 			return err
@@ -87,8 +90,8 @@ func (h *Host) detachedUsers(ctx context.Context, name string) error {
 			}
 		}
 	}
-	// Whoever fenced it holds it for letGoTick longer, and the daemon needs a moment to end
-	// it; a mount before that would be of a filesystem that ends.
+	// The fencing process keeps the filesystem open for another letGoTick, and the daemon needs a
+	// moment to tear it down. Mounting earlier would attach to the filesystem being torn down.
 	if err := pause(ctx, settleTime); err != nil {
 		return &Error{Op: "unmount", Object: name, Class: err}
 	}

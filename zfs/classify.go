@@ -7,7 +7,7 @@ import (
 
 const textLimit = 4 << 10
 
-// rule gives a class to a fragment of what the tools say under LC_ALL=C.
+// rule maps a fragment of an error message of zfs or zpool, under LC_ALL=C, to an error class.
 type rule struct {
 	fragment string
 	class    error
@@ -112,7 +112,7 @@ var rules = []rule{
 	{"could not find any snapshots to destroy", ErrNotExist},
 	{"no such pool", ErrNotExist},
 	{"does not exist", ErrNotExist},
-	{"unable to restore to destination", ErrNotExist}, // its parent
+	{"unable to restore to destination", ErrNotExist}, // the destination's parent is missing
 
 	// mounting
 	{"not currently mounted", ErrNotMounted},
@@ -131,8 +131,8 @@ var rules = []rule{
 	{"not supported", ErrUnsupported},
 }
 
-// classify makes an error of what a tool wrote to standard error. status is how the
-// process ended, for the case that it said nothing.
+// classify builds an Error from a tool's standard error. status describes how the process ended, and
+// is used if stderr is empty.
 func classify(op, object, stderr, status string) *Error {
 	text, usage := withoutUsage(stderr)
 	e := &Error{Op: op, Object: object, Class: ErrUnclassified, Text: firstLines(text)}
@@ -153,7 +153,8 @@ func classify(op, object, stderr, status string) *Error {
 	return e
 }
 
-// withoutUsage cuts the usage off that the tools append to many errors.
+// withoutUsage removes the usage text that the tools append to many errors, and reports whether there
+// was one.
 func withoutUsage(stderr string) (text string, usage bool) {
 	if strings.HasPrefix(stderr, "usage:") {
 		return "", true
@@ -172,8 +173,8 @@ func firstLines(s string) string {
 
 const nextToolMissing = "install the ZFS tools (Debian: zfsutils-linux with the kernel module, or zfs-fuse), or name their paths in the configuration"
 
-// nextStep tells the operator what helps against an error of a class; "" when the
-// agent itself goes on.
+// nextStep returns advice to the operator for an error of the given class, or "" if the agent handles
+// the error itself.
 func nextStep(class error, object, text string) string {
 	pool := poolOf(object)
 	switch class {
@@ -221,7 +222,7 @@ func nextUnavailable(pool, text string) string {
 	return fmt.Sprintf("zpool status %s; if it is not imported, zpool import %s", pool, pool)
 }
 
-// datasetOf is the dataset of a snapshot or bookmark name.
+// datasetOf returns the dataset part of a snapshot or bookmark name.
 func datasetOf(name string) string {
 	if i := strings.IndexAny(name, "@#"); i >= 0 {
 		return name[:i]

@@ -20,7 +20,7 @@ const (
 	killGrace   = 5 * time.Second
 )
 
-// Call is one process that was run, for Config.Exited.
+// Call describes one finished run of zfs or zpool, for Config.Exited.
 type Call struct {
 	Op       string // "list", "receive", ...; "zpool list" for zpool(8)
 	Began    time.Time
@@ -37,26 +37,26 @@ type invocation struct {
 	pool   bool // zpool(8) instead of zfs(8)
 }
 
-// runner starts the tools: absolute paths, no shell, the C locale, a process group
-// of its own for each, bounded output, a deadline. Safe for concurrent use.
+// runner runs zfs and zpool by absolute path, without a shell, in the C locale, each in a separate
+// process group, with limited output and a timeout. It is safe for concurrent use.
 type runner struct {
 	zfs, zpool string
 	deadline   time.Duration
 	exited     func(Call)
 	stuck      stuckTable
-	launcher   Launcher // nil: processes of this one
-	queue      *queue   // of all but streams; nil: no bound
+	launcher   Launcher // nil: start the tools as children of this process
+	queue      *queue   // limits concurrent commands other than streams; nil: no limit
 }
 
-// environment is all that the tools see of the agent's. The path is for the helpers
-// that they call themselves (mount, umount).
+// environment returns the complete environment of the tools. PATH is for the programs that they run
+// themselves (mount, umount).
 func environment() []string {
 	return []string{"LC_ALL=C", "LANG=C", "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "HOME=/", "TZ=UTC"}
 }
 
 // command builds the process of inv, not yet started.
 func (r *runner) command(inv invocation) (*exec.Cmd, error) {
-	if err := inv.harmless(); err != nil {
+	if err := inv.checkSafe(); err != nil {
 		return nil, err
 	}
 	path := r.zfs
@@ -66,13 +66,13 @@ func (r *runner) command(inv invocation) (*exec.Cmd, error) {
 	cmd := exec.Command(path, inv.args...)
 	cmd.Env, cmd.Dir = environment(), "/"
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.WaitDelay = killGrace // for helpers that outlive the tool and keep its output open
+	cmd.WaitDelay = killGrace // in case a child outlives the tool and keeps its output open
 	return cmd, nil
 }
 
-// harmless refuses what tarn never does, whatever the caller's mistake: recursive or
-// forced destroys and rollbacks, forced receives, property streams.
-func (inv invocation) harmless() error {
+// checkSafe rejects commands that tarn must never run, as a guard against bugs in callers: recursive
+// or forced destroys and rollbacks, forced receives, and streams with properties.
+func (inv invocation) checkSafe() error {
 	if len(inv.args) == 0 {
 		return nil
 	}
@@ -104,13 +104,13 @@ func (inv invocation) refuse(class error, text string) *Error {
 	return &Error{Op: inv.op, Object: inv.object, Class: class, Text: text}
 }
 
-// output runs inv to its end and gives its standard output.
+// output runs inv to completion and returns its standard output.
 func (r *runner) output(ctx context.Context, inv invocation) ([]byte, error) {
 	out, _, err := r.outputs(ctx, inv)
 	return out, err
 }
 
-// outputs gives what the tool wrote, also when it failed.
+// outputs runs inv and returns its standard output and standard error, even if it failed.
 func (r *runner) outputs(ctx context.Context, inv invocation) (stdout []byte, stderr string, err error) {
 	if err := r.stuck.check(inv); err != nil {
 		return nil, "", err
@@ -124,10 +124,10 @@ func (r *runner) outputs(ctx context.Context, inv invocation) (stdout []byte, st
 		return nil, "", err
 	}
 	defer give()
-	if err := r.stuck.check(inv); err != nil { // by now: others hung meanwhile
+	if err := r.stuck.check(inv); err != nil { // again: other commands may have hung while this one was queued
 		return nil, "", err
 	}
-	out, errs := &boundedBuffer{limit: stdoutLimit}, &tail{limit: stderrLimit} // both locked: a process may be left behind
+	out, errs := &boundedBuffer{limit: stdoutLimit}, &tail{limit: stderrLimit} // both have a mutex: an abandoned process may still write
 	cmd.Stdout, cmd.Stderr = out, errs
 	ctx, cancel := context.WithTimeout(ctx, r.deadline)
 	defer cancel()
@@ -165,7 +165,7 @@ func (r *runner) runToEnd(ctx context.Context, cmd *exec.Cmd, inv invocation) er
 		after()
 		return err
 	}
-	go func() { // also when it is left behind
+	go func() { // runs after even if the process is abandoned
 		<-p.done
 		after()
 	}()
@@ -190,7 +190,7 @@ func (r *runner) explain(ctx context.Context, inv invocation, began time.Time, e
 	var told *Error
 	switch {
 	case errors.Is(err, context.DeadlineExceeded) && errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return r.hung(inv, began)
+		return r.hungError(inv, began)
 	case errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded):
 		return &Error{Op: inv.op, Object: inv.object, Class: err, Text: firstLines(stderr)}
 	case errors.As(err, &told):
@@ -206,7 +206,7 @@ func (r *runner) explain(ctx context.Context, inv invocation, began time.Time, e
 	}
 }
 
-func (r *runner) hung(inv invocation, began time.Time) error {
+func (r *runner) hungError(inv invocation, began time.Time) error {
 	return &Error{
 		Op: inv.op, Object: inv.object, Class: ErrHung,
 		Text: fmt.Sprintf("%s gave no answer in %v and was killed", inv.line(), time.Since(began).Round(time.Second)),
@@ -214,7 +214,7 @@ func (r *runner) hung(inv invocation, began time.Time) error {
 	}
 }
 
-// line is the command for messages, with a bound.
+// line returns the command line for error messages, cut to 200 bytes.
 func (inv invocation) line() string {
 	tool := "zfs "
 	if inv.pool {
@@ -227,7 +227,7 @@ func (inv invocation) line() string {
 	return s
 }
 
-// poolOf is the pool of a dataset, snapshot or bookmark name.
+// poolOf returns the pool of a dataset, snapshot or bookmark name.
 func poolOf(name string) string {
 	if i := strings.IndexAny(name, "/@#"); i >= 0 {
 		return name[:i]

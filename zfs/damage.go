@@ -10,12 +10,12 @@ import (
 // Damage is one permanent error of a pool: data that ZFS has found unreadable and
 // cannot mend.
 type Damage struct {
-	Dataset  string // "" when ZFS does not know any more whose it was
+	Dataset  string // "" if ZFS no longer knows the dataset
 	Snapshot string // name after the @; "" for the filesystem itself
-	Place    string // file inside of it, or what ZFS calls metadata
+	Place    string // path of a file in the dataset, or ZFS's name for a metadata object
 }
 
-// String names the place as zpool status does.
+// String formats the location as zpool status does.
 func (d Damage) String() string {
 	if d.Snapshot != "" {
 		return d.Dataset + "@" + d.Snapshot + ":" + d.Place
@@ -23,8 +23,8 @@ func (d Damage) String() string {
 	return d.Dataset + ":" + d.Place
 }
 
-// Damage lists the permanent errors that a pool knows of (zpool status -v); nil when
-// there are none. Entries go two scrubs after what they name has gone or healed.
+// Damage lists the permanent errors of a pool (zpool status -v), or nil if there are none. ZFS drops
+// an entry two scrubs after the damaged data were removed or repaired.
 func (h *Host) Damage(ctx context.Context, pool string) ([]Damage, error) {
 	if err := h.allow(ctx, "status", pool); err != nil {
 		return nil, err
@@ -64,8 +64,8 @@ func damagedPlaces(out string) []string {
 	return places
 }
 
-// damageOf takes one place apart: "pool/ds:/file", "pool/ds@snap:<0x0>", "<0x1b>:<0x2>",
-// or the path of a file where it is mounted.
+// damageOf parses one entry of that list: "pool/ds:/file", "pool/ds@snap:<0x0>", "<0x1b>:<0x2>", or
+// the path of a file in a mounted filesystem.
 func damageOf(place string, mounts []Dataset) Damage {
 	if place[0] == '/' {
 		// The longest mountpoint wins: filesystems are mounted inside others.

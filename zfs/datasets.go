@@ -10,21 +10,22 @@ import (
 	"strings"
 )
 
-// shownProperties make a Dataset. The first three are hidden from "all" in old
-// versions.
+// shownProperties are the properties from which a Dataset is built. Old versions omit the first three
+// from "zfs get all".
 var shownProperties = []string{
 	"guid", "createtxg", "", // written or unique
 	"mounted", PropMountpoint, PropCanMount, PropReadOnly, "origin", "used", "usedbysnapshots", "referenced", "available", PropQuota, PropRefQuota,
 }
 
-// settable are the native properties that the engine sets, beside those that travel.
+// settable are the native properties that the engine may set, in addition to the replicated ones in
+// travelling.
 var settable = []string{
 	PropQuota, PropReadOnly, PropCanMount, PropMountpoint, PropOverlay, PropZoned, PropRefQuota, "reservation", "refreservation",
 	"sharenfs", "sharesmb", PropSetuid, PropDevices, PropEncryption, PropKeyFormat, PropKeyLocation,
 }
 
-// options turns properties into arguments, natives first, so that a dataset is at
-// rest before it carries a mark that says what it is.
+// options validates properties and formats them as name=value arguments. Native properties come first,
+// so that a dataset has its mount settings before it gets the user properties that mark its role.
 func (h *Host) options(op, object string, props map[string]string) ([]string, error) {
 	var natives, marks []string
 	for name, value := range props {
@@ -33,7 +34,7 @@ func (h *Host) options(op, object string, props map[string]string) ([]string, er
 				return nil, &Error{Op: op, Object: object, Class: ErrInvalid, Text: fmt.Sprintf("property %s=%q", name, value)}
 			}
 			if value == "0" && (name == PropQuota || name == PropRefQuota) {
-				value = "none" // zfs prints the one and reads the other
+				value = "none" // zfs get -p prints "0", but zfs set requires "none"
 			}
 			natives = append(natives, name+"="+value)
 			continue
@@ -48,14 +49,14 @@ func (h *Host) options(op, object string, props map[string]string) ([]string, er
 	return append(natives, marks...), nil
 }
 
-// Create makes a filesystem. Without canmount among props it gets canmount=noauto:
-// nothing appears in the tree of files that nobody asked for.
+// Create creates a filesystem, and with parents its missing ancestors. Unless props sets canmount, it
+// gets canmount=noauto, so that it is mounted only on request.
 func (h *Host) Create(ctx context.Context, name string, props map[string]string, parents bool) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "create", &err)()
 	if err := h.allow(ctx, "create", name); err != nil {
 		return err
 	}
-	args, err := h.creation("create", name, props)
+	args, err := h.creationArgs("create", name, props)
 	if err != nil {
 		return err
 	}
@@ -73,12 +74,13 @@ func (h *Host) Create(ctx context.Context, name string, props map[string]string,
 	return err
 }
 
-// creation is the verb with -o for each property.
-func (h *Host) creation(verb, name string, props map[string]string) ([]string, error) {
+// creationArgs returns the arguments of zfs create or clone: the verb and a -o option for each
+// property.
+func (h *Host) creationArgs(verb, name string, props map[string]string) ([]string, error) {
 	if props[PropEncryption] != "" && !h.build.raw {
 		return nil, &Error{Op: verb, Object: name, Class: ErrUnsupported, Text: "this version has no encryption"}
 	}
-	options, err := h.options(verb, name, atRest(props))
+	options, err := h.options(verb, name, withNoauto(props))
 	if err != nil {
 		return nil, err
 	}
@@ -89,8 +91,8 @@ func (h *Host) creation(verb, name string, props map[string]string) ([]string, e
 	return args, nil
 }
 
-// atRest adds canmount=noauto where the caller says nothing of it.
-func atRest(props map[string]string) map[string]string {
+// withNoauto returns props plus canmount=noauto, unless props already sets canmount.
+func withNoauto(props map[string]string) map[string]string {
 	if _, said := props[PropCanMount]; said {
 		return props
 	}
@@ -101,7 +103,7 @@ func atRest(props map[string]string) map[string]string {
 	return with
 }
 
-// Dataset gives one filesystem.
+// Dataset returns the state of one filesystem.
 func (h *Host) Dataset(ctx context.Context, name string) (_ Dataset, err error) {
 	defer h.cfg.Meter.Time(&ctx, "get", &err)()
 	list, err := h.describe(ctx, name, false)
@@ -114,8 +116,8 @@ func (h *Host) Dataset(ctx context.Context, name string) (_ Dataset, err error) 
 	return list[0], nil
 }
 
-// Datasets gives root and all below it in name order, in one process (two on
-// zfs-fuse). Volumes are left out.
+// Datasets returns root and all filesystems below it, sorted by name, in one process (two on
+// zfs-fuse). Volumes are omitted.
 func (h *Host) Datasets(ctx context.Context, root string) (_ []Dataset, err error) {
 	defer h.cfg.Meter.Time(&ctx, "list", &err)()
 	list, err := h.describe(ctx, root, true)
@@ -124,7 +126,7 @@ func (h *Host) Datasets(ctx context.Context, root string) (_ []Dataset, err erro
 }
 
 func (h *Host) describe(ctx context.Context, root string, below bool) ([]Dataset, error) {
-	if err := h.allow(ctx, "get", root); err != nil { // it also finds out which properties there are
+	if err := h.allow(ctx, "get", root); err != nil { // also probes which properties this version has
 		return nil, err
 	}
 	records, err := h.records(ctx, root, below, h.propertyLists())
@@ -133,7 +135,7 @@ func (h *Host) describe(ctx context.Context, root string, below bool) ([]Dataset
 	}
 	list, err := datasetsOf(records)
 	if err != nil {
-		return nil, unreadable("get", root, err)
+		return nil, parseError("get", root, err)
 	}
 	if !h.isFuse() {
 		discountBinds(list)
@@ -159,19 +161,19 @@ func (h *Host) records(ctx context.Context, root string, below bool, lists []str
 		}
 		part, err := parseRecords(string(out))
 		if err != nil {
-			return nil, unreadable("get", root, err)
+			return nil, parseError("get", root, err)
 		}
 		records = append(records, part...)
 	}
 	return records, nil
 }
 
-func unreadable(op, object string, err error) *Error {
+func parseError(op, object string, err error) *Error {
 	return &Error{Op: op, Object: object, Class: ErrUnclassified, Text: "answer not understood: " + err.Error(), Next: nextStep(ErrUnclassified, object, "")}
 }
 
-// othersVanished tells that a listing failed only because datasets below root were
-// destroyed or renamed meanwhile.
+// othersVanished reports whether a listing failed only because datasets below root were destroyed or
+// renamed while it ran.
 func othersVanished(err error, root string) bool {
 	var e *Error
 	if !errors.As(err, &e) || e.Class != ErrNotExist {
@@ -185,11 +187,12 @@ func othersVanished(err error, root string) bool {
 	return true
 }
 
-// getTargets say which datasets zfs get looks at.
+// getTargets are the flags and names that select datasets for zfs get.
 type getTargets struct{ flags, names []string }
 
-// targets lets zfs get recurse over filesystems only, where it can; zfs-fuse would list
-// every snapshot too, so there the names come from zfs list.
+// targets returns the arguments that select root and, with below, the filesystems under it. It uses
+// zfs get -r -t filesystem where supported. zfs-fuse would include every snapshot, so there the names
+// come from zfs list.
 func (h *Host) targets(ctx context.Context, root string, below bool) (getTargets, error) {
 	t := getTargets{names: []string{root}}
 	if h.build.getTypes {
@@ -204,18 +207,20 @@ func (h *Host) targets(ctx context.Context, root string, below bool) (getTargets
 		if err != nil {
 			return t, err
 		}
-		t.names = ownNames(string(out))
+		t.names = datasetNames(string(out))
 	}
 	return t, nil
 }
 
-// ownNames are the names of a listing that are datasets: half-received clones (%recv) are not.
-func ownNames(out string) []string {
+// datasetNames returns the valid dataset names in a listing. It omits the temporary clones of running
+// receives (%recv).
+func datasetNames(out string) []string {
 	names := strings.Split(strings.TrimSuffix(out, "\n"), "\n")
 	return slices.DeleteFunc(names, func(n string) bool { return ValidateDataset(n) != nil })
 }
 
-// propertyLists are the lists to ask zfs get for: one, or two where "all" hides some.
+// propertyLists returns the property arguments for zfs get: one list, or two on versions where "all"
+// omits some properties.
 func (h *Host) propertyLists() []string {
 	named := slices.Clone(shownProperties)
 	if named[2] = "unique"; h.build.written {
@@ -242,8 +247,8 @@ func (h *Host) propertyLists() []string {
 	return []string{strings.Join(named[:3], ","), "all"}
 }
 
-// Set writes local values; several in one transaction where the version can, else one
-// by one, natives first.
+// Set sets local property values: in one transaction if the version supports that, otherwise one by
+// one, native properties first.
 func (h *Host) Set(ctx context.Context, name string, props map[string]string) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "set", &err)()
 	if err := h.allow(ctx, "set", name); err != nil {
@@ -255,24 +260,24 @@ func (h *Host) Set(ctx context.Context, name string, props map[string]string) (e
 	}
 	if h.build.multiSet {
 		_, err := h.run(ctx, "set", name, append(append([]string{"set"}, options...), name)...)
-		return h.setAllTheSame(ctx, name, props, err)
+		return h.ignoreRemountError(ctx, name, props, err)
 	}
 	for _, o := range options {
 		if _, err := h.run(ctx, "set", name, "set", o, name); err != nil {
 			return err
 		}
-		ctx = context.WithoutCancel(ctx) // the properties belong together: a caller that ends leaves all or none
+		ctx = context.WithoutCancel(ctx) // once one property is set, cancellation must not skip the rest
 	}
 	if value, ok := props[PropReadOnly]; ok && h.isFuse() {
-		return h.mountFollows(ctx, name, value == "on")
+		return h.applyReadOnly(ctx, name, value == "on")
 	}
 	return nil
 }
 
-// setAllTheSame forgives a failure to mount anew with changed properties: with files
-// open for writing a filesystem cannot be mounted read-only, but readonly=on counts
-// from now on all the same. What is forgiven is read back.
-func (h *Host) setAllTheSame(ctx context.Context, name string, props map[string]string, err error) error {
+// ignoreRemountError filters the error of zfs set. A filesystem with files open for writing cannot be
+// remounted read-only, yet readonly=on takes effect. If err is such a remount failure,
+// ignoreRemountError reads the properties back and returns nil if they were set.
+func (h *Host) ignoreRemountError(ctx context.Context, name string, props map[string]string, err error) error {
 	var e *Error
 	if !errors.As(err, &e) || !strings.Contains(e.Text, "property may be set") {
 		return err
@@ -282,7 +287,7 @@ func (h *Host) setAllTheSame(ctx context.Context, name string, props map[string]
 		return getErr
 	}
 	for k, v := range props {
-		// While it is mounted the mount's value is shown, as a temporary one.
+		// A mounted filesystem shows the value of its mount option, with the source "temporary".
 		if got[k].Value != v && got[k].Source != SourceTemporary {
 			return &Error{Op: "set", Object: name, Class: ErrBusy, Text: e.Text, Next: "unmount it first"}
 		}
@@ -295,7 +300,7 @@ func (h *Host) Inherit(ctx context.Context, name, prop string) error {
 	if err := h.allow(ctx, "inherit", name); err != nil {
 		return err
 	}
-	if err := h.readable("inherit", name, prop); err != nil {
+	if err := h.checkPropertyName("inherit", name, prop); err != nil {
 		return err
 	}
 	_, err := h.run(ctx, "inherit", name, "inherit", prop, name)
@@ -305,22 +310,22 @@ func (h *Host) Inherit(ctx context.Context, name, prop string) error {
 	return err
 }
 
-// readable checks the name of any property.
-func (h *Host) readable(op, object, prop string) error {
+// checkPropertyName validates the name of a native or user property.
+func (h *Host) checkPropertyName(op, object, prop string) error {
 	if !isProperty(prop) || prop[0] == '-' || len(prop) > 256 || prop == "all" {
 		return &Error{Op: op, Object: object, Class: ErrInvalid, Text: fmt.Sprintf("property name %.300q", prop)}
 	}
 	return nil
 }
 
-// Get answers with effective values and sources; an unset user property is "-" of
-// source "-".
+// Get returns the effective values and sources of properties. An unset user property has the value "-"
+// and the source "-".
 func (h *Host) Get(ctx context.Context, name string, props ...string) (map[string]Property, error) {
 	if err := h.allow(ctx, "get", name); err != nil {
 		return nil, err
 	}
 	for _, p := range props {
-		if err := h.readable("get", name, p); err != nil {
+		if err := h.checkPropertyName("get", name, p); err != nil {
 			return nil, err
 		}
 	}
@@ -333,7 +338,7 @@ func (h *Host) Get(ctx context.Context, name string, props ...string) (map[strin
 	}
 	records, err := parseRecords(string(out))
 	if err != nil {
-		return nil, unreadable("get", name, err)
+		return nil, parseError("get", name, err)
 	}
 	got := make(map[string]Property, len(records))
 	for _, r := range records {
@@ -358,8 +363,8 @@ func (h *Host) Destroy(ctx context.Context, name string) (err error) {
 	return err
 }
 
-// Rename moves a filesystem with its children inside its pool. What is mounted is
-// mounted at the new place.
+// Rename moves a filesystem and its children within its pool. Mounted filesystems are remounted at
+// their new location.
 func (h *Host) Rename(ctx context.Context, from, to string) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "rename", &err)()
 	if err := errors.Join(h.allow(ctx, "rename", from), h.allow(ctx, "rename", to)); err != nil {

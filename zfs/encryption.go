@@ -8,14 +8,14 @@ import (
 	"strings"
 )
 
-// encryptionSince is the first version whose raw streams may come back to where they
-// started without damage (openzfs commit 63a26454ba).
+// encryptionSince is the first version that can send raw streams back to their origin without damaging
+// it (OpenZFS commit 63a26454ba).
 const encryptionSince = 202
 
-// LoadKey gives ZFS the key of an encrypted dataset, which reads it from file (an
-// absolute path, 32 bytes): the key itself passes through nobody else's hands. A key
-// that is loaded already stays, whatever is in the file. ErrKey when the file is
-// missing, is no key or is another dataset's.
+// LoadKey loads the key of an encrypted dataset. ZFS reads it directly from file, an absolute path to
+// 32 bytes, so the key never passes through this process. If a key is already loaded, LoadKey succeeds
+// regardless of the file. It returns ErrKey if the file is missing, is not a key, or holds the wrong
+// key.
 func (h *Host) LoadKey(ctx context.Context, name, file string) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "load_key", &err)()
 	return h.loadKey(ctx, name, file)

@@ -40,17 +40,17 @@ var (
 	ErrUnclassified    = errors.New("failed")
 )
 
-// Error is a failed operation: what was asked of what, its class, the engine's own
-// words and, where there is one, the operator's next step.
+// Error describes a failed operation: the verb and its object, the error class, the engine's message
+// and, if there is one, advice for the operator.
 type Error struct {
 	Op     string // verb as in zfs(8): "receive", "snapshot", ...
 	Object string // dataset, snapshot or pool
 	Class  error  // one of the Err values above, or the error of an ended context
 	Text   string // detail, bounded to 4 KiB; may be empty
-	Next   string // what to do about it; may be empty
+	Next   string // advice for the operator; may be empty
 }
 
-// Error says "zfs receive pool/a@b: out of space: detail; next: what to do".
+// Error formats the error like "zfs receive pool/a@b: out of space: detail; next: advice".
 func (e *Error) Error() string {
 	s := fmt.Sprintf("zfs %s %s: %v", e.Op, e.Object, e.Class)
 	if e.Text != "" {
@@ -62,5 +62,5 @@ func (e *Error) Error() string {
 	return s
 }
 
-// Unwrap gives the class.
+// Unwrap returns the error's class.
 func (e *Error) Unwrap() error { return e.Class }

@@ -15,7 +15,7 @@ var (
 	ParsePools    = parsePools
 	ReadFeatures  = readFeatures
 	ReadVersion   = readVersion
-	Size          = size
+	Size          = parseSize
 	Chunks        = chunks
 	HasFlag       = hasFlag
 )
@@ -32,10 +32,10 @@ func (r record) Parts() (name, property, value string, source Source) {
 }
 
 // Harmless judges arguments as the runner does.
-func Harmless(args ...string) error { return invocation{op: "test", args: args}.harmless() }
+func Harmless(args ...string) error { return invocation{op: "test", args: args}.checkSafe() }
 
 // Acceptable judges a stream's header.
-func (h StreamHeader) Acceptable(want GUID) error { return h.acceptable(want, false) }
+func (h StreamHeader) Acceptable(want GUID) error { return h.checkAllowed(want, false) }
 
 // Stuck makes h believe that n commands of a pool cannot be ended.
 func (h *Host) Stuck(pool string, n int) {

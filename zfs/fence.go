@@ -9,26 +9,26 @@ import (
 	"tarn/internal/mounts"
 )
 
-// fenceDeadline bounds the command of Fence: its caller has other datasets to fence.
+// fenceDeadline is the timeout for each step of Fence. It is short because the caller has other
+// datasets to fence.
 const fenceDeadline = 5 * time.Second
 
-// Fence makes a dataset unreachable by path, at once and without the help of the process
-// that manages it, which may be stopped or dead. It is idempotent.
+// Fence makes a dataset unreachable by path immediately. It does not depend on the process that
+// manages the dataset, which may be stopped or dead. It is idempotent.
 //
-// Each mount of the dataset in this mount namespace is detached by the kernel
-// (MNT_DETACH): that works whoever has files open and waits for nobody. Then, with the
-// kernel module, readonly=on is set, which refuses writes through files that were open
-// before as well: seen on OpenZFS 2.3, write, truncate, fallocate and changes of
-// attributes fail with EROFS. A shared writable mapping goes on reaching the disk, so
-// that readonly=on is no proof of anything: only Host.Unmount, which says ErrBusy while
-// the kernel has the filesystem open anywhere, is. On zfs-fuse readonly=on stops new
-// opens only: there local processes with open files go on writing into the detached
-// filesystem until they close them; the dataset is marked, and Host.Unmount says
-// ErrBusy so long, and this process holds the detached filesystem until then, as its
-// daemon needs it (hold). Clients of an NFS server are cut off by that server
-// (agent/export.Sever).
+// Fence detaches each mount of the dataset in this mount namespace with MNT_DETACH, which succeeds
+// without waiting even if files are open. With the kernel module it then sets readonly=on, which also
+// blocks writes through files that are already open: on OpenZFS 2.3, write, truncate, fallocate and
+// attribute changes fail with EROFS. Writes to a shared mapping still reach the disk, so readonly=on
+// does not prove that writes have stopped. Only a successful Host.Unmount does, because it returns
+// ErrBusy while the kernel has the filesystem open anywhere.
 //
-// A mount made at the same time may come after it.
+// On zfs-fuse, readonly=on only blocks new opens, so local processes can write to the detached
+// filesystem until they close their files. Fence marks the dataset with propDetached, and Host.Unmount
+// returns ErrBusy until the files are closed. Meanwhile this process keeps a mountRef on the
+// filesystem. NFS clients are cut off separately, by agent/export.Sever.
+//
+// A concurrent Mount may take effect after Fence.
 func Fence(ctx context.Context, dataset string) error {
 	if err := ValidateDataset(dataset); err != nil {
 		return &Error{Op: "fence", Object: dataset, Class: ErrInvalid, Text: err.Error()}
@@ -43,8 +43,8 @@ func Fence(ctx context.Context, dataset string) error {
 	return errors.Join(err, fenceMark(ctx, dataset, assignment))
 }
 
-// detachInTime bounds detach: the end of an unmount waits for a suspended pool, when the
-// mount is long out of the tree of files.
+// detachInTime calls detach with a timeout. On a suspended pool the unmount call blocks although the
+// mount is already detached, so after a timeout the mount table decides the result.
 func detachInTime(ctx context.Context, dataset string) (inUse string, err error) {
 	type result struct {
 		inUse string
@@ -68,10 +68,10 @@ func detachInTime(ctx context.Context, dataset string) (inUse string, err error)
 	return "", err
 }
 
-// detach takes all mounts of a dataset away. inUse is the device number of one that
-// somebody still uses, "" if nobody does.
+// detach detaches all mounts of a dataset. inUse is the device number of a mount that is still in use,
+// or "" if there is none.
 func detach(dataset string) (inUse string, err error) {
-	table, err := mounts.Read() // a fence relies on nothing that was kept
+	table, err := mounts.Read() // a fence must not rely on the cached table
 	list := zfsMounts(table, func(m *mounts.Mount) bool { return m.Source == dataset })
 	var errs []error
 	for i := len(list) - 1; i >= 0; i-- {

@@ -5,10 +5,10 @@ import (
 	"strings"
 )
 
-// StreamFlags are the choices that make the streams of one replica fit each other.
-// They are negotiated once, at the first full stream, and kept for life: changing
-// them between increments loses data on old versions and is refused by new ones
-// (reference 3.1). The zero value is the plain stream that every version reads.
+// StreamFlags are the zfs send options that must be consistent across the streams of one replica. They
+// are negotiated at the first full stream and kept for the replica's life: changing them between
+// increments loses data on old versions and is refused by new ones. The zero value is the plain stream
+// that every version reads.
 type StreamFlags struct {
 	Raw         bool // -w: encrypted blocks as they are; the receiver never sees the key
 	LargeBlocks bool // -L: blocks above 128 KiB are not split
@@ -16,15 +16,14 @@ type StreamFlags struct {
 	Embedded    bool // -e: tiny blocks inside their pointers; never with encryption
 }
 
-// StreamFlags are those that the engine can send and receive.
+// StreamFlags returns the flags that the engine can send and receive.
 func (c Capabilities) StreamFlags() StreamFlags {
 	return StreamFlags{Raw: c.Raw, LargeBlocks: c.LargeBlocks, Compressed: c.Compressed, Embedded: c.EmbeddedData}
 }
 
-// NegotiateFlags chooses the flags of a new replica from what both ends can do
-// (Capabilities.StreamFlags). encrypted says whether the source dataset is. An
-// encrypted dataset travels raw or not at all: otherwise its data would lie in clear
-// on the target.
+// NegotiateFlags chooses the flags of a new replica from those that both ends support
+// (Capabilities.StreamFlags). encrypted is true if the source dataset is encrypted. Such a dataset is
+// only ever sent raw, because otherwise the target would store its data in clear.
 func NegotiateFlags(source, target StreamFlags, encrypted bool) (StreamFlags, error) {
 	if encrypted {
 		if !source.Raw || !target.Raw {
@@ -36,18 +35,18 @@ func NegotiateFlags(source, target StreamFlags, encrypted bool) (StreamFlags, er
 	return StreamFlags{
 		LargeBlocks: source.LargeBlocks && target.LargeBlocks,
 		Compressed:  source.Compressed && target.Compressed,
-		// The target dataset may be encrypted by its parent, and then refuses them.
+		// The target dataset may inherit encryption from its parent, and then rejects embedded blocks.
 		Embedded: source.Embedded && target.Embedded && !source.Raw && !target.Raw,
 	}, nil
 }
 
-// Within reports that all of f are among what an end can do.
+// Within reports whether every flag set in f is also set in can.
 func (f StreamFlags) Within(can StreamFlags) bool {
 	return (!f.Raw || can.Raw) && (!f.LargeBlocks || can.LargeBlocks) && (!f.Compressed || can.Compressed) && (!f.Embedded || can.Embedded)
 }
 
-// String is the form that a dataset's mark keeps: "plain", or words joined by "+", as
-// "compressed+large-blocks".
+// String returns the form that is stored in a dataset's user property: "plain", or words joined by
+// "+", such as "compressed+large-blocks".
 func (f StreamFlags) String() string {
 	var words []string
 	for _, w := range f.words() {
@@ -86,7 +85,7 @@ func (f *StreamFlags) set(tokenName string) {
 	}
 }
 
-// options are those of zfs send.
+// options returns the flags as options of zfs send.
 func (f StreamFlags) options() []string {
 	var list []string
 	for _, w := range f.words() {
@@ -97,8 +96,8 @@ func (f StreamFlags) options() []string {
 	return list
 }
 
-// ParseStreamFlags reads what String wrote. Words in another order or repeated are
-// errors, so that equal flags have equal texts.
+// ParseStreamFlags parses the output of String. Reordered or repeated words are errors, so that equal
+// flags always have equal strings.
 func ParseStreamFlags(s string) (StreamFlags, error) {
 	var f StreamFlags
 	for _, word := range strings.Split(s, "+") {

@@ -6,10 +6,10 @@ import (
 	"strings"
 )
 
-// showReceived lets a filesystem of zfs-fuse that stays mounted during a receive show what
-// arrived: the kernel keeps names and attributes of FUSE files for an hour (Debian's
-// /etc/zfs/zfsrc) and is told of no change. It is mounted anew; while somebody uses it,
-// only what is not in use is forgotten.
+// showReceived makes newly received data visible in a zfs-fuse filesystem that stayed mounted during
+// the receive. The kernel caches FUSE names and attributes for an hour (Debian's /etc/zfs/zfsrc) and
+// is not notified of changes, so showReceived unmounts and mounts the filesystem. If it is busy, a
+// remount drops only the cache entries that are not in use.
 func (h *Host) showReceived(ctx context.Context, name string) error {
 	if !h.isFuse() || h.launcher == nil && !mountedHere(name) {
 		return nil
@@ -29,9 +29,9 @@ func (h *Host) showReceived(ctx context.Context, name string) error {
 	return h.Mount(ctx, name)
 }
 
-// mountFlagged is Mount for zfs-fuse, whose readonly=on keeps nobody from writing into
-// files that exist, and whose setuid=off nobody from anything: it has to be mounted so.
-func (h *Host) mountFlagged(ctx context.Context, name string) error {
+// mountFuse implements Mount for zfs-fuse. There, readonly=on does not block writes to existing files
+// and setuid=off has no effect, so both must be passed as mount options.
+func (h *Host) mountFuse(ctx context.Context, name string) error {
 	d, err := h.Dataset(ctx, name)
 	if err != nil || d.Mounted {
 		return err
@@ -47,15 +47,16 @@ func (h *Host) mountFlagged(ctx context.Context, name string) error {
 	if options != "" {
 		args = append(args, "-o", options)
 	}
-	// One that was told to be busy may have been mounted all the same.
-	err = unlessMounted(h.patiently(ctx, name, append(args, name)...))
+	// An attempt that failed as busy may still have mounted it, so a retry finds it mounted.
+	err = ignoreAlreadyMounted(h.runRetryingBusy(ctx, name, append(args, name)...))
 	if errors.Is(err, ErrBusy) {
 		return h.nameDetached(ctx, name, err)
 	}
 	return err
 }
 
-// nameDetached adds to the error of a mount who uses the filesystem since it was fenced.
+// nameDetached adds to the busy error of a mount the processes that have kept the filesystem open
+// since it was fenced.
 func (h *Host) nameDetached(ctx context.Context, name string, busy error) error {
 	var e *Error
 	got, err := h.Get(ctx, name, propDetached)
@@ -69,11 +70,11 @@ func (h *Host) nameDetached(ctx context.Context, name string, busy error) error 
 	return &Error{Op: e.Op, Object: e.Object, Class: ErrBusy, Text: "it is still in use since it was fenced", Next: "end or restart " + strings.Join(list, ", ")}
 }
 
-// attachAgain puts a filesystem back in its place that Fence detached and that somebody still
-// has open: zfs-fuse mounts nothing that has not ended. It is there as long as the process
-// that fenced it holds it (hold).
+// attachAgain reattaches a filesystem that Fence detached and that is still in use, because zfs-fuse
+// cannot mount it again while the old instance exists. That is possible as long as the fencing process
+// keeps its mountRef.
 func (h *Host) attachAgain(ctx context.Context, d Dataset) (back bool, err error) {
-	if h.launcher != nil { // this process has no rights to
+	if h.launcher != nil { // this process lacks the privileges
 		return false, nil
 	}
 	got, err := h.Get(ctx, d.Name, propDetached)
@@ -82,10 +83,10 @@ func (h *Host) attachAgain(ctx context.Context, d Dataset) (back bool, err error
 	}
 	device := got[propDetached].Value
 	if mounted, err := deviceMounted(device); mounted || err != nil {
-		return false, err // the number has gone to another filesystem
+		return false, err // the device number was reused by another filesystem
 	}
-	for _, link := range holdsOf(device) {
-		if attachMount(link, d.Mountpoint) == nil { // else it is being let go of, and mounted anew
+	for _, link := range mountRefsOf(device) {
+		if attachMount(link, d.Mountpoint) == nil { // fails if the mountRef is being released; then mount afresh
 			h.log.Info("filesystem that was fenced is back with those who have it open", "dataset", d.Name)
 			return true, h.remount(ctx, d.Name, d.ReadOnly)
 		}
@@ -93,8 +94,8 @@ func (h *Host) attachAgain(ctx context.Context, d Dataset) (back bool, err error
 	return false, nil
 }
 
-// mountOptions are those that properties ask for. zfs-fuse mounts without them: a program with
-// the setuid bit gave root's rights to everybody in spite of setuid=off.
+// mountOptions returns the mount options that the dataset's properties imply. zfs-fuse does not apply
+// them itself: a setuid program would grant root privileges despite setuid=off.
 func (h *Host) mountOptions(ctx context.Context, d Dataset) (string, error) {
 	got, err := h.Get(ctx, d.Name, "setuid", "devices", "exec")
 	if err != nil {
@@ -112,18 +113,18 @@ func (h *Host) mountOptions(ctx context.Context, d Dataset) (string, error) {
 	return strings.Join(list, ","), nil
 }
 
-// mountFollows gives the mount of a dataset the readonly property that was set. Those who
-// have files open for writing keep them; datasets below follow when they are mounted
-// anew. (What zfs get shows for a mounted dataset is the mount's, not the property.)
-func (h *Host) mountFollows(ctx context.Context, name string, readOnly bool) error {
-	// Whoever is at the launcher sees the host's mounts; this process may not.
+// applyReadOnly remounts a dataset to match the readonly property that was just set, and only logs a
+// failure. Files open for writing stay writable, and child datasets change at their next mount. For a
+// mounted dataset, zfs get shows the mount's option rather than the property.
+func (h *Host) applyReadOnly(ctx context.Context, name string, readOnly bool) error {
+	// Always try: the privileged side of a Launcher sees mounts that this process may not.
 	if err := h.remount(ctx, name, readOnly); err != nil {
 		h.log.Warn("readonly is in force for new writers only", "dataset", name, "err", err)
 	}
 	return nil
 }
 
-// mountAnew lets the mount of a dataset follow a readonly property that it inherits.
+// mountAnew unmounts and mounts a mounted dataset, so that an inherited readonly value takes effect.
 func (h *Host) mountAnew(ctx context.Context, name string) error {
 	list, err := mountsOf(name)
 	if err != nil || len(list) == 0 {
@@ -135,8 +136,8 @@ func (h *Host) mountAnew(ctx context.Context, name string) error {
 	return h.Mount(ctx, name)
 }
 
-// renameUnmounted is Rename for zfs-fuse, which cannot rename what is mounted and
-// unmounts it before it looks at the new name.
+// renameUnmounted implements Rename for zfs-fuse, which cannot rename a mounted filesystem and would
+// unmount it before validating the new name.
 func (h *Host) renameUnmounted(ctx context.Context, from, to string) error {
 	if _, err := h.run(ctx, "list", to, "list", "-H", "-o", "name", to); err == nil {
 		return &Error{Op: "rename", Object: from, Class: ErrExists, Text: to}
@@ -170,10 +171,11 @@ func (h *Host) renameUnmounted(ctx context.Context, from, to string) error {
 	return moved
 }
 
-// renameAlone lets nobody mount what it has unmounted, until zfs-fuse has noticed that: on a
-// busy machine somebody who mounts again and again was always quicker.
+// renameAlone renames a dataset while holding the machine-wide mount lock (see Alone) across all
+// retries. Otherwise another process could keep mounting the dataset before zfs-fuse has noticed the
+// unmount.
 func (h *Host) renameAlone(ctx context.Context, from, to string) error {
-	if h.launcher == nil { // else it is its server's part, for each try
+	if h.launcher == nil { // otherwise the privileged side takes the lock, for each attempt
 		wait, cancel := context.WithTimeout(ctx, h.deadline)
 		defer cancel()
 		after, err := Alone(wait, []string{"rename", from, to})
@@ -183,25 +185,25 @@ func (h *Host) renameAlone(ctx context.Context, from, to string) error {
 		defer after()
 		ctx = context.WithValue(ctx, alone{}, true)
 	}
-	return h.patiently(ctx, from, "rename", from, to)
+	return h.runRetryingBusy(ctx, from, "rename", from, to)
 }
 
-// destroyUnmounted is Destroy for zfs-fuse, whose zfs(8) unmounts as well, but
-// without a hold. What cannot be destroyed is mounted again.
+// destroyUnmounted implements Destroy for zfs-fuse. It unmounts first, because the unmount inside zfs
+// destroy would take no mountRef. If the destroy fails, it mounts the dataset again.
 func (h *Host) destroyUnmounted(ctx context.Context, name string) error {
 	unmounted := h.unmountSettled(ctx, name)
 	if unmounted != nil && !errors.Is(unmounted, ErrNotMounted) {
 		return unmounted
 	}
-	err := h.patiently(ctx, name, "destroy", name)
+	err := h.runRetryingBusy(ctx, name, "destroy", name)
 	if err != nil && unmounted == nil && !errors.Is(err, ErrNotExist) {
 		err = errors.Join(err, h.Mount(ctx, name))
 	}
 	return err
 }
 
-// mountedHere tells without a process whether this process sees a filesystem mounted;
-// true when that cannot be told.
+// mountedHere reports whether the filesystem is in this process's mount table. It returns true if the
+// table cannot be read.
 func mountedHere(name string) bool {
 	list, err := mountsOf(name)
 	return err != nil || len(list) > 0

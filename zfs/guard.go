@@ -7,7 +7,7 @@ import (
 	"io"
 )
 
-// Records of a stream of pool version 23, after the head.
+// Record types and size limits of a stream of pool version 23.
 const (
 	recordObject      = 1
 	recordFreeObjects = 2
@@ -18,37 +18,37 @@ const (
 	oldMaxBlock = 128 << 10
 	oldMaxBonus = 320
 	maxObject   = 1 << 48
-	maxOffset   = 1 << 56 // 64 PiB: files of zfs-fuse are smaller, holes and all
+	maxOffset   = 1 << 56 // 64 PiB: larger than any zfs-fuse file, including holes
 )
 
 var errRecord = errors.New("damaged record")
 
-// guard reads a stream for zfs-fuse and stops at the first record that makes no sense.
-// zfs-fuse checks the sum of a stream when all of it has been written, and until then
-// believes every offset and length: one flipped bit ends the daemon, and with it every
-// pool of the host. Newer versions check each record themselves.
+// guard validates a stream for zfs-fuse and stops at the first implausible record. zfs-fuse verifies a
+// stream's checksum only at its end and until then trusts every offset and length, so one flipped bit
+// can crash the daemon, and with it every pool of the host. Newer versions verify each record
+// themselves.
 //
-// It looks at heads of records inside the buffer that carries the stream, so that what
-// passes is neither copied again nor cut into pieces. (To have the kernel move the payloads
-// past it made nothing quicker: the daemon and its two tools fill the processors.)
+// guard inspects record headers in place in its buffer, so the data are neither copied again nor split
+// into small writes. Splicing the payloads would gain nothing, because the daemon and the two zfs
+// processes already saturate the CPUs.
 type guard struct {
 	from  io.Reader
 	order binary.ByteOrder
-	to    uint64 // GUID that every record names
+	to    uint64 // the snapshot GUID that every record must name
 
 	buf    []byte // read from the stream
 	passed int    // bytes of buf that may go to zfs
-	seen   int    // bytes of buf that were looked at: from passed on they wait for a successor
-	body   int64  // bytes of the payload of a record that are to come after buf
+	seen   int    // bytes of buf already checked; those after passed wait for the next record
+	body   int64  // bytes of the current record's payload not read yet
 	ended  bool
-	err    error     // why nothing comes after buf
-	freed  [2]uint64 // objects that the record before frees: first, and first that stays
+	err    error     // the error that ended reading
+	freed  [2]uint64 // half-open range of the objects that the previous record frees
 }
 
 const (
-	// guardBuffer is what a pipe holds.
+	// guardBuffer is the size of the buffer, equal to the capacity of a pipe.
 	guardBuffer = 1 << 20
-	// gather is how much is read before it is written: TLS brings 16 KiB at a time.
+	// gather is how much to collect before each write, since TLS delivers only 16 KiB at a time.
 	gather = 256 << 10
 )
 
@@ -61,13 +61,13 @@ func newGuard(head []byte, from io.Reader) *guard {
 	return g
 }
 
-// Read is WriteTo for readers of a few bytes.
+// Read returns validated stream data. WriteTo is more efficient.
 func (g *guard) Read(p []byte) (int, error) {
 	for g.passed == 0 {
 		if g.err != nil {
 			return 0, g.err
 		}
-		g.err = g.more()
+		g.err = g.readAndCheck()
 	}
 	n := copy(p, g.buf[:g.passed])
 	g.drop(n)
@@ -88,7 +88,7 @@ func (g *guard) WriteTo(w io.Writer) (total int64, err error) {
 		switch {
 		case g.err == nil:
 			g.err = g.collect()
-		case g.passed > 0: // came together with the error
+		case g.passed > 0: // write the data that arrived together with the error
 		case errors.Is(g.err, io.EOF):
 			return total, nil
 		default:
@@ -97,25 +97,25 @@ func (g *guard) WriteTo(w io.Writer) (total int64, err error) {
 	}
 }
 
-// collect reads until a write is worth its system call, or nothing more may pass.
+// collect reads until gather bytes are ready to be written, the stream ends, or an error occurs.
 func (g *guard) collect() error {
 	for {
-		if err := g.more(); err != nil || g.passed >= gather || g.ended {
+		if err := g.readAndCheck(); err != nil || g.passed >= gather || g.ended {
 			return err
 		}
 	}
 }
 
-// drop forgets the first n bytes, which are with zfs.
+// drop removes the first n bytes, which have been passed on, from the buffer.
 func (g *guard) drop(n int) {
 	left := copy(g.buf, g.buf[n:])
 	g.buf, g.passed, g.seen = g.buf[:left], g.passed-n, g.seen-n
 }
 
-// more reads what the stream has now and judges it. It fails when nothing more may
-// pass: io.EOF after the last record, and between records, where zfs says itself that
-// the stream is too short.
-func (g *guard) more() error {
+// readAndCheck reads once from the stream and validates the new records. It returns io.EOF after the
+// end record, and also if the stream ends between two records, in which case zfs itself reports the
+// truncation.
+func (g *guard) readAndCheck() error {
 	if g.ended {
 		return io.EOF
 	}
@@ -124,7 +124,7 @@ func (g *guard) more() error {
 	}
 	n, err := g.from.Read(g.buf[len(g.buf):cap(g.buf)])
 	g.buf = g.buf[:len(g.buf)+n]
-	if jerr := g.judgeAll(); jerr != nil {
+	if jerr := g.checkBuffered(); jerr != nil {
 		return jerr
 	}
 	if errors.Is(err, io.EOF) && (len(g.buf) > g.seen || g.body > 0) {
@@ -133,10 +133,10 @@ func (g *guard) more() error {
 	return err
 }
 
-// judgeAll looks at every head that is whole in the buffer. A record that frees objects
-// passes with its successor only: when that one needs an object that would be freed, a
-// bit of the range has flipped.
-func (g *guard) judgeAll() error {
+// checkBuffered validates every complete record header in the buffer. A record that frees objects is
+// withheld until the next record has been checked: if that one uses a freed object, the range is
+// corrupt.
+func (g *guard) checkBuffered() error {
 	for !g.ended {
 		if skip := min(g.body, int64(len(g.buf)-g.seen)); skip > 0 {
 			g.seen, g.body = g.seen+int(skip), g.body-skip
@@ -145,24 +145,24 @@ func (g *guard) judgeAll() error {
 		if g.body > 0 || len(g.buf)-g.seen < StreamHeadSize {
 			return nil
 		}
-		if err := g.one(g.buf[g.seen : g.seen+StreamHeadSize]); err != nil {
+		if err := g.checkRecord(g.buf[g.seen : g.seen+StreamHeadSize]); err != nil {
 			return err
 		}
-		g.passed = g.seen // the successor of what waited is here
+		g.passed = g.seen // release a withheld record, now that its successor is checked
 		g.seen += StreamHeadSize
 		if g.freed[1] == 0 || g.ended {
 			g.passed = g.seen
 		}
 	}
-	g.buf = g.buf[:g.seen] // what follows the end is not the stream's
+	g.buf = g.buf[:g.seen] // discard data after the end record
 	return nil
 }
 
-// one judges one head.
-func (g *guard) one(head []byte) error {
+// checkRecord validates one record header against the stream's GUID and the previous record.
+func (g *guard) checkRecord(head []byte) error {
 	before := g.freed
 	g.freed = [2]uint64{}
-	body, guid, err := g.judge(head)
+	body, guid, err := g.parseRecordHead(head)
 	if err != nil {
 		return err
 	}
@@ -176,8 +176,9 @@ func (g *guard) one(head []byte) error {
 	return nil
 }
 
-// judge gives the length of a record's payload and the snapshot that it names.
-func (g *guard) judge(head []byte) (body int64, guid uint64, err error) {
+// parseRecordHead checks the fields of a record header, and returns the payload length and the
+// snapshot GUID.
+func (g *guard) parseRecordHead(head []byte) (body int64, guid uint64, err error) {
 	u64 := func(at int) uint64 { return g.order.Uint64(head[at:]) }
 	switch kind := g.order.Uint32(head); kind {
 	case recordObject:
@@ -213,5 +214,5 @@ func (g *guard) judge(head []byte) (body int64, guid uint64, err error) {
 
 func oldObject(n uint64) bool { return n > 0 && n <= maxObject }
 
-// oldBlock tells whether version 23 has blocks of a size.
+// oldBlock reports whether n is a valid block size in pool version 23.
 func oldBlock(n uint64) bool { return n >= 512 && n <= oldMaxBlock && n%512 == 0 }

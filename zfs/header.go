@@ -11,18 +11,18 @@ import (
 // StreamHeadSize is the length in bytes of the record that a stream begins with.
 const StreamHeadSize = 312
 
-// StreamHeader is what the first record of a ZFS stream says about it. It comes from
-// the sender and is not covered by a checksum of its own.
+// StreamHeader is the content of the first record of a ZFS stream. It comes from the sender and has no
+// separate checksum.
 type StreamHeader struct {
 	ToGUID   GUID
 	FromGUID GUID // 0 for a full stream
 	ToName   string
 	Flags    StreamFlags
-	Resuming bool // it goes on where a token says
+	Resuming bool // the stream resumes an interrupted one
 	compound bool // carries properties and perhaps many datasets (send -R, -p)
 	clone    bool // becomes a clone of whatever local snapshot has FromGUID
 	volume   bool
-	payload  bool // a list follows the head
+	payload  bool // an nvlist follows the record
 	features uint64
 }
 
@@ -82,10 +82,11 @@ func ParseStreamHeader(head []byte) (StreamHeader, error) {
 	return h, nil
 }
 
-// acceptable refuses streams that do more than bring one snapshot of one filesystem:
-// properties (they could mount over the host's files or export them), several
-// datasets, clones of data that is here and not the sender's, volumes.
-func (h StreamHeader) acceptable(want GUID, raw bool) error {
+// checkAllowed rejects a stream that does more than create one snapshot of one filesystem: one with
+// properties (which could mount over the host's files or export them), several datasets, a clone of
+// local data that are not the sender's, or a volume. It also checks the expected GUID, unless want is
+// 0, and the raw flag.
+func (h StreamHeader) checkAllowed(want GUID, raw bool) error {
 	switch {
 	case h.compound:
 		return errors.New("it carries properties or several datasets")

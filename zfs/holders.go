@@ -16,19 +16,19 @@ import (
 	"tarn/internal/mounts"
 )
 
-// holders lists for each mountpoint the processes, as "pid 7 (comm)", that have something
-// below it open, or as working or root directory, as far as /proc shows them. The kernel's
-// own users, an NFS server for one, are not among them.
+// holders lists, for each mountpoint, the processes that have a file below it open or mapped, or their
+// working or root directory there. Each is formatted like "pid 7 (comm)". It reads /proc, so users
+// inside the kernel, such as an NFS server, are not included.
 func holders(mountpoints ...string) [][]string {
 	found := make([][]string, len(mountpoints))
-	for pid, links := range running() {
+	for pid, links := range allProcesses() {
 		used := make([]string, len(links))
 		for i, link := range links {
 			used[i], _ = os.Readlink(link) // the process may be ending
 		}
 		for i, m := range mountpoints {
 			if slices.ContainsFunc(used, func(path string) bool { return inside(path, m) }) {
-				found[i] = append(found[i], named(pid))
+				found[i] = append(found[i], processLabel(pid))
 			}
 		}
 	}
@@ -40,42 +40,42 @@ func inside(path, mountpoint string) bool {
 	return in && (rest == "" || rest[0] == '/' || strings.HasPrefix(rest, " (deleted)"))
 }
 
-// Users finds who keeps mounted filesystems from being unmounted. Callers that ask at the
-// same time share one look at all processes, which begins after each of them has asked.
+// Users finds the processes and mounts that keep filesystems from being unmounted. Concurrent callers
+// share one scan of /proc, which starts after all of them have called.
 type Users struct {
-	looks together[[]string]
-	ended time.Time // of the last look; only its leader uses it
+	looks batcher[[]string]
+	ended time.Time // when the last scan ended; used only by the batcher's goroutine
 }
 
-// NewUsers starts nothing.
+// NewUsers returns a Users. It starts no goroutine.
 func NewUsers() *Users {
 	u := &Users{}
-	u.looks = together[[]string]{run: u.look, gather: u.rest, limit: commandLimit, deadline: time.Minute}
+	u.looks = batcher[[]string]{run: u.scan, gather: u.throttle, limit: commandLimit, deadline: time.Minute}
 	return u
 }
 
-// rest keeps looks twice their own length apart. When many shares move, they would otherwise
-// follow each other without a pause and take a whole processor.
-func (u *Users) rest(most time.Duration) {
+// throttle pauses between scans for twice the duration of the last scan. When many shares move at
+// once, back-to-back scans would otherwise occupy a whole CPU.
+func (u *Users) throttle(most time.Duration) {
 	if left := time.Until(u.ended.Add(2 * most / gatherRuns)); left > 0 {
 		<-time.After(left)
 	}
 }
 
-// Of names the users of what is mounted at a mountpoint: processes, as "pid 7 (comm)", and
-// what is mounted in it. The only error is that of ctx.
+// Of returns the users of the filesystem at mountpoint: processes, formatted like "pid 7 (comm)", and
+// mounts nested inside it. It fails only if ctx ends.
 func (u *Users) Of(ctx context.Context, mountpoint string) ([]string, error) {
 	answers, _, err := u.looks.do(ctx, mountpoint)
 	if err != nil {
 		return nil, err
 	}
-	return slices.Clone(answers[0]), nil // which another caller may have, too
+	return slices.Clone(answers[0]), nil // the slice may be shared with another caller
 }
 
-func (u *Users) look(_ context.Context, mountpoints []string) ([][]string, []error) {
+func (u *Users) scan(_ context.Context, mountpoints []string) ([][]string, []error) {
 	defer func() { u.ended = time.Now() }()
 	found := holders(mountpoints...)
-	table, _ := mounts.Current() // nothing is seen where it cannot be read
+	table, _ := mounts.Current() // an unreadable table counts as empty
 	for _, other := range table {
 		at := other.Dir
 		for i, m := range mountpoints {
@@ -87,7 +87,7 @@ func (u *Users) look(_ context.Context, mountpoints []string) ([][]string, []err
 	return found, make([]error, len(mountpoints))
 }
 
-// DeviceOf is the device number, as "0:42", of the filesystem that a path is on.
+// DeviceOf returns the device number, such as "0:42", of the filesystem that contains path.
 func DeviceOf(path string) (string, error) {
 	var st syscall.Stat_t
 	if err := syscall.Stat(path, &st); err != nil {
@@ -96,8 +96,8 @@ func DeviceOf(path string) (string, error) {
 	return deviceName(uint64(st.Dev)), nil
 }
 
-// deviceHolders does so for a filesystem of a device number "major:minor", wherever it
-// is or was mounted. Mapped files are seen as well, what Fence holds itself is not.
+// deviceHolders lists the processes that use the filesystem with the device number "major:minor", even
+// if it is detached. Mapped files count; a mountRef does not.
 func deviceHolders(device string) []string {
 	return processes(func(link string) bool {
 		info, err := os.Stat(link)
@@ -105,15 +105,15 @@ func deviceHolders(device string) []string {
 			return false
 		}
 		st, ok := info.Sys().(*syscall.Stat_t)
-		return ok && deviceName(uint64(st.Dev)) == device && !isHold(link)
+		return ok && deviceName(uint64(st.Dev)) == device && !isMountRef(link)
 	})
 }
 
-// holdsOf are the links of /proc/PID/fd by which filesystems of a device are held.
-func holdsOf(device string) []string {
+// mountRefsOf returns the /proc/PID/fd links of the mountRefs on the filesystem with a device number.
+func mountRefsOf(device string) []string {
 	var list []string
 	processes(func(link string) bool {
-		if at, err := DeviceOf(link); err == nil && at == device && isHold(link) {
+		if at, err := DeviceOf(link); err == nil && at == device && isMountRef(link) {
 			list = append(list, link)
 		}
 		return false
@@ -121,34 +121,35 @@ func holdsOf(device string) []string {
 	return list
 }
 
-// deviceName is how mountinfo writes a device number.
+// deviceName formats a device number as mountinfo does: "major:minor".
 func deviceName(dev uint64) string {
 	major := dev>>8&0xfff | dev>>32&^0xfff
 	minor := dev&0xff | dev>>12&^0xff
 	return fmt.Sprintf("%d:%d", major, minor)
 }
 
-// processes lists those of which a link to something in use matches.
+// processes lists the processes for which match accepts one of the links from procLinks.
 func processes(match func(link string) bool) []string {
 	var list []string
-	for pid, links := range running() {
+	for pid, links := range allProcesses() {
 		if slices.ContainsFunc(links, match) {
-			list = append(list, named(pid))
+			list = append(list, processLabel(pid))
 		}
 	}
 	return list
 }
 
-// processLooks bounds how often processes that were begun meanwhile are looked for.
+// processLooks limits how often allProcesses rereads /proc for new processes.
 const processLooks = 20
 
-// running iterates over all processes with their links to what they use. A process that was
-// begun during the look may have from its parent, which ended, what was not seen there.
-func running() iter.Seq2[int, []string] {
+// allProcesses iterates over all processes and their procLinks. It rereads /proc until no new process
+// appears, because a child forked during the scan may have inherited files from a parent that exited
+// before it was examined.
+func allProcesses() iter.Seq2[int, []string] {
 	return func(yield func(int, []string) bool) {
 		seen := map[string]bool{}
 		for look, more := 0, true; more && look < processLooks; look++ {
-			procs, _ := os.ReadDir("/proc") // nothing is seen where it cannot be read
+			procs, _ := os.ReadDir("/proc") // an unreadable /proc counts as empty
 			more = false
 			for _, e := range procs {
 				pid, err := strconv.Atoi(e.Name())
@@ -156,7 +157,7 @@ func running() iter.Seq2[int, []string] {
 					continue
 				}
 				seen[e.Name()], more = true, true
-				if !yield(pid, inUse(filepath.Join("/proc", e.Name()))) {
+				if !yield(pid, procLinks(filepath.Join("/proc", e.Name()))) {
 					return
 				}
 			}
@@ -164,10 +165,11 @@ func running() iter.Seq2[int, []string] {
 	}
 }
 
-func named(pid int) string { return fmt.Sprintf("pid %d (%s)", pid, comm(pid)) }
+func processLabel(pid int) string { return fmt.Sprintf("pid %d (%s)", pid, comm(pid)) }
 
-// inUse are the links to what a process has open, mapped, or as a directory of its own.
-func inUse(proc string) []string {
+// procLinks returns the links in /proc to a process's open files, mapped files, and working and root
+// directories.
+func procLinks(proc string) []string {
 	links := []string{filepath.Join(proc, "cwd"), filepath.Join(proc, "root")}
 	for _, dir := range []string{"fd", "map_files"} {
 		names, _ := os.ReadDir(filepath.Join(proc, dir)) // the process may be ending
@@ -186,8 +188,8 @@ func comm(pid int) string {
 	return string(bytes.TrimSpace(b))
 }
 
-// poolActive tells whether the kernel module has a pool imported, without a process;
-// false also when that cannot be seen.
+// poolActive reports whether the kernel module has the pool imported, without running a command. It
+// also returns false if that cannot be determined.
 func poolActive(pool string) bool {
 	_, err := os.Stat("/proc/spl/kstat/zfs/" + pool)
 	return err == nil

@@ -13,7 +13,7 @@ import (
 // TestUsersOfMany: each of many who ask at once hears who is in its own directory, and of a
 // file that was opened before it asked, whatever look is under way.
 func TestUsersOfMany(t *testing.T) {
-	users, dir, self := NewUsers(), t.TempDir(), named(os.Getpid())
+	users, dir, self := NewUsers(), t.TempDir(), processLabel(os.Getpid())
 	var all errgroup.Group
 	for i := range 20 {
 		all.Go(func() error {

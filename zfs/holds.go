@@ -37,8 +37,9 @@ func (h *Host) Release(ctx context.Context, tag string, snapshots ...string) (er
 	return h.tagEach(ctx, "release", tag, snapshots, "no such tag on this dataset")
 }
 
-// tagEach runs zfs hold or zfs release. Both take their arguments one by one, go on after a failure,
-// and print a line for each (zfs_do_hold_rele_impl). harmless is the text of one that is as wanted.
+// tagEach runs zfs hold or zfs release. Both process their arguments one by one, continue after a
+// failure, and print one line per failure (zfs_do_hold_rele_impl). A line that contains harmless means
+// that the snapshot is already in the desired state, and is ignored.
 func (h *Host) tagEach(ctx context.Context, op, tag string, snapshots []string, harmless string) error {
 	if err := h.allowHold(ctx, op, tag, snapshots); err != nil || len(snapshots) == 0 {
 		return err
@@ -47,8 +48,8 @@ func (h *Host) tagEach(ctx context.Context, op, tag string, snapshots []string, 
 	return worstLine(err, harmless)
 }
 
-// worstLine is the error of a batch. It is ErrNotExist only if missing snapshots were its only failure,
-// because callers may ignore that.
+// worstLine reduces the per-snapshot messages of a batch to one error. It returns ErrNotExist only if
+// missing snapshots were the only failure, because callers may ignore that class.
 func worstLine(err error, harmless string) error {
 	e, ok := errors.AsType[*Error](err)
 	if !ok || strings.TrimSpace(e.Text) == "" || e.Class == ErrPoolUnavailable || e.Class == ErrHung {
@@ -70,8 +71,8 @@ func worstLine(err error, harmless string) error {
 	return worst
 }
 
-// Holds lists the holds on a snapshot by tag. ErrUnsupported on zfs-fuse, which
-// counts but does not name them (Version.UserRefs).
+// Holds lists the holds on a snapshot, sorted by tag. It returns ErrUnsupported on zfs-fuse, which
+// only counts them (Version.UserRefs).
 func (h *Host) Holds(ctx context.Context, snapshot string) ([]Hold, error) {
 	if _, _, err := h.allowSnapshot(ctx, "holds", snapshot); err != nil {
 		return nil, err
@@ -89,14 +90,14 @@ func (h *Host) Holds(ctx context.Context, snapshot string) ([]Hold, error) {
 	}
 	list, err := parseHolds(string(out))
 	if err != nil {
-		return nil, unreadable("holds", snapshot, err)
+		return nil, parseError("holds", snapshot, err)
 	}
 	sort.Slice(list, func(i, j int) bool { return list[i].Tag < list[j].Tag })
 	return list, nil
 }
 
-// Bookmark keeps a snapshot's place in history without its data. It is idempotent for
-// an equal GUID, ErrExists otherwise.
+// Bookmark creates a bookmark of a snapshot. If the bookmark already exists, it returns nil if the
+// GUID is the same, and otherwise ErrExists.
 func (h *Host) Bookmark(ctx context.Context, snapshot, bookmark string) error {
 	dataset, name, err := h.allowSnapshot(ctx, "bookmark", snapshot)
 	if err != nil {

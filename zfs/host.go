@@ -13,37 +13,35 @@ import (
 	"time"
 )
 
-// Config says how a Host reaches ZFS. Pools is required.
+// Config configures a Host. Pools is required.
 type Config struct {
-	// Pools are all that the Host looks at or changes; everything else on the
-	// machine does not exist for it.
+	// Pools are the only pools that the Host reads or changes. It treats datasets of other pools as
+	// nonexistent.
 	Pools []string
 	// ZFS and Zpool are absolute paths of the tools; empty: found in /usr/sbin, /sbin
 	// and the agent's PATH.
 	ZFS, Zpool string
-	// Deadline of each command that moves no stream. A busy pool may take tens of
-	// seconds. 0: 2 minutes.
+	// Deadline is the timeout of each command other than send and receive. A busy pool may take tens
+	// of seconds. 0 means 2 minutes.
 	Deadline time.Duration
-	// ReceivePatience is how long zfs receive may take nothing of a stream that waits for
-	// it: a pool that deletes very much is busy with one transaction group for minutes.
-	// 0: 10 minutes.
+	// ReceivePatience is how long zfs receive may go without reading data that are waiting for it. A
+	// pool that frees much data can spend minutes on one transaction group. 0 means 10 minutes.
 	ReceivePatience time.Duration
-	// UserProperties that Dataset.User shows. Listings are quicker and one process
-	// less on old versions when they are named. nil: all.
+	// UserProperties are the user properties to include in Dataset.User. Nil means all. Naming them
+	// makes listings faster, and saves a process on old versions.
 	UserProperties []string
-	// Meter is told of each operation, and Exited of each process that it took. Both are optional,
-	// and must not block.
+	// Meter is called after each operation, and Exited after each process that the operation ran. Both
+	// are optional and must not block.
 	Meter  Meter
 	Exited func(Call)
-	// Launcher starts the tools instead of this process. ZFS and Zpool are then its own
-	// choice. nil: none.
+	// Launcher, if set, starts the tools on behalf of this process. ZFS and Zpool are then ignored.
 	Launcher Launcher
 	Logger   *slog.Logger
 }
 
-// Host drives zfs(8) and zpool(8) of this machine. All methods are safe for
-// concurrent use, classify their errors as *Error and honour ctx. It keeps nothing
-// but what the tools say about themselves.
+// Host runs zfs(8) and zpool(8) on this machine. All methods are safe for concurrent use, return
+// classified errors of type *Error, and honour ctx. It caches only the capabilities of the tools and
+// pools.
 type Host struct {
 	runner
 	cfg   Config
@@ -52,31 +50,31 @@ type Host struct {
 	user  []string
 	build build
 	held  sendingTable
-	// listings are shared by callers that ask for versions at the same time.
-	listings together[[]Version]
-	// named are shared by callers that look snapshots up at the same time.
-	named together[Version]
-	// present tells callers whose datasets are missing if the pool is there.
-	present together[bool]
-	// receiving are the streams that come in now: after each, its versions are listed.
+	// listings batches concurrent calls of Versions.
+	listings batcher[[]Version]
+	// named batches concurrent calls of Named.
+	named batcher[Version]
+	// present batches the checks whether the pool of a missing dataset is imported.
+	present batcher[bool]
+	// receiving counts the running receives. Each is followed by a listing, so batches wait for them.
 	receiving inFlight
 	// stall is Config.ReceivePatience.
 	stall time.Duration
-	// sends and receives bound streams on zfs-fuse; nil elsewhere.
+	// sends and receives limit the number of concurrent streams on zfs-fuse. They are nil otherwise.
 	sends, receives *slots
 
-	found   atomic.Bool // ZFS; what was found does not change
+	found   atomic.Bool // ZFS was found and probed; the result never changes
 	finding sync.Mutex
 	sought  time.Time
-	missing error // why ZFS is not there
+	missing error // the error of the last probe
 
 	mu       sync.Mutex
 	features map[string]poolFeatures // by pool, of the pools seen so far
 }
 
-// New checks the configuration and starts nothing. ZFS may not run yet: the module is loaded,
-// the daemon started or the packages are installed later. Every call looks for it until it is
-// there, and fails with the reason until then: ErrToolMissing, or ErrPoolUnavailable.
+// New validates cfg and returns a Host without running any command. ZFS need not be available yet: the
+// module may be loaded, the daemon started or the packages installed later. Until then, each call
+// probes for it and fails with ErrToolMissing or ErrPoolUnavailable.
 func New(cfg Config) (*Host, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
@@ -89,9 +87,9 @@ func New(cfg Config) (*Host, error) {
 	if h.stall = cfg.ReceivePatience; h.stall <= 0 {
 		h.stall = receivePatience
 	}
-	h.listings = together[[]Version]{run: h.listTogether, limit: commandLimit, deadline: 2 * h.deadline, gather: h.receiving.gather}
-	h.present = together[bool]{run: h.readPresent, limit: commandLimit, deadline: 2 * h.deadline}
-	h.named = together[Version]{run: h.readNamed, limit: commandLimit, deadline: 2 * h.deadline, gather: h.receiving.gather}
+	h.listings = batcher[[]Version]{run: h.listTogether, limit: commandLimit, deadline: 2 * h.deadline, gather: h.receiving.gather}
+	h.present = batcher[bool]{run: h.readPresent, limit: commandLimit, deadline: 2 * h.deadline}
+	h.named = batcher[Version]{run: h.readNamed, limit: commandLimit, deadline: 2 * h.deadline, gather: h.receiving.gather}
 	return h, nil
 }
 
@@ -112,10 +110,10 @@ func (c Config) check() error {
 	return nil
 }
 
-// findPause is between two attempts to find ZFS: each is a few processes.
+// findPause is the minimum time between two probes for ZFS, each of which runs several processes.
 const findPause = time.Second
 
-// ready finds ZFS once, or tells why there is none.
+// ready probes for ZFS unless an earlier probe succeeded, and returns an error if ZFS is unavailable.
 func (h *Host) ready(ctx context.Context) error {
 	if h.found.Load() {
 		return nil
@@ -134,7 +132,7 @@ func (h *Host) ready(ctx context.Context) error {
 	return err
 }
 
-// find looks for the tools and probes what they can do.
+// find locates the tools, probes their capabilities and sets the concurrency limits.
 func (h *Host) find(ctx context.Context) (err error) {
 	if err := h.findTools(h.cfg); err != nil {
 		return err
@@ -151,10 +149,10 @@ func (h *Host) find(ctx context.Context) (err error) {
 	return nil
 }
 
-// Close ends nothing: every call waits for its own processes.
+// Close does nothing, because every call waits for the processes that it started.
 func (h *Host) Close() error { return nil }
 
-// findTools resolves both, unless somebody else starts them.
+// findTools resolves the paths of zfs and zpool, unless a Launcher starts them.
 func (h *Host) findTools(cfg Config) (err error) {
 	if h.zfs, h.zpool = "zfs", "zpool"; h.launcher != nil {
 		return nil
@@ -183,7 +181,8 @@ func findTool(path, name string) (string, error) {
 	return "", &Error{Op: "open", Object: name, Class: ErrToolMissing, Text: errors.Join(errs...).Error(), Next: nextToolMissing}
 }
 
-// allow looks for ZFS, and checks that a dataset belongs to one of the host's pools.
+// allow checks that a dataset name is valid and belongs to a configured pool, and that ZFS is
+// available.
 func (h *Host) allow(ctx context.Context, op, dataset string) error {
 	if err := ValidateDataset(dataset); err != nil {
 		return &Error{Op: op, Object: dataset, Class: ErrInvalid, Text: err.Error()}
@@ -197,7 +196,7 @@ func (h *Host) allow(ctx context.Context, op, dataset string) error {
 	return h.ready(ctx)
 }
 
-// allowSnapshot checks a full snapshot name and gives its dataset.
+// allowSnapshot is allow for a full snapshot name. It returns the name's two parts.
 func (h *Host) allowSnapshot(ctx context.Context, op, full string) (dataset, name string, err error) {
 	dataset, name, err = ValidateSnapshot(full)
 	if err != nil {
@@ -214,8 +213,8 @@ func (h *Host) allowBookmark(ctx context.Context, op, full string) (dataset stri
 	return dataset, h.allow(ctx, op, dataset)
 }
 
-// run is output for commands about a dataset. Where the tools say that something is
-// missing, the reason may be that the whole pool is.
+// run runs a zfs command on object and returns its output. If zfs reports a missing dataset, run
+// checks whether the whole pool is missing.
 func (h *Host) run(ctx context.Context, op, object string, args ...string) ([]byte, error) {
 	out, err := h.output(ctx, invocation{op: op, object: object, args: args})
 	if errors.Is(err, ErrNotExist) {
@@ -224,8 +223,8 @@ func (h *Host) run(ctx context.Context, op, object string, args ...string) ([]by
 	return out, err
 }
 
-// poolOrDataset tells a missing dataset from a missing pool, of which zfs speaks in
-// the same words.
+// poolOrDataset returns ErrPoolUnavailable if the object's pool is not imported, and otherwise the
+// error missing. zfs prints the same message in both cases.
 func (h *Host) poolOrDataset(ctx context.Context, object string, missing error) error {
 	pool := poolOf(object)
 	if poolActive(pool) {
@@ -242,7 +241,8 @@ func (h *Host) poolOrDataset(ctx context.Context, object string, missing error) 
 	return &Error{Op: e.Op, Object: e.Object, Class: ErrPoolUnavailable, Text: "no pool " + pool, Next: nextUnavailable(pool, "")}
 }
 
-// readPresent looks for pools one by one: a failure of one says nothing of the others.
+// readPresent reports for each pool whether it is imported. It runs one command per pool, so that the
+// failure of one does not affect the others.
 func (h *Host) readPresent(ctx context.Context, pools []string) ([]bool, []error) {
 	there, errs := make([]bool, len(pools)), make([]error, len(pools))
 	for i, pool := range pools {

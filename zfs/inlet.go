@@ -9,20 +9,20 @@ import (
 	"time"
 )
 
-// lookings is how many looks in a row have to find that a receive took nothing. They are
-// counted, not timed: a machine that stood still has looked at nothing meanwhile.
-const lookings = 10
+// stallChecks is how many consecutive checks must find no progress before a receive counts as stalled.
+// Counting checks instead of measuring time keeps a pause of the whole machine from causing a timeout.
+const stallChecks = 10
 
-// inlet is the pipe into zfs receive. It counts what goes in, by whatever way, so that a
-// receive that takes nothing is told from a source that sends nothing.
+// inlet is the pipe into zfs receive. It counts the bytes written or spliced into it, in order to
+// distinguish a stalled receive from a source that sends nothing.
 type inlet struct {
 	file  *os.File
 	raw   syscall.RawConn
 	given atomic.Int64
-	done  func() // of growPipe
+	done  func() // returned by growPipe
 }
 
-// newInlet makes the pipe; out is for the process.
+// newInlet creates the pipe. out is its read end, for zfs receive.
 func newInlet() (in *inlet, out *os.File, err error) {
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -37,19 +37,19 @@ func newInlet() (in *inlet, out *os.File, err error) {
 	return &inlet{file: w, raw: raw, done: done}, r, nil
 }
 
-// File is for those who splice: they tell Gave what they moved.
+// File returns the write end for splicing. The caller must report spliced bytes with Gave.
 func (i *inlet) File() *os.File { return i.file }
 
-// Gave counts n bytes that are in the pipe now.
+// Gave records that n bytes were put into the pipe.
 func (i *inlet) Gave(n int) { i.given.Add(int64(n)) }
 
-// Close ends the stream for its reader, and a Write that waits for room.
+// Close closes the write end. The reader gets EOF, and a blocked Write returns.
 func (i *inlet) Close() error {
 	i.done()
 	return i.file.Close()
 }
 
-// Write is that of a file, with each piece counted as soon as it is in the pipe.
+// Write writes p to the pipe, and counts each partial write as soon as it succeeds.
 func (i *inlet) Write(p []byte) (n int, err error) {
 	waitErr := i.raw.Write(func(fd uintptr) bool {
 		for n < len(p) {
@@ -75,44 +75,44 @@ func (i *inlet) Write(p []byte) (n int, err error) {
 	return n, nil
 }
 
-// appetite judges by looks at a pipe whether its reader still takes what is there.
-type appetite struct {
-	taken int64
-	fasts int // looks in a row at which bytes waited and none had been taken
+// stallDetector detects from periodic samples of a pipe that its reader has stopped reading.
+type stallDetector struct {
+	taken       int64
+	idleSamples int // consecutive samples with data waiting and no progress
 }
 
-// look is told how many bytes went in so far, and how many of them are in the pipe. It
-// reports a reader that has taken nothing for lookings looks while bytes waited.
-func (a *appetite) look(given, waiting int64) (lost bool) {
+// sample takes the total number of bytes written and the number still in the pipe. It reports whether
+// the reader has made no progress in stallChecks consecutive samples while data were waiting.
+func (a *stallDetector) sample(given, waiting int64) (lost bool) {
 	taken := given - waiting
 	if waiting <= 0 || taken != a.taken {
-		a.taken, a.fasts = taken, 0
+		a.taken, a.idleSamples = taken, 0
 		return false
 	}
-	a.fasts++
-	return a.fasts >= lookings
+	a.idleSamples++
+	return a.idleSamples >= stallChecks
 }
 
-// untaken tells, once, how many bytes the reader has left in the pipe for patience without
-// taking any. It stops looking when ended is closed.
-func (i *inlet) untaken(patience time.Duration, ended <-chan struct{}) <-chan int64 {
+// watchStall returns a channel that receives the number of bytes in the pipe once the reader has read
+// none of them for patience. It stops watching when ended is closed.
+func (i *inlet) watchStall(patience time.Duration, ended <-chan struct{}) <-chan int64 {
 	lost := make(chan int64, 1)
 	go func() {
-		tick := time.Tick(patience / lookings)
-		var a appetite
+		tick := time.Tick(patience / stallChecks)
+		var a stallDetector
 		for {
 			select {
 			case <-ended:
 				return
 			case <-tick:
 			}
-			// In this order: what goes in between the two looks like an appetite.
+			// Read the total first: bytes written between the two reads then count as progress.
 			given := i.given.Load()
 			waiting, err := bytesIn(i.raw)
-			if err != nil { // closed: the end of the stream has a bound of its own
+			if err != nil { // the pipe is closed; a separate timeout applies after the stream's end
 				return
 			}
-			if a.look(given, waiting) {
+			if a.sample(given, waiting) {
 				lost <- waiting
 				return
 			}

@@ -13,7 +13,7 @@ import (
 // TestAppetite: only looks in a row that all find the same bytes untaken count.
 func TestAppetite(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		var a appetite
+		var a stallDetector
 		var given, taken int64
 		same := 0
 		for range rapid.IntRange(1, 60).Draw(t, "looks") {
@@ -28,7 +28,7 @@ func TestAppetite(t *testing.T) {
 			} else {
 				same++
 			}
-			if lost := a.look(given, given-taken); lost != (same >= lookings) {
+			if lost := a.sample(given, given-taken); lost != (same >= stallChecks) {
 				t.Fatalf("%d looks found %d bytes untaken: %v", same, given-taken, lost)
 			}
 		}
@@ -53,7 +53,7 @@ func TestUntaken(t *testing.T) {
 		defer r.Close() //nolint:errcheck // a test's pipe
 		ended := make(chan struct{})
 		defer close(ended)
-		lost := in.untaken(patience, ended)
+		lost := in.watchStall(patience, ended)
 		well := func(what string) {
 			t.Helper()
 			synctest.Wait()
@@ -102,7 +102,7 @@ func TestUntakenEndsWithItsPipe(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		lost := in.untaken(time.Minute, make(chan struct{}))
+		lost := in.watchStall(time.Minute, make(chan struct{}))
 		_, _ = in.Write([]byte{1})
 		_, _ = in.Close(), r.Close()
 		time.Sleep(time.Hour) // the bubble ends with its goroutines only

@@ -13,28 +13,28 @@ import (
 // Launcher runs zfs(8), zpool(8) and other privileged operations for a Host without privileges. The
 // privileged side must check every request.
 type Launcher interface {
-	// Launch starts "zfs" or "zpool" with these files as its standard input (nil for
-	// none), output and errors, of which it keeps nothing.
+	// Launch starts "zfs" or "zpool" with the given files as standard input (nil for none), output and
+	// error. It does not retain the files.
 	Launch(tool string, args []string, stdin, stdout, stderr *os.File) (Launched, error)
 	// Remount makes the mounts of a filesystem read-only or writable.
 	Remount(ctx context.Context, dataset string, readOnly bool) error
-	// Unmount takes a filesystem of zfs-fuse out of the tree of files.
+	// Unmount unmounts a zfs-fuse filesystem.
 	Unmount(ctx context.Context, dataset string) error
-	// SetRoot gives the root directory of a mounted filesystem an owner, a group and a mode.
+	// SetRoot sets the owner, group and mode of the root directory of a mounted filesystem.
 	SetRoot(ctx context.Context, dataset string, want RootDir) error
-	// Holders names the processes that use a filesystem of a device number "major:minor".
+	// Holders lists the processes that use the filesystem with the device number "major:minor".
 	Holders(ctx context.Context, device string) ([]string, error)
 }
 
 // Launched is a tool that a Launcher started.
 type Launched interface {
-	// Wait gives nil, or an ExitStatus, or an *Error. It is called once.
+	// Wait waits for the tool to exit and returns nil, an ExitStatus or an *Error. It is called once.
 	Wait() error
-	// Kill ends the tool and the helpers that it started; it does not wait.
+	// Kill kills the tool and its child processes. It does not wait for them.
 	Kill()
 }
 
-// ExitStatus is how a launched tool ended when not well, in words: "exit status 1".
+// ExitStatus is the error of a launched tool that failed, such as "exit status 1".
 type ExitStatus string
 
 func (e ExitStatus) Error() string { return string(e) }
@@ -51,8 +51,8 @@ func Command(tool string, args []string) (*exec.Cmd, error) {
 	return r.command(invocation{op: tool, object: tool, args: args, pool: tool == "zpool"})
 }
 
-// Remount is Launcher.Remount, done here. EBUSY while somebody has files open for writing
-// that shall become read-only.
+// Remount implements Launcher.Remount in this process. Making a mount read-only fails with EBUSY while
+// files are open for writing.
 func Remount(dataset string, readOnly bool) error {
 	list, err := mountsOf(dataset)
 	if err != nil {
@@ -66,8 +66,8 @@ func Remount(dataset string, readOnly bool) error {
 	return nil
 }
 
-// Unmount is Launcher.Unmount, done here: ErrNotMounted, or ErrBusy while somebody uses
-// it. zfs(8) of zfs-fuse does the same, without a hold.
+// Unmount implements Launcher.Unmount in this process. It returns ErrNotMounted, or ErrBusy if the
+// filesystem is in use. Unlike zfs unmount of zfs-fuse, it protects the daemon with a mountRef.
 func Unmount(dataset string) error {
 	list, err := mountsOf(dataset)
 	refuse := func(class error, text string) error {
@@ -93,10 +93,10 @@ func Unmount(dataset string) error {
 	return nil
 }
 
-// Holders is Launcher.Holders, done here.
+// Holders implements Launcher.Holders in this process.
 func Holders(device string) []string { return deviceHolders(device) }
 
-// begin starts cmd, here or at the launcher.
+// begin starts cmd, either directly or through the Launcher.
 func (r *runner) begin(inv invocation, cmd *exec.Cmd) (*process, error) {
 	if r.launcher == nil {
 		return r.stuck.start(inv, cmd)
@@ -116,8 +116,8 @@ func (r *runner) begin(inv invocation, cmd *exec.Cmd) (*process, error) {
 		return nil, err
 	}
 	launched, err := r.launcher.Launch(tool, inv.args, stdin, out.file, errs.file)
-	out.handed()
-	errs.handed()
+	out.closeWriteEnd()
+	errs.closeWriteEnd()
 	if err != nil {
 		out.close()
 		errs.close()
@@ -134,10 +134,10 @@ func (r *runner) begin(inv invocation, cmd *exec.Cmd) (*process, error) {
 	return r.stuck.watch(inv, wait, launched.Kill), nil
 }
 
-// sink is a file for a process elsewhere to write into, and where that goes.
+// sink provides a file for a launched process's output, and copies that output to an io.Writer.
 type sink struct {
 	file  *os.File
-	ours  *os.File // the end that is read, nil when file is the caller's own
+	ours  *os.File // read end of the pipe; nil if the writer was already a file
 	ended chan struct{}
 }
 
@@ -152,14 +152,14 @@ func newSink(w io.Writer) (*sink, error) {
 	s := &sink{file: theirs, ours: r, ended: make(chan struct{})}
 	go func() {
 		defer close(s.ended)
-		_, _ = io.Copy(w, r) // a writer that refuses more says so itself
+		_, _ = io.Copy(w, r) // a writer that rejects data records that itself
 		_ = r.Close()
 	}()
 	return s, nil
 }
 
-// handed closes the end that the process has now.
-func (s *sink) handed() {
+// closeWriteEnd closes this process's copy of the write end, after the launched process has got it.
+func (s *sink) closeWriteEnd() {
 	if s.ours != nil {
 		_ = s.file.Close()
 	}
@@ -171,8 +171,8 @@ func (s *sink) close() {
 	}
 }
 
-// drain waits for the rest, which helpers that outlive the tool may keep from ending: then
-// nobody knows whether all of it is there, as with exec.Cmd.WaitDelay.
+// drain waits up to grace for the end of the output. A child that outlives the tool can keep the pipe
+// open. The output may then be incomplete, and drain returns exec.ErrWaitDelay.
 func (s *sink) drain(grace time.Duration) error {
 	if s.ours == nil {
 		return nil
@@ -187,7 +187,8 @@ func (s *sink) drain(grace time.Duration) error {
 	}
 }
 
-// remount follows a readonly property where ZFS itself does not.
+// remount makes a dataset's mounts read-only or writable, through the Launcher if there is one.
+// zfs-fuse does not do that when readonly changes.
 func (h *Host) remount(ctx context.Context, dataset string, readOnly bool) error {
 	if h.launcher != nil {
 		return h.launcher.Remount(ctx, dataset, readOnly)
@@ -195,7 +196,7 @@ func (h *Host) remount(ctx context.Context, dataset string, readOnly bool) error
 	return Remount(dataset, readOnly)
 }
 
-// unmountSettled is for zfs-fuse.
+// unmountSettled unmounts a zfs-fuse filesystem safely, through the Launcher if there is one.
 func (h *Host) unmountSettled(ctx context.Context, dataset string) error {
 	if h.launcher != nil {
 		return h.launcher.Unmount(ctx, dataset)

@@ -21,12 +21,12 @@ func TestOutputThatDoesNotEnd(t *testing.T) {
 	if err := s.drain(time.Millisecond); !errors.Is(err, exec.ErrWaitDelay) {
 		t.Errorf("drained with %v", err)
 	}
-	s.handed()
+	s.closeWriteEnd()
 	whole, err := newSink(out)
 	if err != nil {
 		t.Fatal(err)
 	}
-	whole.handed()
+	whole.closeWriteEnd()
 	if err := whole.drain(time.Minute); err != nil {
 		t.Errorf("ended with %v", err)
 	}

@@ -15,16 +15,16 @@ import (
 
 const pipeSize = 1 << 20
 
-// largePipes is how many pipes of 1 MiB an ordinary user's process has at a time: half of
-// what the kernel grants all pipes of that user (fs.pipe-user-pages-soft, 64 MiB). Past that
-// it makes pipes of 8 KiB, without a word.
+// largePipes limits how many pipes of 1 MiB an unprivileged process has at a time. It is half of the
+// kernel's budget per user (fs.pipe-user-pages-soft, 64 MiB), beyond which new pipes silently get only
+// 8 KiB.
 const largePipes = 32
 
 var grown atomic.Int64
 
-// growPipe makes a pipe hold 1 MiB, the most that an ordinary user may ask for:
-// with the default of 64 KiB sender and receiver wait for each other. Where many streams run
-// at once the rest have the default. done is called when the pipe is closed.
+// growPipe enlarges a pipe to 1 MiB, the maximum for an unprivileged user. With the default of 64 KiB,
+// sender and receiver often wait for each other. Pipes beyond largePipes keep the default. Call done
+// when the pipe is closed.
 func growPipe(f *os.File) (done func()) {
 	raw, err := f.SyscallConn()
 	if err != nil {
@@ -39,7 +39,7 @@ func growPipe(f *os.File) (done func()) {
 	return done
 }
 
-// bytesIn is how many bytes are in a pipe.
+// bytesIn returns the number of unread bytes in a pipe.
 func bytesIn(raw syscall.RawConn) (n int64, err error) {
 	var count int
 	var failed error
@@ -47,7 +47,7 @@ func bytesIn(raw syscall.RawConn) (n int64, err error) {
 	return int64(count), cmp.Or(err, failed)
 }
 
-// awaitReadable waits until a pipe has bytes (true) or its writers are gone.
+// awaitReadable waits until a pipe has data (true) or has no writers left (false).
 func awaitReadable(f *os.File) (bytes bool) {
 	raw, err := f.SyscallConn()
 	if err != nil {
@@ -61,7 +61,7 @@ func awaitReadable(f *os.File) (bytes bool) {
 	return bytes
 }
 
-// atEnd tells whether a pipe is empty and without writers, without waiting.
+// atEnd reports, without blocking, whether a pipe is empty and has no writers.
 func atEnd(f *os.File) (end bool) {
 	raw, err := f.SyscallConn()
 	if err != nil {
@@ -74,8 +74,8 @@ func atEnd(f *os.File) (end bool) {
 	return end
 }
 
-// poll tells the state of a descriptor without waiting. The runtime tells changes of
-// state only: whoever waits for one has to look at the state first, or waits for ever.
+// poll returns the pending events of a file descriptor without blocking. Go's network poller is
+// edge-triggered, so a caller must check the current state before it waits, or it may wait forever.
 func poll(fd uintptr, events int16) int16 {
 	for {
 		fds := []unix.PollFd{{Fd: int32(fd), Events: events}}
@@ -90,8 +90,8 @@ func poll(fd uintptr, events int16) int16 {
 	}
 }
 
-// spliceAll moves everything from one pipe into another inside the kernel, and tells moved
-// of each piece. done is false when nothing was moved because the files are not both pipes.
+// spliceAll splices all data from the pipe src to the pipe dst, and calls moved for each chunk. done
+// is false if the files cannot be spliced; nothing has been moved then.
 func spliceAll(dst, src *os.File, moved func(n int)) (done bool, err error) {
 	from, err := src.SyscallConn()
 	if err != nil {
@@ -119,10 +119,10 @@ func spliceAll(dst, src *os.File, moved func(n int)) (done bool, err error) {
 	}
 }
 
-// spliceSome waits for bytes in from and moves what fits; full says that nothing did.
+// spliceSome waits for data in from and splices as much as fits. full is true if to had no room.
 func spliceSome(to, from syscall.RawConn) (n int64, full bool, err error) {
 	waitErr := from.Read(func(src uintptr) bool {
-		// Only for the moment of the call, so that a Close of the pipe need not wait.
+		// Lock the destination only during the call, so that closing it does not block.
 		var moved error
 		if err = to.Control(func(dst uintptr) { n, full, moved = spliceNow(dst, src) }); err == nil {
 			err = moved
@@ -135,7 +135,7 @@ func spliceSome(to, from syscall.RawConn) (n int64, full bool, err error) {
 	return n, full, err
 }
 
-// spliceNow moves without waiting. EAGAIN: from is empty.
+// spliceNow makes one non-blocking splice call. EAGAIN means that src is empty.
 func spliceNow(dst, src uintptr) (n int64, full bool, err error) {
 	for {
 		n, err = syscall.Splice(int(src), nil, int(dst), nil, pipeSize, unix.SPLICE_F_MOVE|unix.SPLICE_F_NONBLOCK)
@@ -153,10 +153,10 @@ func awaitWritable(to syscall.RawConn) error {
 	return to.Write(func(fd uintptr) bool { return poll(fd, unix.POLLOUT) != 0 })
 }
 
-// remount makes a mount read-only or writable. As every remount does, it lets the kernel
-// forget the unused names and files of the filesystem. EBUSY while somebody has files
-// open for writing that shall become read-only. A remount takes away what it does not name:
-// a mount that gives nobody rights gives none afterwards.
+// remount makes a mount read-only or writable. Like every remount, it makes the kernel drop the
+// filesystem's unused dentries and inodes. Switching to read-only fails with EBUSY while files are
+// open for writing. A remount clears the flags that it does not name, so restrictions such as nosuid
+// are passed again.
 func remount(m mount, readOnly bool) error {
 	flags := uintptr(syscall.MS_REMOUNT)
 	kept := map[string]uintptr{"nosuid": syscall.MS_NOSUID, "nodev": syscall.MS_NODEV, "noexec": syscall.MS_NOEXEC, "nosymfollow": unix.MS_NOSYMFOLLOW}
@@ -169,19 +169,18 @@ func remount(m mount, readOnly bool) error {
 	return os.NewSyscallError("remount", syscall.Mount("zfs", m.dir, "", flags, ""))
 }
 
-// detachMount takes a mount out of the tree of files, whoever uses it. busy says that
-// somebody does.
+// detachMount unmounts m, with MNT_DETACH if it is in use. busy reports whether it was in use.
 func detachMount(m mount) (busy bool, err error) {
-	h := holdMount(m)
+	h := newMountRef(m)
 	err = syscall.Unmount(m.dir, unix.UMOUNT_NOFOLLOW)
 	if err == syscall.EBUSY {
 		busy = true
 		err = syscall.Unmount(m.dir, syscall.MNT_DETACH|unix.UMOUNT_NOFOLLOW)
 	}
 	if busy && h.file != nil {
-		go h.untilUnused()
+		go h.releaseWhenUnused()
 	} else {
-		h.letGo()
+		h.release()
 	}
 	if err != nil && err != syscall.EINVAL {
 		return busy, os.NewSyscallError("umount2", err)
@@ -189,22 +188,21 @@ func detachMount(m mount) (busy bool, err error) {
 	return busy, nil // EINVAL: it is no longer a mount
 }
 
-// unmount takes a mount out of the tree of files if nobody uses it, with the bare
-// syscall.Errno.
+// unmount unmounts m unless it is in use. Its error is a bare syscall.Errno.
 func unmount(m mount) error {
-	h := holdMount(m)
-	defer h.letGo()
+	h := newMountRef(m)
+	defer h.release()
 	return syscall.Unmount(m.dir, unix.UMOUNT_NOFOLLOW)
 }
 
-// attachMount moves a mount that is in nobody's tree of files, and that a process holds by a
-// link of /proc/PID/fd, to a directory (move_mount(2), Linux 5.2, CAP_SYS_ADMIN).
+// attachMount attaches a detached mount, given as a /proc/PID/fd link, to a directory (move_mount(2),
+// Linux 5.2, CAP_SYS_ADMIN).
 func attachMount(link, dir string) error {
 	return os.NewSyscallError("move_mount", unix.MoveMount(unix.AT_FDCWD, link, unix.AT_FDCWD, dir, unix.MOVE_MOUNT_F_SYMLINKS))
 }
 
-// cloneMount opens a second mount of a filesystem, in nobody's tree of files
-// (open_tree(2), Linux 5.2, CAP_SYS_ADMIN).
+// cloneMount opens a second, detached mount of the filesystem at dir (open_tree(2), Linux 5.2,
+// CAP_SYS_ADMIN).
 func cloneMount(dir string) (*os.File, error) {
 	fd, err := unix.OpenTree(unix.AT_FDCWD, dir, unix.OPEN_TREE_CLONE|unix.O_CLOEXEC|unix.AT_SYMLINK_NOFOLLOW)
 	if err != nil {

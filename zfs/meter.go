@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// Meter is told of each operation of an engine that has ended. The names of the operations are the
-// label op of tarn_zfs_commands_total. A Meter must not block. Nil measures nothing.
+// Meter is called after each operation of an engine. op is the label op of tarn_zfs_commands_total. A
+// Meter must not block. A nil Meter measures nothing.
 type Meter func(op string, took time.Duration, err error)
 
 type metered struct{}
 
-// Time begins an operation, and returns what ends it. It marks ctx, so that the operations which
-// are a part of this one do not count.
+// Time starts timing an operation and returns the function that reports it. It marks ctx, so that
+// nested operations are not counted.
 //
 //	defer meter.Time(&ctx, "create", &err)()
 func (m Meter) Time(ctx *context.Context, op string, err *error) (end func()) {

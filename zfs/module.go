@@ -2,11 +2,11 @@ package zfs
 
 import "os"
 
-// moduleDir is there while the kernel has OpenZFS. /dev/zfs is no proof: its node is made at
-// boot for a module that can be loaded.
+// moduleDir exists while the OpenZFS kernel module is loaded. /dev/zfs is no proof of that: it is
+// created at boot for a module that is merely loadable.
 const moduleDir = "/sys/module/zfs"
 
-// KernelModule tells OpenZFS in the kernel from zfs-fuse.
+// KernelModule reports whether the OpenZFS kernel module is loaded, as opposed to zfs-fuse.
 func KernelModule() bool {
 	_, err := os.Stat(moduleDir)
 	return err == nil

@@ -10,21 +10,22 @@ import (
 	"time"
 )
 
-// Mount makes a filesystem's files reachable at its mountpoint.
+// Mount mounts a filesystem at its mountpoint. It succeeds if the filesystem is already mounted.
 func (h *Host) Mount(ctx context.Context, name string) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "mount", &err)()
 	if err := h.allow(ctx, "mount", name); err != nil {
 		return err
 	}
 	if h.isFuse() {
-		return h.mountFlagged(ctx, name)
+		return h.mountFuse(ctx, name)
 	}
 	_, err = h.run(ctx, "mount", name, "mount", name)
-	return unlessMounted(err)
+	return ignoreAlreadyMounted(err)
 }
 
-// unlessMounted is the error of a mount, none if the filesystem is mounted already.
-func unlessMounted(err error) error {
+// ignoreAlreadyMounted returns nil if err says that the filesystem is already mounted, and otherwise
+// err.
+func ignoreAlreadyMounted(err error) error {
 	var e *Error
 	if errors.As(err, &e) && strings.Contains(e.Text, "already mounted") {
 		return nil
@@ -32,11 +33,10 @@ func unlessMounted(err error) error {
 	return err
 }
 
-// Unmount takes a filesystem out of the tree of files. ErrBusy, with the holders'
-// process ids, while somebody has something of it open: through its mountpoint, through
-// a mount that Fence detached, or in another mount namespace. force asks the kernel to
-// try harder, which for ZFS on Linux means little: open files still win. On zfs-fuse it
-// asks for nothing, since a forced unmount wedges the daemon.
+// Unmount unmounts a filesystem. It returns ErrBusy, with the users' process ids where known, while
+// the filesystem is in use: through its mountpoint, through a mount that Fence detached, or in another
+// mount namespace. force passes -f, which on Linux does not override open files. force is ignored on
+// zfs-fuse, where a forced unmount hangs the daemon.
 func (h *Host) Unmount(ctx context.Context, name string, force bool) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "unmount", &err)()
 	if err := h.allow(ctx, "unmount", name); err != nil {
@@ -52,17 +52,17 @@ func (h *Host) Unmount(ctx context.Context, name string, force bool) (err error)
 		_, err = h.run(ctx, "unmount", name, append(args, name)...)
 	}
 	switch {
-	case err == nil, errors.Is(err, ErrNotMounted), h.legacyAtRest(ctx, name, err):
-		return h.released(ctx, name)
+	case err == nil, errors.Is(err, ErrNotMounted), h.isUnmountedLegacy(ctx, name, err):
+		return h.checkReleased(ctx, name)
 	case errors.Is(err, ErrBusy):
 		return h.nameHolders(ctx, name, err)
 	}
 	return err
 }
 
-// legacyAtRest tells a dataset with mountpoint=legacy that is not mounted: zfs unmount says
-// of each such dataset, mounted or not, only that umount(8) is for it.
-func (h *Host) legacyAtRest(ctx context.Context, name string, err error) bool {
+// isUnmountedLegacy reports whether err is about a dataset with mountpoint=legacy that is not mounted.
+// zfs unmount rejects every such dataset with the same message, mounted or not.
+func (h *Host) isUnmountedLegacy(ctx context.Context, name string, err error) bool {
 	var e *Error
 	if !errors.As(err, &e) || !strings.Contains(e.Text, "legacy mountpoint") {
 		return false
@@ -71,9 +71,9 @@ func (h *Host) legacyAtRest(ctx context.Context, name string, err error) bool {
 	return lookErr == nil && !d.Mounted
 }
 
-// released makes sure that an unmounted filesystem has no users that the tree of files
-// does not show.
-func (h *Host) released(ctx context.Context, name string) error {
+// checkReleased returns ErrBusy if an unmounted filesystem is still in use through a detached mount or
+// in another mount namespace.
+func (h *Host) checkReleased(ctx context.Context, name string) error {
 	if h.isFuse() {
 		return h.detachedUsers(ctx, name)
 	}
@@ -105,7 +105,7 @@ func (h *Host) released(ctx context.Context, name string) error {
 	}
 }
 
-// nameHolders adds to a busy error who keeps the filesystem busy.
+// nameHolders adds to a busy error the processes that use the filesystem.
 func (h *Host) nameHolders(ctx context.Context, name string, busy error) error {
 	var e *Error
 	errors.As(busy, &e)
@@ -132,7 +132,7 @@ func (h *Host) Sync(ctx context.Context, pool string) error {
 		_, err := h.output(ctx, invocation{op: "sync", object: pool, pool: true, args: []string{"sync", pool}})
 		return err
 	}
-	// Any change of a property waits for its transaction group; this one changes nothing.
+	// Any property change waits for its transaction group. This one has no other effect.
 	_, err := h.run(ctx, "inherit", pool, "inherit", "tarn:sync", pool)
 	return err
 }

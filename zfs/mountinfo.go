@@ -13,7 +13,7 @@ import (
 // mount is one mounted ZFS filesystem of a mount namespace.
 type mount struct {
 	dataset, dir, device string // device is "major:minor"
-	fuse                 bool   // a daemon serves it, not the kernel
+	fuse                 bool   // served by zfs-fuse, not by the kernel module
 	options              string // of this mount: "rw,nosuid,relatime"
 }
 
@@ -28,8 +28,9 @@ func deviceMounted(device string) (bool, error) {
 	return len(zfsMounts(table, func(m *mounts.Mount) bool { return m.Device == device })) > 0, err
 }
 
-// zfsMounts picks wanted mounts of ZFS. With fusermount(1) everybody may mount what calls itself
-// fuse.zfs and any dataset: only the user id is the kernel's own word, and zfs-fuse is root's.
+// zfsMounts returns the ZFS mounts in table that wanted accepts. With fusermount(1), any user can
+// create a mount that claims the type fuse.zfs and any dataset name. Only user_id is set by the
+// kernel, so a FUSE mount counts only if it is root's, as those of zfs-fuse are.
 func zfsMounts(table mounts.Table, wanted func(*mounts.Mount) bool) []mount {
 	var list []mount
 	for i := range table {
@@ -42,10 +43,10 @@ func zfsMounts(table mounts.Table, wanted func(*mounts.Mount) bool) []mount {
 	return list
 }
 
-// discountBinds corrects Mounted. OpenZFS calls a dataset mounted as long as any line of the mount
-// table names it, also if that is a bind mount and the mountpoint is empty.
+// discountBinds clears Mounted for datasets that are not mounted at their mountpoint. OpenZFS reports
+// a dataset as mounted as long as any entry of the mount table names it, even a leftover bind mount.
 func discountBinds(list []Dataset) {
-	table, _ := mounts.Current() // without it ZFS is believed
+	table, _ := mounts.Current() // if the table is unreadable, trust ZFS
 	dirs := map[string][]string{}
 	for _, m := range zfsMounts(table, func(*mounts.Mount) bool { return true }) {
 		dirs[m.dataset] = append(dirs[m.dataset], m.dir)

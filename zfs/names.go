@@ -5,19 +5,18 @@ import (
 	"strings"
 )
 
-// maxNameLen is the longest full name, exclusive (reference 1.0).
+// maxNameLen is the exclusive upper limit of a full name's length, as in ZFS.
 const maxNameLen = 256
 
-// ValidateDataset checks a dataset name: components of [A-Za-z0-9_.: -] joined by
-// single slashes, none empty, "." or "..", no leading '-', less than 256 bytes
-// together. It returns an error that wraps ErrInvalid. tarn makes no names with spaces, but
-// other people do, below a pool and inside of a component.
+// ValidateDataset checks a dataset name: components of [A-Za-z0-9_.: -] joined by single slashes, none
+// empty, "." or "..", no leading '-', and less than 256 bytes in total. Its error wraps ErrInvalid.
+// tarn creates no names with spaces, but accepts spaces inside any component except the pool.
 func ValidateDataset(name string) error {
 	if err := validateLength(name); err != nil {
 		return err
 	}
 	for i, c := range strings.Split(name, "/") {
-		check := validateComponent // of a pool
+		check := validateComponent // the strict check, as for a pool name
 		if i > 0 && strings.TrimSpace(c) == c {
 			check = validateSpaced
 		}
@@ -71,7 +70,7 @@ func validateSpaced(name string) error {
 	return validateComponent(strings.ReplaceAll(name, " ", "_"))
 }
 
-// ValidateComponent checks one part of a name, a pool for one.
+// ValidateComponent checks one component of a name, such as a pool name.
 func ValidateComponent(c string) error {
 	if err := validateLength(c); err != nil {
 		return err

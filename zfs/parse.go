@@ -17,12 +17,12 @@ type record struct {
 // sourceAmbiguous marks a user property that appears twice in a listing.
 const sourceAmbiguous Source = "ambiguous"
 
-// parseRecords reads the output of zfs get -Hp -o name,property,value,source. Values
-// of user properties may hold tabs and newlines: a record ends at the last field of a
-// line that is a source and is followed by the begin of another record or by the end.
-// A value can be made to look like a record. Native properties are printed before the
-// users', so of two the first is true; a user property that appears twice is
-// ambiguous, which no rule about marks accepts.
+// parseRecords parses the output of zfs get -Hp -o name,property,value,source. User property values
+// may contain tabs and newlines, so a record ends only at a line whose last field is a valid source
+// and that is followed by the start of another record or by the end of the output. A crafted value can
+// therefore imitate a record. Native properties are printed before user properties, so the first
+// occurrence of one is genuine. A user property that appears twice gets sourceAmbiguous, which no
+// check of tarn's marks accepts.
 func parseRecords(out string) ([]record, error) {
 	var list []record
 	if out == "" {
@@ -50,7 +50,8 @@ func parseRecords(out string) ([]record, error) {
 	return list, nil
 }
 
-// joinRecord puts the lines of one record together and gives the next record's index.
+// joinRecord joins the lines of the record that starts at line i, and returns the index of the next
+// record.
 func joinRecord(lines []string, i int) (text string, next int) {
 	text = lines[i]
 	for next = i + 1; next < len(lines); next++ {
@@ -87,7 +88,7 @@ func isSource(s string) bool {
 	return ok && isName(from)
 }
 
-// isName tells what zfs(8) prints as a dataset's name.
+// isName reports whether s is a valid dataset name.
 func isName(s string) bool { return ValidateDataset(s) == nil }
 
 func sourceOf(s string) Source {
@@ -97,7 +98,7 @@ func sourceOf(s string) Source {
 	return Source(s)
 }
 
-// beginsRecord tells whether a line can be the first of a record.
+// beginsRecord reports whether a line can be the first of a record.
 func beginsRecord(line string) bool {
 	name, rest, ok := strings.Cut(line, "\t")
 	property, _, ok2 := strings.Cut(rest, "\t")
@@ -113,8 +114,8 @@ func isProperty(s string) bool {
 	return s != ""
 }
 
-// number reads a decimal that zfs prints with -p; "-" and "none" are 0.
-func number(s string) (int64, error) {
+// parseNumber parses a decimal number as printed by zfs with -p. "-" and "none" are 0.
+func parseNumber(s string) (int64, error) {
 	if s == "-" || s == "none" || s == "" {
 		return 0, nil
 	}
@@ -133,9 +134,9 @@ func parseGUID(s string) (GUID, error) {
 	return GUID(u), nil
 }
 
-// size reads a number that zpool prints without -p: 503M, 1.81T. It is exact to three
-// digits, as they are.
-func size(s string) (int64, error) {
+// parseSize parses a size as printed by zpool without -p, such as 503M or 1.81T. Such sizes have only
+// three significant digits.
+func parseSize(s string) (int64, error) {
 	if s == "-" {
 		return 0, nil
 	}
@@ -144,7 +145,7 @@ func size(s string) (int64, error) {
 	}
 	shift := strings.IndexByte("BKMGTPE", s[len(s)-1])
 	if shift < 0 {
-		return number(s)
+		return parseNumber(s)
 	}
 	f, err := strconv.ParseFloat(s[:len(s)-1], 64)
 	if err != nil || f < 0 || f >= 1<<20 {
@@ -153,7 +154,7 @@ func size(s string) (int64, error) {
 	return int64(f * float64(int64(1)<<(10*shift))), nil
 }
 
-// dataset fills d from one property.
+// fill sets the field of d that corresponds to one property.
 func (d *Dataset) fill(r record) (err error) {
 	switch r.property {
 	case "guid":
@@ -177,28 +178,28 @@ func (d *Dataset) fill(r record) (err error) {
 	case "origin":
 		d.Origin = strings.TrimPrefix(r.value, "-")
 	case "used":
-		d.Used, err = number(r.value)
+		d.Used, err = parseNumber(r.value)
 	case "usedbysnapshots":
-		d.SnapshotsUsed, err = number(r.value)
+		d.SnapshotsUsed, err = parseNumber(r.value)
 	case "prevsnap": // a clone without snapshots names its origin
 		if name, own := strings.CutPrefix(r.value, d.Name+"@"); own {
 			d.Newest = name
 		}
 	case "referenced":
-		d.Referenced, err = number(r.value)
+		d.Referenced, err = parseNumber(r.value)
 	case "available":
-		d.Available, err = number(r.value)
+		d.Available, err = parseNumber(r.value)
 	case PropQuota:
-		d.Quota, err = number(r.value)
+		d.Quota, err = parseNumber(r.value)
 	case PropRefQuota:
-		d.RefQuota, err = number(r.value)
+		d.RefQuota, err = parseNumber(r.value)
 	case propSnapshotsChanged:
 		var at int64
-		if at, err = number(r.value); at > 0 {
+		if at, err = parseNumber(r.value); at > 0 {
 			d.SnapshotsChanged = time.Unix(at, 0)
 		}
 	case "written", "unique":
-		d.Written, err = number(r.value)
+		d.Written, err = parseNumber(r.value)
 	case "encryption":
 		d.Encrypted = r.value != "off" && r.value != "-"
 	case "encryptionroot":
@@ -215,7 +216,8 @@ func (d *Dataset) fill(r record) (err error) {
 	return err
 }
 
-// datasetsOf groups records by dataset, in their order, and leaves hidden ones out.
+// datasetsOf builds one Dataset per name from records, in order of appearance. It skips names that are
+// not valid datasets.
 func datasetsOf(records []record) ([]Dataset, error) {
 	var list []Dataset
 	index := map[string]int{}
@@ -256,7 +258,7 @@ func parseVersions(out string) ([]Version, error) {
 	return list, nil
 }
 
-// versionsOf makes versions of the records of snapshots.
+// versionsOf builds one Version per snapshot or bookmark from records.
 func versionsOf(records []record) ([]Version, error) {
 	var list []Version
 	for _, r := range records {
@@ -274,8 +276,8 @@ func versionsOf(records []record) ([]Version, error) {
 	return list, nil
 }
 
-// splitVersion takes a full name apart; false for what is neither snapshot nor
-// bookmark, and for names that tarn could not use (with a %).
+// splitVersion parses a full snapshot or bookmark name. It returns false for any other name, including
+// those that tarn cannot use, such as names with a %.
 func splitVersion(full string) (Version, bool) {
 	if ds, name, err := ValidateSnapshot(full); err == nil {
 		return Version{Kind: KindSnapshot, Dataset: ds, Name: name}, true
@@ -295,10 +297,10 @@ func (v *Version) fill(properties, values []string) (err error) {
 		case "createtxg":
 			v.CreateTXG, err = strconv.ParseUint(values[i], 10, 64)
 		case "creation":
-			n, err = number(values[i])
+			n, err = parseNumber(values[i])
 			v.Creation = time.Unix(n, 0)
 		case "userrefs":
-			n, err = number(values[i])
+			n, err = parseNumber(values[i])
 			v.UserRefs = int(n)
 		}
 		if err != nil {
@@ -329,8 +331,8 @@ func parseHolds(out string) ([]Hold, error) {
 	return list, nil
 }
 
-// parseEstimate reads the output of zfs send -nP: the line "size<TAB>BYTES". Sizes of
-// 2^63 and more are nonsense that some versions print: 0, unknown.
+// parseEstimate reads the line "size<TAB>BYTES" in the output of zfs send -nP. Some versions print
+// bogus sizes of 2^63 or more; those yield 0, meaning unknown.
 func parseEstimate(out string) (int64, error) {
 	for line := range strings.Lines(out) {
 		if s, ok := strings.CutPrefix(strings.TrimSpace(line), "size\t"); ok {

@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// build is what the installed tools can do, whatever the pools.
+// build describes the capabilities of the installed tools, independent of pool features.
 type build struct {
 	engine, version string
 	number          int // 203 for 2.3, 0 for unknown
@@ -20,7 +20,7 @@ type build struct {
 	zpoolExact     bool // zpool list -p
 	getTypes       bool // get -t
 	guidInAll      bool // get all shows guid and createtxg
-	written        bool // else the hidden property unique says the same
+	written        bool // property written; otherwise the hidden property unique is used
 	bookmarks      bool
 	resume         bool
 	receiveOptions bool // receive -o
@@ -41,9 +41,9 @@ type poolFeatures struct {
 	resume, bookmarks, largeBlocks, encryption, embedded, lz4 bool
 }
 
-// probe asks the tools: their usage text, their version, and by trying.
+// probe determines the tools' capabilities from their usage text, their version and trial commands.
 func (h *Host) probe(ctx context.Context) (build, error) {
-	_, usage, err := h.outputs(ctx, invocation{op: "usage", object: "zfs"}) // no verb: usage, as an error
+	_, usage, err := h.outputs(ctx, invocation{op: "usage", object: "zfs"}) // without a verb, zfs fails and prints its usage
 	if !strings.Contains(usage, "usage:") {
 		if err == nil {
 			err = &Error{Op: "usage", Object: h.zfs, Class: ErrToolMissing, Text: "this is not zfs(8): it prints no usage", Next: nextToolMissing}
@@ -79,11 +79,11 @@ func readUsage(usage string) build {
 		raw:            hasFlag(usage, "send", 'w'),
 		holdsExact:     hasFlag(usage, "holds", 'p'),
 	}
-	b.written, b.guidInAll = b.bookmarks, b.bookmarks // as old as each other, and not in any usage text
+	b.written, b.guidInAll = b.bookmarks, b.bookmarks // both are about as old as bookmarks, and appear in no usage text
 	return b
 }
 
-// lines gives the usage lines of one verb, with their continuations.
+// usageLines returns the usage lines of one verb, including continuation lines.
 func usageLines(usage, verb string) string {
 	var b strings.Builder
 	inside := false
@@ -98,8 +98,8 @@ func usageLines(usage, verb string) string {
 	return b.String()
 }
 
-// hasFlag tells whether a verb knows a one-letter flag without a value, as in
-// "send [-DLPcenpvw]".
+// hasFlag reports whether a verb's usage lists a one-letter flag without a value, as in "send
+// [-DLPcenpvw]".
 func hasFlag(usage, verb string, flag byte) bool {
 	rest := usageLines(usage, verb)
 	for {
@@ -118,8 +118,8 @@ func hasFlag(usage, verb string, flag byte) bool {
 
 func hasOption(usage, verb, text string) bool { return strings.Contains(usageLines(usage, verb), text) }
 
-// probeVersion names engine and version. zfs-fuse has neither bookmarks nor a
-// version command.
+// probeVersion sets the engine name and version in b. It recognizes zfs-fuse, which has no version
+// command, by its lack of bookmarks.
 func (h *Host) probeVersion(ctx context.Context, b *build) error {
 	if b.bookmarks {
 		out, err := h.output(ctx, invocation{op: "version", object: "zfs", args: []string{"version"}})
@@ -145,21 +145,21 @@ func (h *Host) probeVersion(ctx context.Context, b *build) error {
 	return nil
 }
 
-// readVersion reads what zfs version prints of the tools, "zfs-2.3.9-0+deb13u1", and in a line
-// below of the kernel's module: 2.3.9, 203. The older of the two counts: after an upgrade the
-// old module runs until the machine starts anew, and its defects are what matters.
+// readVersion parses the output of zfs version, which has one line for the tools
+// ("zfs-2.3.9-0+deb13u1" yields "2.3.9", 203) and one for the kernel module. It returns the older of
+// the two: after an upgrade the old module, with its bugs, runs until the next reboot.
 func readVersion(out string) (version string, number int) {
 	tools, rest, _ := strings.Cut(strings.TrimSpace(out), "\n")
 	rest, ok := strings.CutPrefix(strings.TrimSpace(rest), "zfs-kmod-")
-	version, number = takeApart(tools)
-	if module, n := takeApart("zfs-" + rest); ok && n != 0 && n < number {
+	version, number = parseVersionLine(tools)
+	if module, n := parseVersionLine("zfs-" + rest); ok && n != 0 && n < number {
 		return module, n
 	}
 	return version, number
 }
 
-// takeApart reads one line of zfs version.
-func takeApart(line string) (version string, number int) {
+// parseVersionLine parses one line of zfs version.
+func parseVersionLine(line string) (version string, number int) {
 	version, ok := strings.CutPrefix(line, "zfs-")
 	if !ok {
 		return "", 0
@@ -177,8 +177,8 @@ func takeApart(line string) (version string, number int) {
 	return version, major*100 + minor
 }
 
-// Capabilities are those of the tools and of all pools together: what one pool lacks,
-// the host lacks. Pools that are not imported are left out of account.
+// Capabilities returns the features that the tools and all configured pools have in common. Pools that
+// are not imported are ignored.
 func (h *Host) Capabilities(ctx context.Context) (Capabilities, error) {
 	if err := h.ready(ctx); err != nil {
 		return Capabilities{}, err
@@ -192,14 +192,16 @@ func (h *Host) Capabilities(ctx context.Context) (Capabilities, error) {
 		Engine: b.engine, Version: b.version, RenameUnmountsClones: h.isFuse(),
 		Resume: b.resume && f.resume, Bookmarks: b.bookmarks && f.bookmarks,
 		Written: true, MultiSnapshot: b.multiSnapshot, HoldsListed: b.holdsListed, Clones: true, ReceiveChecks: !b.receiveOptions, ReceiveProperties: b.receiveOptions,
-		// Every pool with the feature uses lz4, for its metadata. Whether a stream needs
-		// feature@zstd_compress, its source alone knows: the receiver tries, and does without -c.
+		// Every pool with feature@lz4_compress uses lz4 for its metadata. Only the source knows
+		// whether a stream needs feature@zstd_compress, so the receiver tries -c and falls back to
+		// streams without it.
 		Compressed: b.compressed && f.lz4, LargeBlocks: b.largeBlocks && f.largeBlocks, EmbeddedData: b.embedded && f.embedded && f.lz4,
 		Raw: b.raw && f.encryption, Encryption: b.raw && f.encryption && b.number >= encryptionSince,
 	}, nil
 }
 
-// commonFeatures asks every pool for its features, in one process.
+// commonFeatures returns the features that all imported pools have, using one zpool command. It also
+// caches each pool's features.
 func (h *Host) commonFeatures(ctx context.Context) (poolFeatures, error) {
 	all := poolFeatures{true, true, true, true, true, true}
 	if !h.build.bookmarks {
@@ -256,8 +258,8 @@ func readFeatures(out string) map[string]poolFeatures {
 	return found
 }
 
-// resumable tells whether a pool can keep half-received state. Unknown pools are
-// asked by trying.
+// resumable reports whether a pool supports resumable receives. A pool whose features are not known
+// yet is assumed to.
 func (h *Host) resumable(pool string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -265,8 +267,8 @@ func (h *Host) resumable(pool string) bool {
 	return h.build.resume && (!known || f.resume)
 }
 
-// Pools gives the configured pools in their order. One that is not imported is
-// listed with health UNAVAIL and no size.
+// Pools returns the status of the configured pools, in the configured order. A pool that is not
+// imported has the health UNAVAIL and no size.
 func (h *Host) Pools(ctx context.Context) ([]PoolStatus, error) {
 	if err := h.ready(ctx); err != nil {
 		return nil, err
@@ -296,9 +298,9 @@ func (h *Host) Pools(ctx context.Context) ([]PoolStatus, error) {
 
 func parsePools(out string, exact bool) (map[string]PoolStatus, error) {
 	found := map[string]PoolStatus{}
-	amount := size
+	amount := parseSize
 	if exact {
-		amount = number
+		amount = parseNumber
 	}
 	for line := range strings.Lines(out) {
 		f := strings.Split(strings.TrimSuffix(line, "\n"), "\t")

@@ -7,12 +7,13 @@ import (
 	"strings"
 )
 
-// PropertyClass says why a native property travels from a share's active replica to its copies.
+// PropertyClass says whether and why a property is replicated from a share's active replica to its
+// copies.
 type PropertyClass int
 
 // Classes of properties. docs/operate/storage.md has the table.
 const (
-	// ClassLocal properties belong to one host, and never travel.
+	// ClassLocal properties belong to one host and are never replicated.
 	ClassLocal PropertyClass = iota
 	// ClassAccess properties decide who may use the files.
 	ClassAccess
@@ -30,12 +31,12 @@ const (
 	PropDevices = "devices"
 )
 
-// propertyRule has the class of a native property, and the values that may travel. Values from
-// another host are untrusted, so the list is closed.
+// propertyRule holds the class of a native property and the values that may be replicated. Values from
+// another host are untrusted, so only listed ones are accepted.
 type propertyRule struct {
 	class  PropertyClass
 	values *regexp.Regexp
-	// implied is how an engine behaves that lacks an access property.
+	// implied is the value that describes the behaviour of an engine without this access property.
 	implied string
 }
 
@@ -68,7 +69,8 @@ var travelling = map[string]propertyRule{
 	"prefetch":           {class: ClassStorage, values: anyOf(`all|none|metadata`)},
 }
 
-// steeringPrefixes begin the names of user properties that tell a tool on one host what to do.
+// steeringPrefixes are name prefixes of user properties that configure a tool on one host. They are
+// not replicated.
 var steeringPrefixes = []string{
 	"tarn:", "com.sun:auto-snapshot", "org.openzfs.systemd:", "autobackup:", "syncoid:", "sanoid:", "pyznap:", "zrepl:",
 	"org.znapzend:", "org.zfsbootmenu:", "com.ubuntu.zsys:", "org.debian:", "org.freebsd:",
@@ -99,7 +101,8 @@ func Travels(name, value string) bool {
 	return travelling[name].values.MatchString(value)
 }
 
-// ImpliedValue returns the value by which an engine behaves that lacks an access property.
+// ImpliedValue returns the value that describes the behaviour of an engine that lacks the named access
+// property.
 func ImpliedValue(name string) string { return travelling[name].implied }
 
 // Properties are the effective native and user properties of a dataset, by name.

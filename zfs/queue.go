@@ -7,11 +7,10 @@ import (
 	"time"
 )
 
-// How many commands of a Host run at once. A thousand replicas that are looked at
-// together, at an agent's start, are not to be a thousand processes; and what waits at
-// zfs-fuse, whose eight threads serve everything, uses up its deadline. Commands that
-// wait for a transaction group share it, so that the kernel's may be more than it has
-// processors.
+// Limits on the concurrent commands of a Host. Without them, an agent that checks a thousand replicas
+// at startup would start a thousand processes. zfs-fuse serves all commands with eight threads, and a
+// command that waits inside it uses up its timeout. The limit for the kernel module may exceed the
+// number of CPUs, because commands that wait for a transaction group share it.
 const (
 	fuseAtOnce   = 8
 	kernelAtOnce = 32
@@ -29,8 +28,9 @@ type queue struct {
 
 func newQueue(n int) *queue { return &queue{free: make(chan struct{}, n)} }
 
-// take waits for as long as other commands start. It returns ErrHung if none did for patience,
-// because then every command that runs hangs.
+// take waits for a free slot and returns the function that releases it. It keeps waiting as long as
+// other commands start. If none has started for patience, all running commands must be hung, and take
+// returns ErrHung.
 func (q *queue) take(ctx context.Context, inv invocation, patience time.Duration) (give func(), err error) {
 	if q == nil || inv.urgent() || isAlone(ctx) {
 		return func() {}, nil
@@ -66,5 +66,6 @@ func (q *queue) last(asked time.Time) time.Time {
 	return asked
 }
 
-// urgent commands wait for nobody: others wait for what an unmount ends.
+// urgent reports whether a command bypasses the queue. Unmounts do, because other commands may be
+// waiting for them.
 func (inv invocation) urgent() bool { return len(inv.args) > 0 && inv.args[0] == "unmount" }

@@ -10,16 +10,16 @@ import (
 	"time"
 )
 
-// copyGrace is how long Receive waits for the reader of its stream after zfs receive
-// has ended.
+// copyGrace is how long Receive waits for the goroutine that copies the stream, after zfs receive has
+// exited.
 const copyGrace = time.Second
 
-// lastWrites is how many deadlines of a command zfs receive may take to write what it has
-// read, after the end of its stream.
+// lastWrites is the time, in multiples of Config.Deadline, that zfs receive may take to finish after
+// the end of its stream.
 const lastWrites = 5
 
-// receivePatience is the default of Config.ReceivePatience, what the sender's host has for
-// a receiver that takes nothing.
+// receivePatience is the default of Config.ReceivePatience. It equals the sender's default stall
+// timeout.
 const receivePatience = 10 * time.Minute
 
 // Receive reads one stream to its end. It checks the first record before zfs sees it, and returns
@@ -47,7 +47,7 @@ func (h *Host) Receive(ctx context.Context, req ReceiveRequest, stream io.Reader
 	if err != nil {
 		return &Error{Op: "receive", Object: req.Target, Class: ErrStreamCorrupt, Text: err.Error()}
 	}
-	if err := header.acceptable(req.Expect, req.Raw); err != nil {
+	if err := header.checkAllowed(req.Expect, req.Raw); err != nil {
 		return &Error{Op: "receive", Object: req.Target, Class: ErrStreamRefused, Text: err.Error(), Next: "look at the sending host: tarn does not send such streams"}
 	}
 	if err := h.precheck(ctx, req, header); err != nil {
@@ -60,7 +60,7 @@ func (h *Host) Receive(ctx context.Context, req ReceiveRequest, stream io.Reader
 	if h.isFuse() {
 		stream = newGuard(head, stream)
 	}
-	return h.settleReceive(ctx, req, header, h.feed(ctx, inv, head, stream))
+	return h.finishReceive(ctx, req, header, h.feed(ctx, inv, head, stream))
 }
 
 func (h *Host) receiveInvocation(req ReceiveRequest, header StreamHeader) (invocation, error) {
@@ -69,7 +69,7 @@ func (h *Host) receiveInvocation(req ReceiveRequest, header StreamHeader) (invoc
 		args = append(args, "-s")
 	}
 	if header.FromGUID == 0 {
-		options, err := h.options("receive", req.Target, atRest(req.Properties))
+		options, err := h.options("receive", req.Target, withNoauto(req.Properties))
 		if err != nil {
 			return invocation{}, err
 		}
@@ -82,9 +82,9 @@ func (h *Host) receiveInvocation(req ReceiveRequest, header StreamHeader) (invoc
 	return invocation{op: "receive", object: req.Target, args: append(args, req.Target)}, nil
 }
 
-// precheck is for zfs-fuse, which puts an increment for a dataset that is not there
-// into whatever dataset of the pool has its base, and whose errors do not tell a
-// taken name from a forked history.
+// precheck verifies the target of an incremental stream on zfs-fuse. If the target is missing,
+// zfs-fuse would apply the increment to any dataset of the pool that has its base. Its errors also do
+// not distinguish an existing snapshot name from a forked history.
 func (h *Host) precheck(ctx context.Context, req ReceiveRequest, header StreamHeader) error {
 	if h.build.receiveOptions || header.FromGUID == 0 {
 		return nil
@@ -107,8 +107,8 @@ func (h *Host) precheck(ctx context.Context, req ReceiveRequest, header StreamHe
 	return nil
 }
 
-// feed runs zfs receive and copies head and the rest of the stream into it. A failure
-// of the stream itself explains more than what zfs says of it.
+// feed runs zfs receive and copies head and the rest of the stream into it. If reading the stream
+// failed, it returns that error rather than the less informative one of zfs.
 func (h *Host) feed(ctx context.Context, inv invocation, head []byte, stream io.Reader) error {
 	if err := h.stuck.check(inv); err != nil {
 		return err
@@ -117,7 +117,7 @@ func (h *Host) feed(ctx context.Context, inv invocation, head []byte, stream io.
 	if err != nil {
 		return err
 	}
-	give, err := h.receives.take(ctx) // after the first bytes: the sender has its slot
+	give, err := h.receives.take(ctx) // only now that data have arrived, so the sender already has its slot
 	if err != nil {
 		return &Error{Op: "receive", Object: inv.object, Class: err}
 	}
@@ -131,7 +131,7 @@ func (h *Host) feed(ctx context.Context, inv invocation, head []byte, stream io.
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = r, out, errs
 	began := time.Now()
 	p, err := h.begin(inv, cmd)
-	_ = r.Close() // the child's now
+	_ = r.Close() // the child has its own copy
 	if err != nil {
 		_ = w.Close()
 		return h.explain(ctx, inv, began, err, "")
@@ -157,32 +157,32 @@ func (h *Host) feed(ctx context.Context, inv invocation, head []byte, stream io.
 	return err
 }
 
-// awaitReceive waits for zfs receive for as long as it takes what comes, however long that
-// lasts, and for a bounded time after that. When it is killed it may have to finish a
-// transaction group.
+// awaitReceive waits for zfs receive to exit. There is no timeout while it keeps reading; it is killed
+// if it stalls, takes too long after the end of the stream, or ctx ends. Even a killed receive may
+// first have to finish a transaction group.
 func (h *Host) awaitReceive(ctx context.Context, p *process, w *inlet, fed <-chan struct{}) error {
-	stuck := h.afterFed(p, fed)
+	stuck := h.finishTimeout(p, fed)
 	select {
 	case <-p.done:
-	case n := <-w.untaken(h.stall, p.done):
+	case n := <-w.watchStall(h.stall, p.done):
 		_ = w.Close()
 		p.kill()
 		if !h.stuck.leave(p, h.deadline) {
-			return h.hung(p.inv, p.began)
+			return h.hungError(p.inv, p.began)
 		}
 		if p.err != nil {
-			return h.stalled(p.inv, n)
+			return h.stalledError(p.inv, n)
 		}
 	case <-stuck:
 		p.kill()
 		if !h.stuck.leave(p, killGrace) || p.err != nil {
-			return h.hung(p.inv, p.began)
+			return h.hungError(p.inv, p.began)
 		}
 	case <-ctx.Done():
 		_ = w.Close()
 		p.kill()
 		if !h.stuck.leave(p, h.deadline) {
-			return h.hung(p.inv, p.began)
+			return h.hungError(p.inv, p.began)
 		}
 		if p.err != nil {
 			return ctx.Err()
@@ -191,10 +191,10 @@ func (h *Host) awaitReceive(ctx context.Context, p *process, w *inlet, fed <-cha
 	return p.err
 }
 
-// afterFed tells when zfs receive has had the whole stream for too long. zfs-fuse has a
-// shorter time, since it sometimes waits for ever; a disk that stands still for half a
-// minute is no reason to end it.
-func (h *Host) afterFed(p *process, fed <-chan struct{}) <-chan time.Time {
+// finishTimeout returns a channel that fires if zfs receive is still running too long after it got the
+// whole stream. The timeout is generous, so that a disk that pauses for half a minute does not trigger
+// it. It is shorter on zfs-fuse, which sometimes hangs forever.
+func (h *Host) finishTimeout(p *process, fed <-chan struct{}) <-chan time.Time {
 	patience := lastWrites * h.deadline
 	if h.isFuse() {
 		patience = h.deadline
@@ -215,15 +215,15 @@ func (h *Host) afterFed(p *process, fed <-chan struct{}) <-chan time.Time {
 	return stuck
 }
 
-// stalled is the error of a receive that left n bytes in its pipe, and has been ended.
-func (h *Host) stalled(inv invocation, n int64) error {
+// stalledError returns the error for a receive that was killed with n unread bytes in its pipe.
+func (h *Host) stalledError(inv invocation, n int64) error {
 	pool := poolOf(inv.object)
 	e := inv.refuse(ErrStalled, fmt.Sprintf("it took none of the %d bytes that waited for it in %v, and was ended; what it had taken before stays where the pool can keep it", n, h.stall))
 	e.Next = fmt.Sprintf("zpool status %s and zpool iostat %s 5: is a disk slow, or does the pool delete very much? A pool that is only slow needs a longer stream.receive_timeout here, and as long a stream.stall_timeout at the source", pool, pool)
 	return e
 }
 
-// pump moves the stream into the pipe, through the kernel where it can.
+// pump writes head and the rest of the stream into the pipe, with splice(2) where possible.
 func pump(w *inlet, head []byte, stream io.Reader) error {
 	if _, err := w.Write(head); err != nil {
 		return err
@@ -237,8 +237,8 @@ func pump(w *inlet, head []byte, stream io.Reader) error {
 	return err
 }
 
-// copyError is why the stream could not be read to its end, nil when it was zfs that
-// stopped reading.
+// copyError returns the error that kept the stream from being read to its end. It returns nil if the
+// copy only failed because zfs stopped reading.
 func copyError(copied <-chan error) error {
 	select {
 	case err := <-copied:
@@ -251,16 +251,17 @@ func copyError(copied <-chan error) error {
 	}
 }
 
-// settleReceive judges by what is there.
-func (h *Host) settleReceive(ctx context.Context, req ReceiveRequest, header StreamHeader, err error) error {
+// finishReceive post-processes the result err of zfs receive. After a success it applies the steps
+// that zfs-fuse needs. After a failure it inspects the dataset to refine the error class.
+func (h *Host) finishReceive(ctx context.Context, req ReceiveRequest, header StreamHeader, err error) error {
 	dataset := datasetOf(req.Target)
 	switch {
 	case err == nil:
 		if header.FromGUID == 0 && !h.build.receiveOptions {
-			return h.Set(ctx, dataset, atRest(req.Properties))
+			return h.Set(ctx, dataset, withNoauto(req.Properties))
 		}
 		return h.showReceived(ctx, dataset)
-	case errors.Is(err, ErrNotMounted): // everything else has worked
+	case errors.Is(err, ErrNotMounted): // only the mount failed
 		if _, getErr := h.run(ctx, "get", req.Target, "get", "-H", "-o", "value", "guid", req.Target); getErr == nil {
 			return nil
 		}
@@ -270,7 +271,7 @@ func (h *Host) settleReceive(ctx context.Context, req ReceiveRequest, header Str
 		if d, getErr := h.Dataset(ctx, dataset); getErr == nil && d.ResumeToken != "" {
 			return &Error{Op: "receive", Object: req.Target, Class: ErrResumable}
 		}
-	case errors.Is(err, ErrModified) && header.FromGUID == 0: // another receive made it a moment ago
+	case errors.Is(err, ErrModified) && header.FromGUID == 0: // a concurrent receive has just created the dataset
 		return &Error{Op: "receive", Object: req.Target, Class: ErrExists}
 	case errors.Is(err, ErrModified):
 		if list, listErr := h.Versions(ctx, dataset); listErr == nil {
@@ -282,8 +283,8 @@ func (h *Host) settleReceive(ctx context.Context, req ReceiveRequest, header Str
 	return err
 }
 
-// AbortReceive drops half-received state; ErrNotResumable when there is none. Of a full
-// stream the dataset goes with it.
+// AbortReceive discards the state of an interrupted receive, or returns ErrNotResumable if there is
+// none. For an interrupted full stream, that also removes the dataset.
 func (h *Host) AbortReceive(ctx context.Context, dataset string) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "abort_receive", &err)()
 	if err := h.allow(ctx, "receive", dataset); err != nil {

@@ -6,10 +6,9 @@ import (
 	"strings"
 )
 
-// Reclaimable is the bytes that destroying exactly these snapshots of one filesystem
-// would free, by a dry run: nothing is changed. ErrUnsupported where the version has
-// none, and for more names than one command takes; held or cloned snapshots are
-// errors as for a destroy.
+// Reclaimable returns the bytes that destroying exactly these snapshots of one filesystem would free,
+// using a dry run. It returns ErrUnsupported if the version has no dry run or the names do not fit in
+// one command. Held or cloned snapshots cause the same errors as in a destroy.
 func (h *Host) Reclaimable(ctx context.Context, dataset string, names ...string) (_ int64, err error) {
 	defer h.cfg.Meter.Time(&ctx, "reclaimable", &err)()
 	for _, n := range names {
@@ -30,8 +29,8 @@ func (h *Host) Reclaimable(ctx context.Context, dataset string, names ...string)
 	return parseReclaim(dataset, string(out))
 }
 
-// parseReclaim finds the sum in what destroy -nvp prints: a line per snapshot, then
-// "reclaim" and a number, separated by a tab.
+// parseReclaim extracts the total from the output of zfs destroy -nvp: one line per snapshot, then
+// "reclaim", a tab and a number.
 func parseReclaim(dataset, text string) (int64, error) {
 	for line := range strings.Lines(text) {
 		if digits, ok := strings.CutPrefix(strings.TrimSpace(line), "reclaim\t"); ok {

@@ -7,10 +7,10 @@ import (
 	"os"
 )
 
-// Screen checks the first record of a stream, copies the stream if it passes, and closes to. It
-// refuses what Host.Receive refuses with ErrStreamRefused, and what judge rejects. head gets the
-// verdict before any byte is written. Later records can only make the receive fail. The kernel
-// copies the bytes if both files are pipes.
+// Screen validates the first record of the stream in from, copies the stream to the file to if it is
+// valid, and closes to. It rejects the streams that Host.Receive rejects with ErrStreamRefused, and
+// those for which judge returns an error. head is called with the result before any byte is written.
+// Later records can only make the receive fail. If both files are pipes, the data are spliced.
 //
 // The privileged side of a Launcher uses Screen, because it cannot trust its caller.
 func Screen(to, from *os.File, judge func(StreamHeader) error, head func(error)) (err error) {
@@ -38,7 +38,7 @@ func Screen(to, from *os.File, judge func(StreamHeader) error, head func(error))
 func screenHead(first []byte, judge func(StreamHeader) error) error {
 	header, err := ParseStreamHeader(first)
 	if err == nil {
-		err = header.acceptable(header.ToGUID, header.Flags.Raw)
+		err = header.checkAllowed(header.ToGUID, header.Flags.Raw)
 	}
 	if err != nil {
 		return fmt.Errorf("%w: %w", ErrStreamRefused, err)

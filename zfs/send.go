@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// sendingTable counts the streams that this host sends of each snapshot.
+// sendingTable counts the running sends that use each snapshot.
 type sendingTable struct {
 	mu    sync.Mutex
 	count map[string]int
@@ -41,8 +41,8 @@ func (t *sendingTable) add(snapshots []string) (done func()) {
 	}
 }
 
-// sendInvocation validates a request and puts the command together; names are the
-// snapshots and bookmarks that it reads.
+// sendInvocation validates a request and builds its zfs send command. names are the snapshots and
+// bookmarks that the command reads.
 func (h *Host) sendInvocation(ctx context.Context, req SendRequest) (inv invocation, names []string, err error) {
 	if err := h.ready(ctx); err != nil {
 		return inv, nil, err
@@ -79,14 +79,14 @@ func (h *Host) resumeInvocation(ctx context.Context, req SendRequest) (inv invoc
 		return inv, nil, &Error{Op: "send", Object: "token", Class: ErrTokenInvalid, Text: err.Error()}
 	}
 	if err := h.allow(ctx, "send", datasetOf(info.ToName)); err != nil {
-		// Of a host that was the source before: what is missing is not this one's.
+		// The token names a dataset of a previous source, so blame the token and not this host.
 		return inv, nil, &Error{Op: "send", Object: info.ToName, Class: ErrTokenInvalid, Text: err.Error()}
 	}
 	return invocation{op: "send", object: info.ToName, args: []string{"send", "-t", req.ResumeToken}}, []string{info.ToName}, nil
 }
 
-// Estimate asks zfs for the size of the stream in bytes: one process that reads no
-// data. 0 where the version cannot tell.
+// Estimate returns the size of a stream in bytes, using a dry run that reads no file data. It returns
+// 0 if the version has no dry run.
 func (h *Host) Estimate(ctx context.Context, req SendRequest) (int64, error) {
 	inv, _, err := h.sendInvocation(ctx, req)
 	if err != nil || !h.build.dryRun {
@@ -99,12 +99,12 @@ func (h *Host) Estimate(ctx context.Context, req SendRequest) (int64, error) {
 	}
 	n, err := parseEstimate(string(out))
 	if err != nil {
-		return 0, unreadable("send", inv.object, err)
+		return 0, parseError("send", inv.object, err)
 	}
 	return n, nil
 }
 
-// sendError says which end of an increment is missing.
+// sendError refines an ErrNotExist of zfs send to a missing base, a stale token or a missing pool.
 func (h *Host) sendError(ctx context.Context, req SendRequest, err error) error {
 	var e *Error
 	if !errors.As(err, &e) || e.Class != ErrNotExist {
@@ -125,15 +125,15 @@ type sendStream struct {
 	process *process
 	pipe    *os.File
 	errs    *tail
-	release func() // of the sending table
+	release func() // releases the sendingTable entries, the slot and the large pipe
 	unwatch func() bool
 
 	once   sync.Once
 	result error
 }
 
-// Send starts a stream. It returns when the first bytes are there or zfs has refused.
-// The stream is a Filer. When ctx ends, so does it.
+// Send starts a stream. It returns once the first bytes are available or zfs has failed. The stream
+// implements Filer, and is aborted when ctx ends.
 func (h *Host) Send(ctx context.Context, req SendRequest) (_ Stream, err error) {
 	defer h.cfg.Meter.Time(&ctx, "send", &err)()
 	inv, names, err := h.sendInvocation(ctx, req)
@@ -179,7 +179,7 @@ func (h *Host) startSend(ctx context.Context, inv invocation, names []string) (*
 	s := &sendStream{host: h, pipe: r, errs: &tail{limit: stderrLimit}, release: func() { forget(); give(); shrink() }}
 	cmd.Stdout, cmd.Stderr = w, s.errs
 	s.process, err = h.begin(inv, cmd)
-	_ = w.Close() // the child's now
+	_ = w.Close() // the child has its own copy
 	if err != nil {
 		_ = r.Close()
 		s.release()
@@ -189,20 +189,20 @@ func (h *Host) startSend(ctx context.Context, inv invocation, names []string) (*
 	return s, nil
 }
 
-// abandon kills zfs send and lets its reader go, also where the kernel keeps the process
-// and with it the pipe: on a suspended pool neither ends.
+// abandon kills zfs send and sets a read deadline on the pipe. The deadline unblocks the reader on a
+// suspended pool, where the process cannot exit and so keeps the pipe open.
 func (s *sendStream) abandon() {
 	s.process.kill()
-	_ = s.pipe.SetReadDeadline(time.Now().Add(killGrace)) // an error: it was closed
+	_ = s.pipe.SetReadDeadline(time.Now().Add(killGrace)) // fails only if the pipe is already closed
 }
 
-// File is the pipe that the stream comes out of.
+// File returns the read end of the stream's pipe.
 func (s *sendStream) File() *os.File { return s.pipe }
 
 func (s *sendStream) Read(p []byte) (int, error) { return s.pipe.Read(p) }
 
-// Close waits for zfs and returns its error. A stream that is not at its end is
-// cancelled, which is no error.
+// Close waits for zfs send to exit and returns its error. Closing a stream before its end cancels it
+// and is not an error.
 func (s *sendStream) Close() error {
 	return s.finish()
 }
@@ -219,16 +219,16 @@ func (s *sendStream) finish() error {
 		ended := s.host.stuck.leave(s.process, s.host.deadline)
 		s.unwatch()
 		s.release()
-		s.result = s.judge(cancelled, ended)
+		s.result = s.exitError(cancelled, ended)
 		s.host.note(s.process.inv, s.process.began, s.result)
 	})
 	return s.result
 }
 
-func (s *sendStream) judge(cancelled, ended bool) error {
+func (s *sendStream) exitError(cancelled, ended bool) error {
 	switch {
 	case !ended:
-		return s.host.hung(s.process.inv, s.process.began)
+		return s.host.hungError(s.process.inv, s.process.began)
 	case cancelled || s.process.err == nil:
 		return nil
 	}

@@ -15,49 +15,48 @@ import (
 const (
 	// settleDeadline bounds the wait for a daemon that may be dead.
 	settleDeadline = time.Second
-	// settleAsks is how often the daemon is asked when the kernel cannot tell how much it
-	// still has to read: each answer proves that some more was read.
+	// settleAsks is the maximum number of requests that settle sends. If the kernel does not report
+	// the queue's length, all are sent: each reply proves that more of the queue was read.
 	settleAsks = 8
-	// letGoTick is how often a fenced filesystem is looked at; less than settleTime.
+	// letGoTick is the interval at which a fenced filesystem is checked for users. It must be less
+	// than settleTime.
 	letGoTick = time.Second / 2
 
 	openPath = 0o10000000 // O_PATH of Linux
 )
 
-// hold keeps a filesystem of zfs-fuse from ending before its daemon has read all that the
-// kernel has for it.
+// mountRef keeps a zfs-fuse filesystem alive until its daemon has read all requests that the kernel
+// has queued for it.
 //
-// A file is closed for its process long before the daemon is told, and the end of the
-// last mount drops what the daemon was not told. It counts the file as open then, tries
-// to end the filesystem again and again, and holds the lock meanwhile under which it
-// reads the requests of all its filesystems: every mount of the machine hangs until the
-// daemon is killed. Seen on 0.7.0 after one in ten unmounts that follow a close at once,
-// on a busy machine after nearly each.
+// FUSE notifies the daemon of a close asynchronously, and removing the last mount discards pending
+// notifications. The daemon then counts the file as still open and retries the teardown forever, while
+// holding the lock under which it reads requests for all its filesystems. Every zfs-fuse mount of the
+// machine hangs until the daemon is killed. On 0.7.0 this follows one in ten unmounts right after a
+// close, and nearly all on a busy machine.
 //
-// The hold is a second mount of the filesystem: after the unmount nothing new can come,
-// settle waits for what has come, and then the end of the hold is the end of the
-// filesystem. Linux before 5.2 has no such mount: settle comes before the unmount there,
-// and a file that is closed between the two does the harm. For the kernel's ZFS it does
-// nothing.
-type hold struct {
+// A mountRef is a second, detached mount of the filesystem. After the unmount no new requests can
+// arrive, settle waits for the queued ones, and closing the mountRef then tears the filesystem down.
+// Linux before 5.2 has no detached mounts, so there settle runs before the unmount, and a close
+// between the two can still cause the hang. With the kernel module a mountRef does nothing.
+type mountRef struct {
 	of   mount
 	file *os.File // nil: none
 }
 
-func holdMount(m mount) hold {
+func newMountRef(m mount) mountRef {
 	if !m.fuse {
-		return hold{}
+		return mountRef{}
 	}
 	f, err := cloneMount(m.dir)
 	if err != nil {
 		settle(m, m.dir)
-		return hold{}
+		return mountRef{}
 	}
-	return hold{m, f}
+	return mountRef{m, f}
 }
 
-// letGo takes at most settleDeadline.
-func (h hold) letGo() {
+// release waits at most settleDeadline for the daemon, and then closes the mountRef.
+func (h mountRef) release() {
 	if h.file == nil {
 		return
 	}
@@ -65,27 +64,27 @@ func (h hold) letGo() {
 	_ = h.file.Close() // nothing was written through it
 }
 
-// untilUnused lets go when nobody uses the filesystem any more, which was detached. The
-// end of this process ends the wait, too: a fence is no reason to wait for others.
-func (h hold) untilUnused() {
+// releaseWhenUnused releases the mountRef once no process uses the detached filesystem. It runs in the
+// background, and does not delay the exit of this process.
+func (h mountRef) releaseWhenUnused() {
 	tick := time.Tick(letGoTick)
 	for len(deviceHolders(h.of.device)) > 0 {
 		<-tick
 	}
-	h.letGo()
+	h.release()
 }
 
-// settle waits until the daemon has read all that the kernel has for a filesystem. dir is
-// anything in it.
+// settle waits, at most settleDeadline, until the daemon has read all requests queued for a
+// filesystem. dir is any path in that filesystem.
 func settle(m mount, dir string) {
 	done := make(chan struct{})
-	go func() { // a daemon that is dead keeps it, and nothing else
+	go func() { // a dead daemon blocks only this goroutine
 		defer close(done)
 		for range settleAsks {
-			if err := ask(dir); err != nil {
+			if err := pingDaemon(dir); err != nil {
 				return
 			}
-			if n, known := unread(m.device); known && n == 0 {
+			if n, known := pendingRequests(m.device); known && n == 0 {
 				return
 			}
 		}
@@ -96,16 +95,16 @@ func settle(m mount, dir string) {
 	}
 }
 
-// ask makes the daemon answer a question of its own filesystem, which the kernel does not
-// answer from memory. Questions are read in their order.
-func ask(dir string) error {
+// pingDaemon calls statfs, which the kernel never answers from its cache. The daemon reads requests in
+// order, so a reply shows that it has read the earlier ones.
+func pingDaemon(dir string) error {
 	var st syscall.Statfs_t
 	return syscall.Statfs(dir, &st)
 }
 
-// unread is how many requests the daemon has not answered (the file "waiting" of the FUSE
-// control filesystem), where that is mounted.
-func unread(device string) (n int, known bool) {
+// pendingRequests returns the number of requests that the daemon has not answered, from the file
+// "waiting" of the FUSE control filesystem. known is false if that is not mounted.
+func pendingRequests(device string) (n int, known bool) {
 	_, minor, _ := strings.Cut(device, ":")
 	text, err := os.ReadFile(filepath.Join("/sys/fs/fuse/connections", minor, "waiting"))
 	if err != nil {
@@ -115,25 +114,25 @@ func unread(device string) (n int, known bool) {
 	return n, err == nil
 }
 
-// settleBelow settles datasets and what is below them, for a command that unmounts them
-// itself, without a hold.
+// settleBelow calls settle for datasets and their descendants. It prepares for a zfs command that
+// unmounts them itself, without a mountRef.
 func settleBelow(datasets []string) {
 	for _, m := range fuseMountsBelow(datasets...) {
 		settle(m, m.dir)
 	}
 }
 
-// unmountBelow unmounts a dataset and what is below it, for a command that cannot have it
-// mounted: an agent that looks after its mounts may have been quicker than the command.
-// What is in use stays, and the command tells.
+// unmountBelow unmounts a dataset and its descendants for a command that needs them unmounted, since
+// an agent may have remounted them in the meantime. Busy mounts stay, and the command then reports the
+// error.
 func unmountBelow(dataset string) {
 	for _, m := range slices.Backward(fuseMountsBelow(dataset)) {
 		_ = unmount(m)
 	}
 }
 
-// fuseMountsBelow are the mounts of datasets and of what is below them; none where the
-// mounts cannot be read.
+// fuseMountsBelow returns the zfs-fuse mounts of datasets and their descendants, or none if the mount
+// table cannot be read.
 func fuseMountsBelow(datasets ...string) []mount {
 	if len(datasets) == 0 {
 		return nil
@@ -145,8 +144,8 @@ func fuseMountsBelow(datasets ...string) []mount {
 	})
 }
 
-// movesMounts tells whether a command changes a mountpoint, so that zfs(8) unmounts and
-// mounts.
+// movesMounts reports whether a command changes mountpoint or canmount, which makes zfs(8) unmount and
+// mount.
 func movesMounts(args []string) bool {
 	if len(args) < 3 || args[0] != "set" && args[0] != "inherit" {
 		return false
@@ -155,8 +154,9 @@ func movesMounts(args []string) bool {
 	return prop == PropMountpoint || prop == PropCanMount
 }
 
-// isHold tells whether a link of /proc/PID/fd is a hold: it keeps no file open.
-func isHold(link string) bool {
+// isMountRef reports whether a /proc/PID/fd link is a mountRef: an O_PATH descriptor in a process that
+// runs this executable. It keeps no file open.
+func isMountRef(link string) bool {
 	proc, number := filepath.Dir(filepath.Dir(link)), filepath.Base(link)
 	if filepath.Base(filepath.Dir(link)) != "fd" {
 		return false
@@ -170,7 +170,7 @@ func isHold(link string) bool {
 	return err1 == nil && err2 == nil && os.SameFile(ours, theirs)
 }
 
-// pathOnly reads O_PATH out of /proc/PID/fdinfo/N (proc_pid_fdinfo(5)).
+// pathOnly reports whether the content of /proc/PID/fdinfo/N has the flag O_PATH (proc_pid_fdinfo(5)).
 func pathOnly(info string) bool {
 	for line := range strings.Lines(info) {
 		if octal, ok := strings.CutPrefix(line, "flags:"); ok {

@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// Shared lists the filesystems at and below root that ZFS itself exports when they are
-// mounted, with the properties that say so (sharenfs, sharesmb): those on which one is set,
-// and root if it inherits one. One process (two on zfs-fuse).
+// Shared returns the filesystems at and below root that ZFS itself exports when they are mounted, each
+// with the responsible properties (sharenfs, sharesmb). It lists those on which such a property is
+// set, and root also if it inherits one. It runs one process (two on zfs-fuse).
 func (h *Host) Shared(ctx context.Context, root string) (map[string][]string, error) {
 	if err := h.allow(ctx, "get", root); err != nil {
 		return nil, err
@@ -23,7 +23,7 @@ func (h *Host) Shared(ctx context.Context, root string) (map[string][]string, er
 	}
 	records, err := parseRecords(string(out))
 	if err != nil {
-		return nil, unreadable("get", root, err)
+		return nil, parseError("get", root, err)
 	}
 	return sharedAmong(records, root), nil
 }

@@ -11,24 +11,23 @@ import (
 	"time"
 )
 
-// zfs-fuse serves every command of the machine with eight threads (IOCTLQUEUE_WORKERS
-// in its cmd_listener.c), and a stream keeps one at each end for as long as it lasts:
-// eight receives whose sends wait for a thread never end. Three of each leave two for
-// everything else. All agents of a machine share the limit through locks on files
-// beside the daemon's socket.
+// zfs-fuse serves all commands of the machine with eight threads (IOCTLQUEUE_WORKERS in its
+// cmd_listener.c), and each send and each receive occupies one for its whole duration. Eight receives
+// whose sends wait for a thread would deadlock. Three of each leave two threads for other commands.
+// All agents on a machine share the limit through lock files next to the daemon's socket.
 const (
 	fuseStreams = 3
 	fuseRunDir  = "/var/run/zfs"
-	// fuseMounts: two mounts at a time write their names over each other in the pipe that
-	// tells zfs-fuse's listener of them, which then waits for the rest of a name of a
-	// gigabyte, and with it every filesystem of the machine (seen on 0.7.0).
+	// fuseMounts is 1 because concurrent mounts interleave their names in the pipe to zfs-fuse's
+	// listener. The listener then waits forever for a name of a bogus length, which hangs every
+	// filesystem of the machine (seen on 0.7.0).
 	fuseMounts = 1
-	// fuseRetry is how often a slot is looked for while other processes have them all.
+	// fuseRetry is the polling interval while other processes hold all slots.
 	fuseRetry = 20 * time.Millisecond
 )
 
-// slots bound how many of one thing run at once on this machine. The nil slots have
-// no bound. Safe for concurrent use.
+// slots is a semaphore shared by all processes on this machine. A nil *slots has no limit. It is safe
+// for concurrent use.
 type slots struct {
 	name string
 	idle chan int
@@ -65,8 +64,8 @@ func (s *slots) take(ctx context.Context) (give func(), err error) {
 	}
 }
 
-// lock keeps other processes out of slot i; false when one is in it. Where no file
-// can be made the bound is this process's alone.
+// lock takes the file lock of slot i. ok is false if another process holds it. If the lock file cannot
+// be created, the limit applies only within this process.
 func (s *slots) lock(i int) (unlock func(), ok bool) {
 	f, err := os.OpenFile(filepath.Join(fuseRunDir, "tarn-"+s.name+"-"+strconv.Itoa(i)), os.O_RDWR|os.O_CREATE|syscall.O_CLOEXEC, 0o600)
 	if err != nil {
@@ -79,9 +78,9 @@ func (s *slots) lock(i int) (unlock func(), ok bool) {
 	return func() { _ = f.Close() }, true
 }
 
-// Alone lets one command at a time mount on zfs-fuse, across the machine. It also prepares the
-// filesystems that the command will unmount, for at most a second each. Call it before zfs(8) runs
-// with args, and call after when that has ended. With the kernel module it does nothing.
+// Alone takes the machine-wide lock that serializes mounting commands on zfs-fuse. It also prepares
+// the filesystems that the command will unmount, for at most a second each. Call it before running
+// zfs(8) with args, and call after once that has exited. With the kernel module it does nothing.
 func Alone(ctx context.Context, args []string) (after func(), err error) {
 	if KernelModule() || !mountsSomething(args) {
 		return func() {}, nil
@@ -97,8 +96,8 @@ func Alone(ctx context.Context, args []string) (after func(), err error) {
 	return after, err
 }
 
-// alone marks the context of commands whose caller has called Alone for all of them: they
-// wait for no turn either, as those that have one may wait for this caller.
+// alone is the context key for commands whose caller already holds the lock of Alone. They also bypass
+// the queue, because the commands in it may be waiting for that lock.
 type alone struct{}
 
 func isAlone(ctx context.Context) bool { return ctx.Value(alone{}) != nil }

@@ -13,7 +13,7 @@ const (
 	commandLimit  = 512 << 10 // of all arguments together; the kernel's is 2 MiB
 )
 
-// Snapshot takes all of names at one instant, or none.
+// Snapshot takes all the named snapshots atomically.
 func (h *Host) Snapshot(ctx context.Context, names ...string) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "snapshot", &err)()
 	total, seen := 0, map[string]bool{}
@@ -40,7 +40,7 @@ func (h *Host) Snapshot(ctx context.Context, names ...string) (err error) {
 	return err
 }
 
-// RenameSnapshot keeps the GUID.
+// RenameSnapshot renames a snapshot of a dataset. Its GUID does not change.
 func (h *Host) RenameSnapshot(ctx context.Context, dataset, from, to string) error {
 	for _, n := range []string{from, to} {
 		if _, _, err := h.allowSnapshot(ctx, "rename", dataset+"@"+n); err != nil {
@@ -51,9 +51,9 @@ func (h *Host) RenameSnapshot(ctx context.Context, dataset, from, to string) err
 	return err
 }
 
-// DestroySnapshots removes snapshots of one filesystem in one transaction, where the
-// version can: a held or cloned one fails them all. Names that do not exist are passed
-// over as long as one does.
+// DestroySnapshots destroys snapshots of one filesystem, in one transaction if the version supports
+// that: one held or cloned snapshot then fails the whole call. Names that do not exist are skipped,
+// provided that at least one exists.
 func (h *Host) DestroySnapshots(ctx context.Context, dataset string, names ...string) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "destroy_snapshots", &err)()
 	for _, n := range names {
@@ -77,8 +77,8 @@ func (h *Host) DestroySnapshots(ctx context.Context, dataset string, names ...st
 				continue
 			}
 		}
-		if errors.Is(err, ErrBusy) { // what OpenZFS up to 2.1 says of held ones
-			return h.heldOr(ctx, err, dataset, part)
+		if errors.Is(err, ErrBusy) { // OpenZFS up to 2.1 reports a held snapshot as busy
+			return h.explainBusy(ctx, err, dataset, part)
 		}
 		if err != nil {
 			return err
@@ -87,8 +87,8 @@ func (h *Host) DestroySnapshots(ctx context.Context, dataset string, names ...st
 	return nil
 }
 
-// heldOr names the snapshot that is held, if one is, and is busy otherwise.
-func (h *Host) heldOr(ctx context.Context, busy error, dataset string, names []string) error {
+// explainBusy returns ErrHeld if one of the named snapshots is held, and otherwise the error busy.
+func (h *Host) explainBusy(ctx context.Context, busy error, dataset string, names []string) error {
 	versions, err := h.Versions(ctx, dataset)
 	if err != nil {
 		return errors.Join(busy, err)
@@ -118,9 +118,9 @@ func chunks(names []string, limit int) [][]string {
 	return append(parts, names[begin:])
 }
 
-// destroyOneByOne is for zfs-fuse. What can be foreseen fails the call before the
-// first is gone: holds, and streams that this host sends (zfs-fuse itself would take
-// a snapshot away from under them).
+// destroyOneByOne implements DestroySnapshots for zfs-fuse. Before destroying any snapshot it checks
+// all of them for holds and for running sends of this Host, since zfs-fuse would destroy a snapshot
+// that is being sent.
 func (h *Host) destroyOneByOne(ctx context.Context, dataset string, names []string) error {
 	versions, err := h.Versions(ctx, dataset)
 	if err != nil {
@@ -164,7 +164,7 @@ func (h *Host) Clone(ctx context.Context, snapshot, name string, props map[strin
 	if err := h.allow(ctx, "clone", name); err != nil {
 		return err
 	}
-	args, err := h.creation("clone", name, props)
+	args, err := h.creationArgs("clone", name, props)
 	if err != nil {
 		return err
 	}
@@ -175,8 +175,7 @@ func (h *Host) Clone(ctx context.Context, snapshot, name string, props map[strin
 	return err
 }
 
-// Promote gives the snapshot that a clone was made of, and all before it, to the
-// clone.
+// Promote runs zfs promote, which moves a clone's origin snapshot and all earlier ones to the clone.
 func (h *Host) Promote(ctx context.Context, name string) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "promote", &err)()
 	if err := h.allow(ctx, "promote", name); err != nil {
@@ -186,10 +185,10 @@ func (h *Host) Promote(ctx context.Context, name string) (err error) {
 	return err
 }
 
-// Rollback returns the head to its newest snapshot; zfs refuses any other.
+// Rollback rolls a filesystem back to snapshot, which must be its newest.
 func (h *Host) Rollback(ctx context.Context, snapshot string) error {
 	if _, _, err := h.allowSnapshot(ctx, "rollback", snapshot); err != nil {
 		return err
 	}
-	return h.patiently(ctx, snapshot, "rollback", snapshot)
+	return h.runRetryingBusy(ctx, snapshot, "rollback", snapshot)
 }

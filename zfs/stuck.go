@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// stuckLimit is how many commands of one pool may be left behind before further
-// ones are refused. Each is a process that cannot be killed.
+// stuckLimit is the number of unkillable processes per pool at which further commands for that pool
+// are refused.
 const stuckLimit = 4
 
 // process is a started tool. Exactly one goroutine waits for it.
@@ -22,14 +22,14 @@ type process struct {
 	err   error         // of Wait, after done
 }
 
-// stuckTable knows the processes that even a kill did not end, so that a pool whose
-// commands hang (it is suspended, say) does not fill the process table.
+// stuckTable tracks the processes that survived SIGKILL, so that a pool whose commands hang, such as a
+// suspended one, does not fill the process table.
 type stuckTable struct {
 	mu   sync.Mutex
 	left map[*process]struct{}
 }
 
-// start runs cmd and sees to it that it is waited for.
+// start starts cmd in this process and watches it.
 func (s *stuckTable) start(inv invocation, cmd *exec.Cmd) (*process, error) {
 	if err := cmd.Start(); err != nil {
 		return nil, err
@@ -39,7 +39,7 @@ func (s *stuckTable) start(inv invocation, cmd *exec.Cmd) (*process, error) {
 	}), nil
 }
 
-// watch waits for a process that was started.
+// watch starts a goroutine that waits for a started process and then removes it from the table.
 func (s *stuckTable) watch(inv invocation, wait func() error, stop func()) *process {
 	p := &process{inv: inv, stop: stop, began: time.Now(), done: make(chan struct{})}
 	go func() {
@@ -52,8 +52,8 @@ func (s *stuckTable) watch(inv invocation, wait func() error, stop func()) *proc
 	return p
 }
 
-// await waits for the end; when ctx ends first the process group is killed. A process
-// that does not end even then (it waits inside the kernel) is left behind.
+// await waits for p to exit. If ctx ends first, it kills the process group. A process that still does
+// not exit, because it is blocked in the kernel, is recorded as stuck.
 func (s *stuckTable) await(ctx context.Context, p *process) error {
 	select {
 	case <-p.done:
@@ -65,7 +65,7 @@ func (s *stuckTable) await(ctx context.Context, p *process) error {
 	return ctx.Err()
 }
 
-// leave gives a killed process time to end and then remembers it as stuck.
+// leave waits up to grace for p to exit and reports whether it did. If not, it records p as stuck.
 func (s *stuckTable) leave(p *process, grace time.Duration) (ended bool) {
 	select {
 	case <-p.done:
@@ -86,8 +86,8 @@ func (s *stuckTable) leave(p *process, grace time.Duration) (ended bool) {
 	return false
 }
 
-// kill ends the tool and the helpers that it started. One that has ended is left alone:
-// its id may be somebody else's by now.
+// kill kills the tool and its children. It does nothing if the tool has exited, because its pid may
+// have been reused.
 func (p *process) kill() {
 	select {
 	case <-p.done:
@@ -96,7 +96,7 @@ func (p *process) kill() {
 	}
 }
 
-// check refuses a command for a pool that has too many which cannot be ended.
+// check returns ErrHung if the command's pool already has stuckLimit stuck processes.
 func (s *stuckTable) check(inv invocation) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -20,8 +20,8 @@ const (
 
 var errToken = errors.New("resume token")
 
-// DecodeToken reads a resume token without asking zfs, so that it costs no process and
-// works on either host. ErrTokenInvalid for anything malformed.
+// DecodeToken parses a resume token without running zfs, so it works on either host. It returns
+// ErrTokenInvalid for a malformed token.
 func (h *Host) DecodeToken(_ context.Context, token string) (TokenInfo, error) {
 	info, err := ParseToken(token)
 	if err != nil {
@@ -48,7 +48,7 @@ func ParseToken(token string) (TokenInfo, error) {
 	return info, nil
 }
 
-// unpackToken checks the envelope.
+// unpackToken verifies a token's version, checksum and length, and returns its decompressed nvlist.
 func unpackToken(token string) ([]byte, error) {
 	parts := strings.Split(token, "-")
 	if len(token) > maxToken || len(parts) != 4 || parts[0] != "1" {
@@ -74,7 +74,7 @@ func unpackToken(token string) ([]byte, error) {
 	return packed, nil
 }
 
-// fletcher4 is the first word of the checksum: the sum of the 32-bit words.
+// fletcher4 returns the first word of the Fletcher-4 checksum: the sum of the 32-bit words.
 func fletcher4(b []byte) (sum uint64) {
 	for ; len(b) >= 4; b = b[4:] {
 		sum += uint64(binary.LittleEndian.Uint32(b))
@@ -82,16 +82,16 @@ func fletcher4(b []byte) (sum uint64) {
 	return sum
 }
 
-// Types of values in a packed list.
+// Value types in a packed nvlist.
 const (
 	nvBoolean = 1
 	nvUint64  = 8
 	nvString  = 9
 )
 
-// readToken walks a list in the native encoding: a head of 12 bytes, then pairs of
-// {size, name length, reserved, elements, type, name, value}, both parts aligned to 8,
-// ended by a size of zero.
+// readToken parses an nvlist in the native encoding: a header of 12 bytes, then pairs of {size, name
+// length, reserved, elements, type, name, value} with name and value aligned to 8 bytes, ended by a
+// size of zero.
 func readToken(b []byte) (info TokenInfo, err error) {
 	if len(b) < 12 || b[0] != 0 || b[1] > 1 {
 		return info, errors.New("list is not in the native encoding")
@@ -112,11 +112,11 @@ func readToken(b []byte) (info TokenInfo, err error) {
 		if n < 16 || n > len(b) {
 			return info, errors.New("pair of impossible size")
 		}
-		name, err := info.pair(b[:n], order)
+		name, err := info.readPair(b[:n], order)
 		if err != nil {
 			return info, err
 		}
-		// zfs(8) may take the first where this takes the last.
+		// Reject duplicates: zfs(8) might use the first value where this parser uses the last.
 		if seen[name] {
 			return info, fmt.Errorf("%.80q comes twice", name)
 		}
@@ -125,7 +125,7 @@ func readToken(b []byte) (info TokenInfo, err error) {
 	}
 }
 
-func (t *TokenInfo) pair(b []byte, order binary.ByteOrder) (name string, err error) {
+func (t *TokenInfo) readPair(b []byte, order binary.ByteOrder) (name string, err error) {
 	nameLen := int(int16(order.Uint16(b[4:])))
 	at := (16 + nameLen + 7) &^ 7
 	if nameLen < 1 || 16+nameLen > len(b) {
@@ -143,7 +143,7 @@ func (t *TokenInfo) pair(b []byte, order binary.ByteOrder) (name string, err err
 		if at+8 > len(b) {
 			return "", io.ErrUnexpectedEOF
 		}
-		t.number(name, order.Uint64(b[at:]))
+		t.setNumber(name, order.Uint64(b[at:]))
 	case nvString:
 		if at > len(b) {
 			return "", io.ErrUnexpectedEOF
@@ -159,7 +159,7 @@ func (t *TokenInfo) pair(b []byte, order binary.ByteOrder) (name string, err err
 	return name, nil
 }
 
-func (t *TokenInfo) number(name string, v uint64) {
+func (t *TokenInfo) setNumber(name string, v uint64) {
 	switch name {
 	case "toguid":
 		t.ToGUID = GUID(v)

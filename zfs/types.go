@@ -11,11 +11,11 @@ import (
 // pool that received the snapshot. Zero is "none".
 type GUID uint64
 
-// String is the decimal form that zfs prints with -p.
+// String returns the decimal form that zfs prints with -p.
 func (g GUID) String() string { return strconv.FormatUint(uint64(g), 10) }
 
-// Source tells where a property's value comes from. Rules about tarn:* marks
-// accept SourceLocal only: received and inherited values are other people's.
+// Source is the origin of a property's value. Checks of tarn:* marks accept only SourceLocal, because
+// a received or inherited value was set for another dataset.
 type Source string
 
 // The sources that zfs get prints.
@@ -39,13 +39,13 @@ type Property struct {
 // colon in their name, lower case, at most 256 bytes; values at most 8 KiB.
 const (
 	PropQuota      = "quota"      // bytes, "none" or "0" for no limit
-	PropRefQuota   = "refquota"   // the same, of what the head refers to: snapshots do not count
+	PropRefQuota   = "refquota"   // like quota, but snapshots do not count
 	PropReadOnly   = "readonly"   // on or off
 	PropCanMount   = "canmount"   // on, off or noauto
 	PropMountpoint = "mountpoint" // absolute path, or none
 	PropATime      = "atime"      // on or off; dirzfs never keeps access times
 	PropOverlay    = "overlay"    // off: not mounted over a directory that has files; OpenZFS
-	PropZoned      = "zoned"      // on: a container's to mount, not this host's
+	PropZoned      = "zoned"      // on: mounted by a container, not by this host
 
 	PropEncryption  = "encryption"  // a cipher, on or off; at creation only
 	PropKeyFormat   = "keyformat"   // raw: 32 bytes
@@ -60,10 +60,9 @@ type Dataset struct {
 	GUID       GUID
 	CreateTXG  uint64
 	Mounted    bool
-	Mountpoint string // where it is or would be mounted; "" for none, or where /etc/fstab says
+	Mountpoint string // current or future mount directory; "" for none and legacy
 	CanMount   string // on, off or noauto
-	// Bars are other properties with values that can keep it from being mounted:
-	// PropOverlay, PropZoned.
+	// Bars lists the properties (PropOverlay, PropZoned) whose values can prevent a mount.
 	Bars       []string
 	ReadOnly   bool
 	Origin     string // snapshot this is a clone of, "" if none
@@ -71,24 +70,24 @@ type Dataset struct {
 	Referenced int64
 	Available  int64
 	Quota      int64 // 0 for none
-	RefQuota   int64 // of what the head refers to; 0 for none
+	RefQuota   int64 // like Quota, but snapshots do not count; 0 for none
 	// SnapshotsUsed is the part of Used that destroying all snapshots would free.
 	SnapshotsUsed int64
-	// Written is the bytes changed since the newest snapshot; 0 means the head
-	// equals it. -1 where the version cannot tell. Real ZFS shows the last transaction
-	// group: what was written since (5 s, more on a busy pool) is seen after Sync only.
+	// Written is the number of bytes changed since the newest snapshot. 0 means that the live data
+	// equal it, and -1 that this version does not report it. Real ZFS counts only committed
+	// transaction groups, so the writes of the last 5 s (more on a busy pool) appear only after Sync.
 	Written int64
-	// SnapshotsChanged is when a snapshot was taken or destroyed last, to the second by the
-	// host's wall clock (OpenZFS 2.2 and newer); zero where nobody knows. A snapshot that is
-	// renamed does not show.
+	// SnapshotsChanged is when a snapshot was last taken or destroyed, in whole seconds of the host's
+	// wall clock. It is zero if unknown, as before OpenZFS 2.2. Renaming a snapshot does not update
+	// it.
 	SnapshotsChanged time.Time
 	// Newest is the name of the newest snapshot, after the @; "" if there is none, and on zfs-fuse.
 	Newest string
-	// Encrypted datasets are sent raw. KeyLoaded tells whether they can be mounted.
+	// Encrypted datasets are sent raw, and can be mounted only if KeyLoaded is true.
 	Encrypted bool
 	KeyLoaded bool
-	// EncryptionRoot is the dataset whose key it is: itself, or one that it inherits
-	// from; "" when it is not encrypted.
+	// EncryptionRoot is the dataset that owns the key: this one or an ancestor. It is "" if the
+	// dataset is not encrypted.
 	EncryptionRoot string
 	// ResumeToken is set while a resumable receive is half done.
 	ResumeToken string
@@ -96,7 +95,7 @@ type Dataset struct {
 	User map[string]Property
 }
 
-// VersionKind tells a snapshot from a bookmark.
+// VersionKind distinguishes snapshots from bookmarks.
 type VersionKind int
 
 // Kinds of Version. At equal CreateTXG a bookmark sorts before its snapshot.
@@ -105,7 +104,7 @@ const (
 	KindSnapshot
 )
 
-// Version is a point in a dataset's history.
+// Version is a snapshot or a bookmark.
 type Version struct {
 	Kind      VersionKind
 	Dataset   string
@@ -116,7 +115,7 @@ type Version struct {
 	UserRefs  int       // holds on it; 0 for bookmarks
 }
 
-// FullName is dataset@name or dataset#name.
+// FullName returns dataset@name or dataset#name.
 func (v Version) FullName() string {
 	if v.Kind == KindBookmark {
 		return v.Dataset + "#" + v.Name
@@ -151,7 +150,7 @@ type SendRequest struct {
 	From string
 	// Flags of the stream, as negotiated for the replica. Not with ResumeToken.
 	Flags StreamFlags
-	// ResumeToken continues a cut receive; it carries From, To and Flags itself.
+	// ResumeToken resumes an interrupted receive. It encodes From, To and Flags.
 	ResumeToken string
 }
 
@@ -162,9 +161,9 @@ type Stream interface {
 	io.ReadCloser
 }
 
-// Filer is a reader whose bytes come out of a file descriptor: the pipe of a Stream
-// of Host, for one. Whoever moves the bytes may read the descriptor itself (splice)
-// instead of calling Read, but not both at once. It is closed by its owner.
+// Filer is a reader backed by a file descriptor, such as the pipe of a Stream from Host. A consumer
+// may splice from the descriptor instead of calling Read, but must not do both at once, and must not
+// close it.
 type Filer interface {
 	File() *os.File
 }
@@ -179,24 +178,23 @@ type Inlet interface {
 
 // ReceiveRequest says where a stream goes.
 type ReceiveRequest struct {
-	// Target is dataset@snapshot, always explicit. A full stream creates the
-	// dataset; it must not exist. There is no force: a head that does not fit is
-	// an error (ErrDiverged, ErrModified), never rolled back.
+	// Target is the dataset@snapshot to create. A full stream creates the dataset, which must not
+	// exist. The receive is never forced: a dataset that does not match the stream's base causes
+	// ErrDiverged or ErrModified, and is not rolled back.
 	Target string
-	// Expect, if not 0, is the GUID of the snapshot that the stream has to bring;
-	// another is refused before anything is received.
+	// Expect, if not 0, is the GUID of the snapshot that the stream must contain. Any other stream is
+	// refused before anything is received.
 	Expect GUID
-	// Raw says that the stream has to be raw, or that it must not be: the two cannot be
-	// mixed in one history, and plain data do not belong where encrypted ones are expected.
+	// Raw says whether the stream must be raw; a stream of the other kind is refused. The two kinds
+	// cannot be mixed in one history, and an encrypted share must not receive plaintext.
 	Raw bool
-	// Have are the versions of the target as they were listed a moment ago, for engines
-	// that have to know them (ReceiveChecks): nil lets Receive list them, while the
-	// sender waits.
+	// Have is a fresh listing of the target's versions, for engines with Capabilities.ReceiveChecks.
+	// If it is nil, Receive lists them while the sender waits.
 	Have []Version
-	// Resumable keeps what arrived of a cut stream and leaves a resume token.
+	// Resumable keeps the data of an interrupted stream and leaves a resume token.
 	Resumable bool
-	// Properties are set on a dataset that a full stream creates. The dataset is never
-	// mounted by a receive; a mounted one stays mounted and shows the new head.
+	// Properties are set on the dataset that a full stream creates. A receive never mounts a dataset;
+	// one that is already mounted stays mounted and shows the new data.
 	Properties map[string]string
 }
 
@@ -210,7 +208,7 @@ type TokenInfo struct {
 	Flags    StreamFlags
 }
 
-// Capabilities are what an engine on this host can do; the agent advertises them.
+// Capabilities are the features of the engine on this host. The agent advertises them.
 type Capabilities struct {
 	Engine        string // "openzfs", "zfs-fuse" or "dirzfs"
 	Version       string
@@ -218,18 +216,19 @@ type Capabilities struct {
 	Bookmarks     bool
 	Written       bool // Dataset.Written is measured
 	MultiSnapshot bool // one atomic Snapshot call over many datasets
-	HoldsListed   bool // Holds answers
+	HoldsListed   bool // Holds is supported
 	Clones        bool
-	// ReceiveChecks: zfs receive itself does not see whether an increment fits.
+	// ReceiveChecks is true if zfs receive does not verify that an increment matches its target, so
+	// that Receive must.
 	ReceiveChecks bool
 	// RenameUnmountsClones: Rename fails while a clone of one of the dataset's snapshots is in use.
 	RenameUnmountsClones bool
-	// ReceiveProperties says that those of a ReceiveRequest are in force from the first
-	// byte on; otherwise they are set when a full stream has arrived.
+	// ReceiveProperties is true if ReceiveRequest.Properties apply from the start of the receive.
+	// Otherwise they are set after the full stream has arrived.
 	ReceiveProperties bool
 	Compressed        bool // -c
 	LargeBlocks       bool // -L
 	EmbeddedData      bool // -e
-	Raw               bool // -w, and pools that can hold what it brings
-	Encryption        bool // datasets can be encrypted, and their raw streams return (2.2)
+	Raw               bool // -w, and the pools support encryption
+	Encryption        bool // encryption is usable: raw streams can be sent back safely (2.2)
 }

@@ -6,8 +6,8 @@ import (
 	"sort"
 )
 
-// Versions lists snapshots and bookmarks of one filesystem by createtxg. Callers that
-// ask at the same time share a process. Names that ValidateSnapshot refuses are left out.
+// Versions lists the snapshots and bookmarks of one filesystem, ordered by createtxg. Concurrent calls
+// share one process. Names that ValidateSnapshot rejects are omitted.
 func (h *Host) Versions(ctx context.Context, dataset string) (_ []Version, err error) {
 	defer h.cfg.Meter.Time(&ctx, "versions", &err)()
 	if err := h.allow(ctx, "list", dataset); err != nil {
@@ -20,7 +20,8 @@ func (h *Host) Versions(ctx context.Context, dataset string) (_ []Version, err e
 	return answers[0], errs[0]
 }
 
-// VersionsBelow does so for root and all below it, in one process.
+// VersionsBelow lists the versions of root and of all filesystems below it, by dataset, in one
+// process.
 func (h *Host) VersionsBelow(ctx context.Context, root string) (_ map[string][]Version, err error) {
 	defer h.cfg.Meter.Time(&ctx, "versions_below", &err)()
 	if err := h.allow(ctx, "list", root); err != nil {
@@ -29,9 +30,9 @@ func (h *Host) VersionsBelow(ctx context.Context, root string) (_ map[string][]V
 	return h.listVersions(ctx, nil, root)
 }
 
-// Named gives the snapshots of these full names in their order, the zero Version for one
-// that is not there. It costs the same however many snapshots a filesystem has, and
-// callers that ask at the same time share a process.
+// Named returns the snapshots with the given full names, in the same order, with the zero Version for
+// a missing one. Its cost does not depend on how many snapshots a filesystem has. Concurrent calls
+// share one process.
 func (h *Host) Named(ctx context.Context, names ...string) (_ []Version, err error) {
 	defer h.cfg.Meter.Time(&ctx, "named", &err)()
 	for _, full := range names {
@@ -56,8 +57,8 @@ func (h *Host) Named(ctx context.Context, names ...string) (_ []Version, err err
 	return found, nil
 }
 
-// readNamed looks names up with one process. Where one of them is missing, which fails
-// all, it looks in each half.
+// readNamed looks up snapshots with one command. One missing name fails the whole command, in which
+// case readNamed bisects the list.
 func (h *Host) readNamed(ctx context.Context, names []string) ([]Version, []error) {
 	found, errs := make([]Version, len(names)), make([]error, len(names))
 	list, err := h.readVersions(ctx, nil, names)
@@ -83,8 +84,8 @@ func (h *Host) readNamed(ctx context.Context, names []string) ([]Version, []erro
 	return found, errs
 }
 
-// listTogether lists several filesystems with one process; when that fails, because
-// one of them is gone, each with its own.
+// listTogether lists the versions of several filesystems with one command. If that fails, for example
+// because one is missing, it lists each separately.
 func (h *Host) listTogether(ctx context.Context, datasets []string) ([][]Version, []error) {
 	lists, errs := make([][]Version, len(datasets)), make([]error, len(datasets))
 	all, err := h.listVersions(ctx, []string{"-d", "1"}, datasets...)
@@ -102,8 +103,8 @@ func (h *Host) listTogether(ctx context.Context, datasets []string) ([][]Version
 	return lists, errs
 }
 
-// listVersions gives the versions of roots and what is below them, as far as depth
-// says, by filesystem and createtxg.
+// listVersions returns the versions of roots and their descendants, limited by the options in depth.
+// They are grouped by filesystem and ordered by createtxg.
 func (h *Host) listVersions(ctx context.Context, depth []string, roots ...string) (map[string][]Version, error) {
 	list, err := h.readVersions(ctx, append([]string{"-r"}, depth...), roots)
 	if err != nil {
@@ -122,8 +123,8 @@ func (h *Host) listVersions(ctx context.Context, depth []string, roots ...string
 	return all, nil
 }
 
-// readVersions gives the versions that the arguments name; depth is -r and what goes
-// with it, or nothing for snapshots by name.
+// readVersions lists the versions under roots. depth holds -r and related options, or is empty if
+// roots are snapshot names.
 func (h *Host) readVersions(ctx context.Context, depth, roots []string) (list []Version, err error) {
 	if h.build.listExact {
 		args := append([]string{"list", "-Hp"}, depth...)
@@ -133,7 +134,7 @@ func (h *Host) readVersions(ctx context.Context, depth, roots []string) (list []
 			return nil, err
 		}
 		if list, err = parseVersions(string(out)); err != nil {
-			return nil, unreadable("list", roots[0], err)
+			return nil, parseError("list", roots[0], err)
 		}
 		return list, nil
 	}
@@ -148,7 +149,7 @@ func (h *Host) readVersions(ctx context.Context, depth, roots []string) (list []
 		list, err = versionsOf(records)
 	}
 	if err != nil {
-		return nil, unreadable("get", roots[0], err)
+		return nil, parseError("get", roots[0], err)
 	}
 	return list, nil
 }

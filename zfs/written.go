@@ -24,9 +24,9 @@ func (h *Host) Written(ctx context.Context, dataset string) (_ map[GUID]int64, e
 	for line := range strings.Lines(string(out)) {
 		first, second, _ := strings.Cut(strings.TrimSpace(line), "\t")
 		guid, badGUID := parseGUID(first)
-		n, badNumber := number(second)
+		n, badNumber := parseNumber(second)
 		if err := errors.Join(badGUID, badNumber); err != nil {
-			return nil, unreadable("list", dataset, err)
+			return nil, parseError("list", dataset, err)
 		}
 		written[guid] = n
 	}
@@ -46,7 +46,7 @@ const (
 	ChangeData
 )
 
-// Compare tells how a snapshot differs from the one directly before it.
+// Compare reports how the snapshot next differs from its direct predecessor.
 func (h *Host) Compare(ctx context.Context, previous, next Version) (_ Change, err error) {
 	defer h.cfg.Meter.Time(&ctx, "compare", &err)()
 	if _, _, err := h.allowSnapshot(ctx, "get", next.FullName()); err != nil {
@@ -66,9 +66,9 @@ func (h *Host) Compare(ctx context.Context, previous, next Version) (_ Change, e
 	defer stream.Close()
 	change, err := changeOf(bufio.NewReader(stream))
 	if err != nil {
-		return ChangeData, unreadable("send", next.FullName(), err)
+		return ChangeData, parseError("send", next.FullName(), err)
 	}
-	if h.build.written { // it was not 0
+	if h.build.written { // the property written was not 0
 		change = max(change, ChangeAttributes)
 	}
 	return change, nil
@@ -77,7 +77,7 @@ func (h *Host) Compare(ctx context.Context, previous, next Version) (_ Change, e
 // recordObjectRange precedes the objects of a raw stream.
 const recordObjectRange = 9
 
-// changeOf reads an increment up to its first record that writes a block.
+// changeOf classifies an incremental stream. It stops reading at the first record that writes a block.
 func changeOf(stream *bufio.Reader) (Change, error) {
 	record := make([]byte, StreamHeadSize)
 	if _, err := io.ReadFull(stream, record); err != nil {
@@ -113,5 +113,5 @@ func (h *Host) Freeing(ctx context.Context, pool string) (int64, error) {
 	if err != nil {
 		return 0, err
 	}
-	return number(strings.TrimSpace(string(out)))
+	return parseNumber(strings.TrimSpace(string(out)))
 }

@@ -15,7 +15,7 @@ func TestTogetherSharesRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		var runs [][]string
-		tg := &together[string]{limit: 1000, deadline: time.Minute, run: func(_ context.Context, keys []string) ([]string, []error) {
+		tg := &batcher[string]{limit: 1000, deadline: time.Minute, run: func(_ context.Context, keys []string) ([]string, []error) {
 			mu.Lock()
 			runs = append(runs, keys)
 			mu.Unlock()
@@ -61,7 +61,7 @@ func TestTogetherGathers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var receiving inFlight
 		runs := 0
-		tg := &together[int]{limit: 1000, deadline: time.Minute, gather: receiving.gather, run: func(_ context.Context, keys []string) ([]int, []error) {
+		tg := &batcher[int]{limit: 1000, deadline: time.Minute, gather: receiving.gather, run: func(_ context.Context, keys []string) ([]int, []error) {
 			runs++
 			time.Sleep(25 * time.Millisecond)
 			return make([]int, len(keys)), make([]error, len(keys))
@@ -92,7 +92,7 @@ func TestTogetherGathers(t *testing.T) {
 func TestTogetherKeepsToItsLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		most := 0
-		tg := &together[int]{limit: 30, deadline: time.Minute, run: func(_ context.Context, keys []string) ([]int, []error) {
+		tg := &batcher[int]{limit: 30, deadline: time.Minute, run: func(_ context.Context, keys []string) ([]int, []error) {
 			most = max(most, len(strings.Join(keys, " ")))
 			time.Sleep(time.Second)
 			return make([]int, len(keys)), make([]error, len(keys))
@@ -110,7 +110,7 @@ func TestTogetherKeepsToItsLimit(t *testing.T) {
 
 func TestTogetherLetsCallersGo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tg := &together[int]{limit: 30, deadline: time.Minute, run: func(ctx context.Context, keys []string) ([]int, []error) {
+		tg := &batcher[int]{limit: 30, deadline: time.Minute, run: func(ctx context.Context, keys []string) ([]int, []error) {
 			<-ctx.Done()
 			return make([]int, len(keys)), []error{ctx.Err()}
 		}}

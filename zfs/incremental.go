@@ -1,6 +1,6 @@
 package zfs
 
-// Relation tells how a target's history stands to its source's.
+// Relation describes how a target's history relates to its source's.
 type Relation int
 
 // Relations that IncrementalBase distinguishes.
@@ -18,8 +18,8 @@ const (
 // A snapshot is preferred over a bookmark of the same GUID, since its stream can
 // be estimated. base is zero for RelationEmpty and RelationUnrelated.
 //
-// A source whose base is its newest version while the target's newest is that
-// same version is up to date, whatever older bookmarks say.
+// The target is up to date if its newest snapshot is the base and the source has no newer snapshot.
+// Older bookmarks do not matter.
 func IncrementalBase(source, target []Version) (base Version, rel Relation) {
 	newest, ok := newestSnapshot(target)
 	if !ok {
@@ -41,8 +41,8 @@ func IncrementalBase(source, target []Version) (base Version, rel Relation) {
 	return base, relate(source, newest, base, found)
 }
 
-// newerBase orders candidates by the target's createtxg: that is the history
-// that has to be continued.
+// newerBase reports whether v is a better base than best. It compares the target's createtxg, because
+// the target's history is the one to be continued, and prefers a snapshot to a bookmark.
 func newerBase(v Version, txg uint64, best Version, bestTXG uint64) bool {
 	if txg != bestTXG {
 		return txg > bestTXG

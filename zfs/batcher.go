@@ -6,48 +6,45 @@ import (
 	"time"
 )
 
-// together lets callers that ask for the same kind of thing at the same time share
-// one process: while one runs, what arrives waits and goes into the next together.
-// Who comes alone waits for nobody. Safe for concurrent use.
+// batcher merges concurrent requests of one kind into one command. Requests that arrive while a batch
+// runs form the next batch; a lone request runs at once. It is safe for concurrent use.
 //
-// A tool that is asked about a hundred datasets costs little more than one that is
-// asked about one, and on ZFS a hundred holds need one transaction group instead of
-// a hundred.
-type together[R any] struct {
-	// run answers for all names at once; a name without an answer gets the zero R.
+// A command for a hundred datasets costs little more than a command for one.
+type batcher[R any] struct {
+	// run returns one result and one error per name. A name without a result gets the zero R.
 	run func(ctx context.Context, names []string) ([]R, []error)
-	// limit is the most bytes of names in one run.
+	// limit is the maximum total length of the names in one batch, in bytes.
 	limit int
-	// deadline of one run, which does not end with one of its callers.
+	// deadline is the timeout of one batch. A caller's cancellation does not end the batch.
 	deadline time.Duration
-	// gather waits for at most d for further callers, as long as some may come; nil: does not.
+	// gather, if set, waits up to d before a batch for further callers that are expected.
 	gather func(d time.Duration)
 
-	took    time.Duration // by the run before; of the leader, of which there is one
+	took    time.Duration // duration of the previous batch; used only by runBatches
 	mu      sync.Mutex
-	waiting []*asked[R]
+	waiting []*batchRequest[R]
 	running bool
 }
 
-// asked is one caller.
-type asked[R any] struct {
+// batchRequest is one caller's names and their results.
+type batchRequest[R any] struct {
 	names  []string
 	answer []R
 	err    []error
 	done   chan struct{}
 }
 
-// do asks for names and gives their answers in order. The end of ctx ends the wait,
-// not the run.
-func (t *together[R]) do(ctx context.Context, names ...string) ([]R, []error, error) {
-	a := &asked[R]{names: names, done: make(chan struct{})}
+// do queues names for the next batch and returns their results in order. If ctx ends, do returns but
+// the batch continues.
+func (t *batcher[R]) do(ctx context.Context, names ...string) ([]R, []error, error) {
+	a := &batchRequest[R]{names: names, done: make(chan struct{})}
 	t.mu.Lock()
 	t.waiting = append(t.waiting, a)
 	lead := !t.running
 	t.running = true
 	t.mu.Unlock()
 	if lead {
-		go t.lead(context.WithoutCancel(ctx))
+		go t.runBatches(context.WithoutCancel(ctx))
 	}
 	select {
 	case <-a.done:
@@ -57,8 +54,8 @@ func (t *together[R]) do(ctx context.Context, names ...string) ([]R, []error, er
 	}
 }
 
-// lead runs batch after batch until nobody waits.
-func (t *together[R]) lead(ctx context.Context) {
+// runBatches runs batches until no request is waiting.
+func (t *batcher[R]) runBatches(ctx context.Context) {
 	for {
 		if t.gather != nil {
 			t.gather(min(gatherRuns*t.took, gatherMost))
@@ -73,14 +70,14 @@ func (t *together[R]) lead(ctx context.Context) {
 	}
 }
 
-// A caller waits for others for as long as some runs take: in the time of a round of
-// many shares that saves most of them, and alone nobody waits.
+// A batch waits for further callers for at most gatherRuns times the duration of the previous batch,
+// and at most gatherMost. That saves most commands when many shares replicate at once.
 const (
 	gatherRuns = 16
 	gatherMost = time.Second
 )
 
-// inFlight counts what runs and tells when nothing does any more. Safe for concurrent use.
+// inFlight counts running operations and signals when none is left. It is safe for concurrent use.
 type inFlight struct {
 	mu   sync.Mutex
 	n    int
@@ -102,7 +99,7 @@ func (f *inFlight) begin() (end func()) {
 	}
 }
 
-// gather waits for d, or until nothing runs.
+// gather waits for d, or until no operation is running.
 func (f *inFlight) gather(d time.Duration) {
 	f.mu.Lock()
 	n, none := f.n, f.none
@@ -116,8 +113,8 @@ func (f *inFlight) gather(d time.Duration) {
 	}
 }
 
-// next takes as many callers as fit; nil when there is none.
-func (t *together[R]) next() []*asked[R] {
+// next dequeues as many requests as fit within limit. It returns nil if none is waiting.
+func (t *batcher[R]) next() []*batchRequest[R] {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	size, n := 0, 0
@@ -139,7 +136,7 @@ func (t *together[R]) next() []*asked[R] {
 	return batch
 }
 
-func (t *together[R]) answer(ctx context.Context, batch []*asked[R]) {
+func (t *batcher[R]) answer(ctx context.Context, batch []*batchRequest[R]) {
 	ctx, cancel := context.WithTimeout(ctx, t.deadline)
 	defer cancel()
 	at, names := map[string]int{}, []string{}

@@ -8,14 +8,14 @@ import (
 	"syscall"
 )
 
-// RootDir is what the root directory of a filesystem is to be like.
+// RootDir is the desired owner, group and mode of a filesystem's root directory.
 type RootDir struct {
 	UID, GID uint32
 	// Mode has permission bits, set-group-ID and sticky bit.
 	Mode uint32
 }
 
-// SetRoot gives the root directory of a mounted filesystem its owner, group and mode.
+// SetRoot sets the owner, group and mode of the root directory of a mounted filesystem.
 func (h *Host) SetRoot(ctx context.Context, name string, want RootDir) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "set_root", &err)()
 	if err := h.allow(ctx, "set root directory", name); err != nil {
@@ -27,7 +27,7 @@ func (h *Host) SetRoot(ctx context.Context, name string, want RootDir) (err erro
 		return h.launcher.SetRoot(ctx, name, want)
 	}
 	done := make(chan error, 1)
-	go func() { done <- SetRoot(name, want) }() // a suspended pool answers nobody
+	go func() { done <- SetRoot(name, want) }() // may block forever on a suspended pool
 	select {
 	case err := <-done:
 		return err
@@ -36,8 +36,9 @@ func (h *Host) SetRoot(ctx context.Context, name string, want RootDir) (err erro
 	}
 }
 
-// SetRoot is Launcher.SetRoot, done here. It changes what is mounted and nothing else: not
-// the directory below, should somebody unmount it meanwhile, nor what a link leads to.
+// SetRoot implements Launcher.SetRoot in this process. It changes only the mounted filesystem: it
+// follows no symlink, and does not touch the underlying directory if the filesystem is unmounted
+// concurrently.
 func SetRoot(dataset string, want RootDir) error {
 	refuse := func(class error, text string) error {
 		return &Error{Op: "set root directory", Object: dataset, Class: class, Text: text}
@@ -62,8 +63,8 @@ func SetRoot(dataset string, want RootDir) error {
 }
 
 func setRoot(m mount, want RootDir) error {
-	// A path is all that is needed. A file that is opened would have to be closed, of which
-	// zfs-fuse hears late (hold says why that matters).
+	// O_PATH is enough. A real open would need a close, of which zfs-fuse learns late; see mountRef
+	// for why that matters.
 	f, err := os.OpenFile(m.dir, openPath|syscall.O_DIRECTORY|syscall.O_NOFOLLOW, 0)
 	if err != nil {
 		return err
@@ -77,7 +78,7 @@ func setRoot(m mount, want RootDir) error {
 		return fmt.Errorf("%s is not what was mounted there", m.dir)
 	}
 	path := fmt.Sprintf("/proc/self/fd/%d", f.Fd())
-	// The owner first: it may take away the set-group-ID bit.
+	// Change the owner first, because chown may clear the set-group-ID bit.
 	if err := os.Chown(path, int(want.UID), int(want.GID)); err != nil {
 		return fmt.Errorf("%s: %w", m.dir, err)
 	}
