@@ -1,4 +1,5 @@
-// Package config reads the TOML files of tarn's daemons, and has the tables that both share.
+// Package config reads the TOML files of tarn's daemons, and defines the tables that the agent and the
+// control plane share.
 package config
 
 import (
@@ -11,7 +12,7 @@ import (
 	"github.com/BurntSushi/toml"
 )
 
-// Checked is a configuration that completes itself and names what is wrong with it.
+// Checked is a configuration that can apply its defaults and validate itself.
 type Checked[C any] interface {
 	// Defaults returns the configuration with defaults in place of zero values.
 	Defaults() C
@@ -19,8 +20,8 @@ type Checked[C any] interface {
 	Validate() []error
 }
 
-// Load reads a file, applies the defaults and validates. The error has every problem, and
-// for keys that do not exist their line.
+// Load reads a file, applies the defaults and validates the result. The error lists every problem,
+// with line numbers for unknown keys.
 func Load[C Checked[C]](path string) (C, error) {
 	var none C
 	text, err := os.ReadFile(path)
@@ -34,12 +35,12 @@ func Load[C Checked[C]](path string) (C, error) {
 	return cfg, nil
 }
 
-// Parse is Load for the text itself.
+// Parse is like Load, but takes the file's text.
 func Parse[C Checked[C]](text string) (C, error) {
 	var cfg C
 	meta, err := toml.Decode(text, &cfg)
 	if err != nil {
-		return cfg, located(err)
+		return cfg, withLineNumber(err)
 	}
 	var problems []error
 	told := map[string]bool{}
@@ -53,8 +54,8 @@ func Parse[C Checked[C]](text string) (C, error) {
 	return cfg, errors.Join(append(problems, cfg.Validate()...)...)
 }
 
-// located says where the text is not TOML, or a value has the wrong type.
-func located(err error) error {
+// withLineNumber rewrites a TOML syntax or type error so that it starts with its line number.
+func withLineNumber(err error) error {
 	at, ok := errors.AsType[toml.ParseError](err)
 	switch {
 	case !ok:
@@ -65,8 +66,8 @@ func located(err error) error {
 	return fmt.Errorf("line %d: %s: %s", at.Position.Line, at.LastKey, at.Message)
 }
 
-// linesOf says where a key is set, which the library does not: "line 3: " or
-// "lines 3, 9: ". It is empty when the key is written in a way that is not found.
+// linesOf returns a prefix such as "line 3: " or "lines 3, 9: " for the lines that set key, which the
+// TOML library does not report. It returns "" if its simple search does not find the key.
 func linesOf(text string, key toml.Key) string {
 	table, name := strings.Join(key[:len(key)-1], "."), key[len(key)-1]
 	current, found := "", []string{}

@@ -16,18 +16,19 @@ func (p *Problems) Check(ok bool, format string, args ...any) {
 	}
 }
 
-// AtLeast wants a duration of at least a length.
+// AtLeast adds a problem if d is less than least.
 func (p *Problems) AtLeast(key string, d, least time.Duration) {
 	p.Check(d >= least, "%s is %s, %s or more is allowed", key, d, least)
 }
 
-// Listens wants host:port, where the host may be empty.
+// Listens adds a problem unless addr is host:port. The host may be empty.
 func (p *Problems) Listens(key, addr string) {
 	_, _, err := net.SplitHostPort(addr)
 	p.Check(err == nil, "%s is %q, want host:port", key, addr)
 }
 
-// Reachable wants an address that others dial.
+// Reachable adds a problem unless addr is a host:port that other machines can dial: no wildcard host
+// and no port 0.
 func (p *Problems) Reachable(key, addr string) {
 	host, port, err := net.SplitHostPort(addr)
 	ip := net.ParseIP(host)

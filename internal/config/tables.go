@@ -9,8 +9,8 @@ import (
 	"slices"
 )
 
-// Gossip is the ring in which nodes and agents see each other. It is an
-// observer's hint; both work without.
+// Gossip configures the membership protocol through which nodes and agents see each other. It provides
+// only hints; both work without it.
 type Gossip struct {
 	// Bind is IP:port, UDP and TCP. Empty: no gossip.
 	Bind string `toml:"bind"`
@@ -32,7 +32,7 @@ func (g Gossip) Defaults(pkiDir string) Gossip {
 	return g
 }
 
-// Validate adds what is wrong with g.
+// Validate adds the problems of g to p.
 func (g Gossip) Validate(p *Problems) {
 	if g.Bind == "" {
 		return
@@ -55,7 +55,7 @@ type Admin struct {
 	Pprof bool `toml:"pprof"`
 }
 
-// Log says how a daemon writes its own messages.
+// Log configures a daemon's logging.
 type Log struct {
 	// Level is debug, info (default), warn or error.
 	Level string `toml:"level"`
@@ -68,7 +68,7 @@ func (l Log) Defaults() Log {
 	return Log{Level: cmp.Or(l.Level, "info"), Format: cmp.Or(l.Format, "text")}
 }
 
-// Validate adds what is wrong with l.
+// Validate adds the problems of l to p.
 func (l Log) Validate(p *Problems) {
 	var level slog.Level
 	p.Check(level.UnmarshalText([]byte(l.Level)) == nil, "log.level is %q, debug, info, warn and error are allowed", l.Level)
@@ -88,10 +88,10 @@ func (l Log) New(w io.Writer) *slog.Logger {
 	return slog.New(slog.NewTextHandler(w, options))
 }
 
-// TagRule says in words what IsTag accepts.
+// TagRule describes the texts that IsTag accepts, for error messages.
 const TagRule = "1 to 32 letters, digits, '.', '_' or '-'"
 
 var tagPattern = regexp.MustCompile(`^[\w.-]{1,32}$`)
 
-// IsTag reports that a text can be the tag of a network interface.
+// IsTag reports whether text is a valid tag for a network interface.
 func IsTag(text string) bool { return tagPattern.MatchString(text) }

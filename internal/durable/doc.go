@@ -1,5 +1,5 @@
-// Package durable writes small files that have to be there, whole, after a crash or a
-// loss of power: who a host is, what guards it, what is mounted where.
+// Package durable writes small files atomically, so that they survive a crash or a power loss. It is
+// used for state such as a host's identity and its mounts.
 //
-// It knows the standard library only.
+// It imports only the standard library.
 package durable

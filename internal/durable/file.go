@@ -6,10 +6,10 @@ import (
 	"path/filepath"
 )
 
-// Replace writes a file of mode 0600. Whatever happens, the file has the old content or
-// the new one, and after nil the new one also if the power is lost. The temporary file is
-// beside it and its name begins with a dot. Several processes may do it at once: the last
-// one's content stays. After an error from the directory's sync it may be either.
+// Replace atomically replaces the content of a file, with mode 0600. The file always has either the
+// old or the new content. If Replace returns nil, the new content survives a power loss; if syncing
+// the directory fails, either may. The temporary file is in the same directory and its name begins
+// with a dot. If several processes call Replace at once, the last one wins.
 func Replace(file string, data []byte) (err error) {
 	dir := filepath.Dir(file)
 	tmp, err := os.CreateTemp(dir, "."+filepath.Base(file)+".*") // mode 0600
@@ -29,8 +29,8 @@ func Replace(file string, data []byte) (err error) {
 	return SyncDir(dir)
 }
 
-// SyncDir makes what was named, renamed and removed in a directory outlast a loss of power.
-// The files' contents are their writers' to sync.
+// SyncDir syncs a directory, so that the creation, renaming and removal of its entries survive a power
+// loss. It does not sync the content of the files.
 func SyncDir(dir string) error {
 	d, err := os.Open(dir)
 	if err != nil {

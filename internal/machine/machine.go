@@ -1,4 +1,4 @@
-// Package machine tells machines apart, and the boots of one.
+// Package machine identifies the current boot of this machine.
 package machine
 
 import (
@@ -8,16 +8,16 @@ import (
 	"strings"
 )
 
-// Where a machine says which it is: a number drawn at its start, and one of its
-// installation, which two containers under one kernel do not share.
+// The boot id is random for each boot. The machine id identifies the installation, and differs between
+// containers that share a kernel.
 const (
 	bootIDFile    = "/proc/sys/kernel/random/boot_id"
 	machineIDFile = "/etc/machine-id"
 )
 
-// Boot tells two machines with the same disk apart, and the lives of one; "" where
-// nothing tells. Other programs' secrets may be made of a machine id (machine-id(5)): it
-// leaves the host as a hash only.
+// Boot returns an identifier that differs between machines, even with cloned disks, and between boots
+// of one machine. It returns "" if the boot id cannot be read. The result is a hash, because other
+// programs may derive secrets from the machine id (machine-id(5)).
 func Boot() string {
 	boot, err := os.ReadFile(bootIDFile)
 	if err != nil {
@@ -25,7 +25,7 @@ func Boot() string {
 	}
 	installed, err := os.ReadFile(machineIDFile)
 	if err != nil {
-		installed = nil // the boot alone
+		installed = nil // use the boot id alone
 	}
 	sum := sha256.Sum256([]byte("tarn machine\n" + strings.TrimSpace(string(boot)) + "\n" + strings.TrimSpace(string(installed))))
 	return hex.EncodeToString(sum[:16])

@@ -8,24 +8,24 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// keepFor bounds the age of a table. The kernel tells of mounts, unmounts and remounts, but not of
-// a directory or a dataset that is renamed while it stays mounted.
+// keepFor is the maximum age of the cached table. The kernel signals mounts, unmounts and remounts,
+// but not the renaming of a directory or dataset that stays mounted.
 const keepFor = time.Second
 
-// last is one for the process, as its mounts are.
+// last is the cached table. It is global because the mounts are the same for the whole process.
 var last cache
 
 type cache struct {
 	mu    sync.Mutex
-	table Table // nil: none, and watch is closed
+	table Table // nil if nothing is cached; watch is then closed
 	read  time.Time
-	// watch is mountinfo, opened before table was read. It is no os.File: Go's poller would
-	// take the event.
+	// watch is a descriptor of mountinfo, opened before table was read and polled for changes. It is
+	// not an os.File, because Go's poller would consume the event.
 	watch int
 }
 
-// Current is Read, but returns the last table while nothing was mounted or unmounted. The kernel
-// needs milliseconds to list a thousand mounts. Safe for concurrent use.
+// Current is like Read, but returns a cached table if the mounts have not changed, because the kernel
+// needs milliseconds to list a thousand mounts. It is safe for concurrent use.
 func Current() (Table, error) {
 	last.mu.Lock()
 	defer last.mu.Unlock()

@@ -1,5 +1,5 @@
-// Package mounts reads the mounts of this process from /proc/self/mountinfo
-// (proc_pid_mountinfo(5)). That waits for no file system, as a look at a directory would.
+// Package mounts reads the mounts of this process from /proc/self/mountinfo (proc_pid_mountinfo(5)).
+// Unlike a stat of a mountpoint, that cannot block on a hung file system.
 package mounts
 
 import (
@@ -18,11 +18,11 @@ type Mount struct {
 	Dir        string
 	Options    string // of this mount: "rw,nosuid,relatime"
 	Type       string
-	Source     string // of ZFS: the dataset
+	Source     string // for ZFS, the dataset
 	Super      string // the options of the file system
 }
 
-// Table is the mounts in the kernel's order. Nobody changes it.
+// Table lists mounts in the kernel's order. It may be shared and must not be modified.
 type Table []Mount
 
 // Read asks the kernel for all mounts.
@@ -57,16 +57,16 @@ func split(text string, fields ...*string) {
 	}
 }
 
-// At follows a path from mount to mount as the kernel does, and returns what is mounted at its
-// end. A mount that a later one hides, at the path or above it, does not count.
+// At returns the mount that is visible at path, if path is a mountpoint. It resolves the path as the
+// kernel does, so it ignores a mount that is hidden by a later one at the path or above it.
 func (t Table) At(path string) (here Mount, ok bool) {
-	at := t.along(path)
+	at := t.mountsAlong(path)
 	for end := 1; end <= len(path); end++ {
 		if end > 1 && end < len(path) && path[end] != '/' {
 			continue
 		}
 		for next, more := at[place{here.ID, path[:end]}]; more; next, more = at[place{here.ID, path[:end]}] {
-			delete(at, place{here.ID, path[:end]}) // even lines that lead in a circle end
+			delete(at, place{here.ID, path[:end]}) // guarantees termination even if the table has a cycle
 			here = next
 		}
 	}
@@ -79,8 +79,8 @@ func (t Table) At(path string) (here Mount, ok bool) {
 // place is a directory in a mount.
 type place struct{ parent, dir string }
 
-// along has the mounts that a path may lead through.
-func (t Table) along(path string) map[place]Mount {
+// mountsAlong returns the mounts that path may pass through, keyed by parent mount and directory.
+func (t Table) mountsAlong(path string) map[place]Mount {
 	var above Table
 	known := map[string]bool{}
 	for i := range t {
@@ -91,14 +91,15 @@ func (t Table) along(path string) map[place]Mount {
 	at := map[place]Mount{}
 	for _, m := range above {
 		if !known[m.Parent] {
-			m.Parent = "" // the root's, or outside of this process' root
+			m.Parent = "" // the parent is the root mount or lies outside this process's root
 		}
 		at[place{m.Parent, m.Dir}] = m
 	}
 	return at
 }
 
-// Unescape undoes the \040 with which the kernel and exportfs write a space and the like.
+// Unescape decodes octal escapes such as \040, which the kernel and exportfs use for spaces and other
+// special characters.
 func Unescape(s string) string {
 	if !strings.Contains(s, `\`) {
 		return s

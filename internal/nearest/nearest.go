@@ -1,4 +1,4 @@
-// Package nearest guesses which known name somebody has meant.
+// Package nearest suggests the known name that is closest to a mistyped one.
 package nearest
 
 import (
@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// Question asks after a name that does not exist. It is empty if no known name is like it.
+// Question returns the suffix `; did you mean "name"?` for an error about an unknown word, or "" if no
+// known name is similar.
 func Question(word string, known []string) string {
 	if near := Name(word, known); near != "" {
 		return "; did you mean " + strconv.Quote(near) + "?"
@@ -22,15 +23,16 @@ func Name(word string, known []string) string {
 		if k == word || len(k) > len(word)+least || len(word) > len(k)+least {
 			continue
 		}
-		if d := edits(strings.ToLower(word), strings.ToLower(k)); d < least || d == least && best == "" {
+		if d := editDistance(strings.ToLower(word), strings.ToLower(k)); d < least || d == least && best == "" {
 			best, least = k, d
 		}
 	}
 	return best
 }
 
-// edits counts the letters to change, add, leave out or swap with the next to make b of a.
-func edits(a, b string) int {
+// editDistance returns the number of substitutions, insertions, deletions and adjacent transpositions
+// needed to turn a into b.
+func editDistance(a, b string) int {
 	x, y := []rune(a), []rune(b)
 	var before, last []int
 	row := make([]int, len(y)+1)
