@@ -1,3 +1,3 @@
-// Package adoption takes real datasets over that other tools made and replicated, and
-// gives them back. It has tests only.
+// Package adoption tests adopting real datasets that other tools created and replicated, and releasing
+// them again. It has tests only.
 package adoption

@@ -1,3 +1,3 @@
-// Package deploy builds the Debian package, installs it into a fresh root and runs what
-// its units run; and it judges the units. It has tests only.
+// Package deploy builds the Debian package, installs it into a fresh root, runs the commands of its
+// systemd units, and checks the units themselves. It has tests only.
 package deploy

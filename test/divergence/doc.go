@@ -1,3 +1,3 @@
-// Package divergence looks at what tarn keeps and removes on real ZFS: divergent
-// copies, and snapshots under a policy. It has tests only.
+// Package divergence tests on real ZFS which divergent copies and which snapshots under a retention
+// policy tarn keeps and removes. It has tests only.
 package divergence

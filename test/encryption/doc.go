@@ -1,5 +1,5 @@
-// Package encryption lets the real program keep an encrypted share on real pools: a
-// cluster of processes, in the virtual machine of test/vm.
+// Package encryption tests an encrypted share on real pools, with a cluster of real processes in the
+// virtual machine of test/vm.
 //
-// The test binary is the program, too: called with a subcommand of tarn it runs that.
+// The test binary doubles as tarn: called with a subcommand of tarn, it runs that command.
 package encryption

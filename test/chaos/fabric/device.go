@@ -13,14 +13,14 @@ import (
 // mtu of the devices: large, because every packet costs two system calls here.
 const mtu = 9000
 
-// device is the only way out of a network namespace.
+// device is a network namespace with the TUN device that is its only connection.
 type device struct {
 	namespace *os.File
 	packets   *os.File
 }
 
-// newDevice makes a namespace with one device that has the address, in a network of
-// 256. home uses the namespace of the caller's thread instead of a new one.
+// newDevice creates a network namespace with one TUN device that has the given address in a /24. If
+// home is set, it uses the caller's namespace instead of a new one.
 func newDevice(address netip.Addr, home bool) (device, error) {
 	var d device
 	err := onThread(func() (err error) {
@@ -54,7 +54,7 @@ func (d device) close() error {
 	return errors.Join(errs...)
 }
 
-// openTUN makes a device of whole IP packets in the namespace of this thread.
+// openTUN creates a TUN device in the network namespace of the current thread.
 func openTUN(name string) (*os.File, error) {
 	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
 	if err != nil {
@@ -68,11 +68,11 @@ func openTUN(name string) (*os.File, error) {
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("make device %s: %w", name, err), unix.Close(fd))
 	}
-	// Only now: what is not attached yet cannot be waited for.
+	// Wrap the descriptor only now: it cannot be polled before it is attached to a device.
 	return os.NewFile(uintptr(fd), name), nil
 }
 
-// configure sets the address and raises the device, and the loopback device too.
+// configure sets the device's address and MTU, and brings it and the loopback device up.
 func configure(name string, address netip.Addr) error {
 	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -112,11 +112,11 @@ func configure(name string, address netip.Addr) error {
 	return unix.Close(fd)
 }
 
-// onThread runs f on a thread of its own, which ends with it.
+// onThread runs f on a dedicated OS thread, which exits afterwards.
 func onThread(f func() error) error {
 	done := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // never unlocked: that is what ends the thread
+		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		done <- f()
 	}()
 	return <-done

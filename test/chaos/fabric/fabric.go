@@ -15,20 +15,21 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Link is how packets fare from one host to another. The zero value passes all at once.
+// Link describes the faults of the path from one host to another. The zero value delivers every packet
+// immediately.
 type Link struct {
 	Cut bool
-	// CutUDP loses what is not TCP, as careless firewalls do.
+	// CutUDP drops all packets other than TCP, as a misconfigured firewall would.
 	CutUDP bool
 	// Loss is the share of packets that get lost, 0 to 1.
 	Loss float64
-	// Delay is added to every packet, and up to Jitter more: packets may overtake.
+	// Delay is added to every packet, plus a random time up to Jitter, which can reorder packets.
 	Delay, Jitter time.Duration
-	// BytesPerSecond of a slow line with a queue of a quarter second; 0 is unlimited.
+	// BytesPerSecond limits the bandwidth, with a queue of a quarter second. 0 means unlimited.
 	BytesPerSecond int
 }
 
-// Counts are of packets since the fabric began.
+// Counts are the packet counters since the fabric was created.
 type Counts struct {
 	Passed, Cut, Lost, Delayed, Congested int64
 }
@@ -36,7 +37,7 @@ type Counts struct {
 type link struct {
 	Link
 	mu   sync.Mutex
-	free time.Time // when the line has sent what it was given
+	free time.Time // when all queued packets will have been sent
 }
 
 type host struct {
@@ -58,9 +59,8 @@ type Fabric struct {
 // Home is the name of the host that is the caller itself.
 const Home = "home"
 
-// New makes hosts with the given addresses, which share their first three numbers.
-// The one called Home is made in the caller's own network namespace, which should
-// be one that is used for nothing else. Close ends it.
+// New creates hosts with the given addresses, which must be in one /24. The host named Home is created
+// in the caller's network namespace, which should be used for nothing else. Call Close when done.
 func New(addresses map[string]netip.Addr) (*Fabric, error) {
 	f := &Fabric{hosts: map[string]*host{}, byIP: map[[4]byte]*host{}}
 	f.services.last, f.services.refused = map[netip.Addr]string{}, map[string]string{}
@@ -81,7 +81,7 @@ func New(addresses map[string]netip.Addr) (*Fabric, error) {
 	return f, nil
 }
 
-// Close ends the devices. Processes in the namespaces are cut off for good.
+// Close closes the devices, which permanently disconnects the processes in the namespaces.
 func (f *Fabric) Close() error {
 	var errs []error
 	for _, h := range f.hosts {
@@ -90,7 +90,8 @@ func (f *Fabric) Close() error {
 	return errors.Join(errs...)
 }
 
-// Enter moves the calling thread into a host. The thread must be the caller's alone.
+// Enter moves the calling thread into a host's network namespace. The goroutine must be locked to its
+// thread.
 func (f *Fabric) Enter(name string) error {
 	h, ok := f.hosts[name]
 	if !ok {
@@ -107,12 +108,12 @@ func (f *Fabric) Set(from, to string, l Link) {
 	f.links[f.hosts[from].index][f.hosts[to].index].Store(&link{Link: l})
 }
 
-// Get is how the link is set.
+// Get returns the current settings of the link from one host to another.
 func (f *Fabric) Get(from, to string) Link {
 	return f.links[f.hosts[from].index][f.hosts[to].index].Load().Link
 }
 
-// Heal sets every link to pass all.
+// Heal removes the faults of all links.
 func (f *Fabric) Heal() {
 	for i := range f.links {
 		for j := range f.links[i] {
@@ -121,7 +122,7 @@ func (f *Fabric) Heal() {
 	}
 }
 
-// Counts are what became of packets so far.
+// Counts returns the current packet counters.
 func (f *Fabric) Counts() Counts {
 	c := &f.counts
 	return Counts{Passed: c.passed.Load(), Cut: c.cut.Load(), Lost: c.lost.Load(), Delayed: c.delayed.Load(), Congested: c.congested.Load()}
@@ -148,7 +149,7 @@ func (f *Fabric) Run(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// carry reads what one host sends.
+// carry forwards the packets that one host sends, until its read deadline expires.
 func (f *Fabric) carry(from *host) error {
 	buffer := make([]byte, mtu+100)
 	for {
@@ -168,7 +169,7 @@ func (f *Fabric) carry(from *host) error {
 	}
 }
 
-// What is looked at of an IPv4 packet.
+// Lengths, offsets and values in the IPv4 header.
 const (
 	headerLength = 20
 	destination  = 16
@@ -176,7 +177,8 @@ const (
 	tcp          = 6
 )
 
-// receiver is nil for what is no IPv4 packet to one of the hosts.
+// receiver returns the host that a packet is addressed to, or nil if there is none or the packet is
+// not valid IPv4.
 func (f *Fabric) receiver(packet []byte) *host {
 	if len(packet) < headerLength || packet[0]>>4 != 4 || int(binary.BigEndian.Uint16(packet[2:])) != len(packet) {
 		return nil
@@ -215,7 +217,8 @@ func (f *Fabric) pass(from, to *host, packet []byte) {
 	time.AfterFunc(wait, func() { f.deliver(to, late) })
 }
 
-// queue books the line for a packet, and tells how long it will take.
+// queue adds a packet to the link's queue and returns its delay. full is true if the packet must be
+// dropped.
 func (l *link) queue(bytes int) (wait time.Duration, full bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -230,7 +233,8 @@ func (l *link) queue(bytes int) (wait time.Duration, full bool) {
 	return l.free.Sub(now), false
 }
 
-// deliver loses what the receiver cannot take, as a network would.
+// deliver writes a packet to a host's device. Like a network, it silently drops the packet if that
+// fails.
 func (f *Fabric) deliver(to *host, packet []byte) {
 	if _, err := to.packets.Write(packet); err == nil {
 		f.counts.passed.Add(1)

@@ -6,7 +6,8 @@ import (
 	"sync"
 )
 
-// Services are addresses that any host may have. What Home sends to one reaches all hosts.
+// Services is the range of service addresses, which any host may hold. A packet from Home to such an
+// address is delivered to all hosts.
 var Services = netip.MustParsePrefix("192.0.2.0/24")
 
 // ProbePort is closed, so that each host that has an address refuses a connection there.
@@ -14,11 +15,11 @@ const ProbePort = 9
 
 const source = 12
 
-// services knows which hosts answer for service addresses.
+// services records which hosts answer for service addresses.
 type services struct {
 	mu      sync.Mutex
 	last    map[netip.Addr]string
-	refused map[string]string // the host, by the attempt to connect
+	refused map[string]string // the host that refused each connection attempt
 	twice   []error
 }
 
@@ -51,7 +52,7 @@ func (s *services) note(host string, packet []byte) {
 	s.refused[attempt] = host
 }
 
-// Holder is the host that has answered last for a service address.
+// Holder returns the host that most recently sent a packet from a service address.
 func (f *Fabric) Holder(address netip.Addr) string {
 	f.services.mu.Lock()
 	defer f.services.mu.Unlock()

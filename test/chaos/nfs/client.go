@@ -23,16 +23,16 @@ const (
 
 	guarded  = 1
 	fileSync = 2
-	// maxReply bounds what is believed of a server.
+	// maxReply limits the size of a reply that the client accepts.
 	maxReply = 2 << 20
-	// maxRead is how much a file may hold to be read whole.
+	// maxRead is the size of the largest file that Read can return.
 	maxRead = 1 << 20
 )
 
-// Status is a refusal by the server, as RFC 1813 numbers it.
+// Status is an error status from the server, with the numbers of RFC 1813.
 type Status uint32
 
-// Refusals that tests ask for.
+// Statuses that tests check for.
 const (
 	NotFound Status = 2
 	Exists   Status = 17
@@ -42,8 +42,8 @@ const (
 
 func (s Status) Error() string { return fmt.Sprintf("nfs: status %d", uint32(s)) }
 
-// Tree is one exported directory over one connection. It is for one caller at a time,
-// and of no more use after an error that is no Status.
+// Tree is a connection to one exported directory. It is not safe for concurrent use, and is unusable
+// after any error that is not a Status.
 type Tree struct {
 	conn net.Conn
 	in   *bufio.Reader
@@ -51,8 +51,8 @@ type Tree struct {
 	root []byte
 }
 
-// Mount connects to address, which serves both protocols, and finds the exported
-// directory. ctx bounds it.
+// Mount connects to address, which must serve both the MOUNT and the NFS protocol, and obtains the
+// handle of the exported directory path. ctx sets the timeout.
 func Mount(ctx context.Context, address, path string) (*Tree, error) {
 	var dialer net.Dialer
 	conn, err := dialer.DialContext(ctx, "tcp", address)
@@ -84,7 +84,7 @@ func (t *Tree) Write(ctx context.Context, name string, data []byte) error {
 	if err != nil {
 		return fmt.Errorf("write %s: %w", name, err)
 	}
-	reply.wcc()
+	reply.skipWCC()
 	if n, how := reply.u32(), reply.u32(); reply.err == nil && (int(n) != len(data) || how != fileSync) {
 		return fmt.Errorf("write %s: %d of %d bytes confirmed as %d", name, n, len(data), how)
 	}
@@ -92,7 +92,7 @@ func (t *Tree) Write(ctx context.Context, name string, data []byte) error {
 }
 
 func (t *Tree) create(ctx context.Context, name string) ([]byte, error) {
-	// The mode, and nothing else, is the client's to say.
+	// Set the mode, and leave the other five attributes unset.
 	args := new(writer).bytes(t.root).text(name).u32(guarded).u32(1).u32(0o666)
 	for range 5 {
 		args.u32(0)
@@ -115,7 +115,7 @@ func (t *Tree) lookup(ctx context.Context, name string) ([]byte, error) {
 	return reply.bytes()
 }
 
-// Read is the content of a file of at most a MiB.
+// Read returns the content of a file of at most 1 MiB.
 func (t *Tree) Read(ctx context.Context, name string) ([]byte, error) {
 	file, err := t.lookup(ctx, name)
 	if err != nil {
@@ -125,7 +125,7 @@ func (t *Tree) Read(ctx context.Context, name string) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", name, err)
 	}
-	reply.attributes()
+	reply.skipAttributes()
 	_, end := reply.u32(), reply.u32()
 	data, err := reply.bytes()
 	if err == nil && end == 0 {
@@ -134,7 +134,8 @@ func (t *Tree) Read(ctx context.Context, name string) ([]byte, error) {
 	return data, err
 }
 
-// call returns the results after a status of zero; another status is the error.
+// call makes one RPC and returns a reader for its results. A nonzero status is returned as a Status
+// error.
 func (t *Tree) call(ctx context.Context, program, procedure uint32, args *writer) (*reader, error) {
 	deadline, ok := ctx.Deadline()
 	if !ok {

@@ -1,10 +1,8 @@
-// Package nfs writes and reads whole small files through an NFS version 3 server: as
-// much of a client as a test needs that wants to know exactly which of its writes
-// were confirmed.
+// Package nfs is a minimal NFS version 3 client (RFC 1813, RFC 5531) that writes and reads small
+// files, for tests that must know exactly which writes were confirmed.
 //
-// It hides the wire (RFC 1813, RFC 5531). It keeps nothing in memory and repeats
-// nothing: what returns without an error was confirmed by the server as being on
-// stable storage, and an error leaves open whether it was done.
+// It neither caches nor retries. If a write returns nil, the server has confirmed that it is on stable
+// storage. After an error it is unknown whether the write happened.
 //
 // It imports the standard library only.
 package nfs

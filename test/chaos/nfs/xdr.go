@@ -24,7 +24,7 @@ func (w *writer) bytes(v []byte) *writer {
 
 func (w *writer) text(v string) *writer { return w.bytes([]byte(v)) }
 
-// reader takes XDR apart. After its first error everything is zero.
+// reader decodes XDR. After the first error, all reads return zero values.
 type reader struct {
 	b   []byte
 	err error
@@ -58,24 +58,24 @@ func (r *reader) bytes() ([]byte, error) {
 	return padded[:n], nil
 }
 
-// attributes skips what a server may say about a file.
-func (r *reader) attributes() {
+// skipAttributes skips a file's optional attributes (post_op_attr).
+func (r *reader) skipAttributes() {
 	const fattr3 = 84
 	if r.u32() != 0 {
 		r.take(fattr3)
 	}
 }
 
-// wcc skips what a server may say about a file before and after.
-func (r *reader) wcc() {
+// skipWCC skips a file's optional attributes from before and after an operation (wcc_data).
+func (r *reader) skipWCC() {
 	const before = 24
 	if r.u32() != 0 {
 		r.take(before)
 	}
-	r.attributes()
+	r.skipAttributes()
 }
 
-// accept reads the head of a reply and the status of its results.
+// accept checks the RPC reply header and the status of the results.
 func (r *reader) accept(xid uint32) (*reader, error) {
 	got, _, denied := r.u32(), r.u32(), r.u32()
 	if r.err == nil && got != xid {
