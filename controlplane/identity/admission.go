@@ -11,15 +11,16 @@ import (
 	"time"
 )
 
-// Limits of the connections of one port. Zero values take the defaults named here.
+// Limits bounds the connections of one port. A field that is zero takes its default.
 type Limits struct {
-	// Anonymous limits connections that have not shown an identity yet. Default 1,024.
+	// Anonymous is the maximum number of connections that have not authenticated yet. Default 1,024.
 	Anonymous int
-	// AnonymousPerHost of one remote address. Default 256.
+	// AnonymousPerHost is the maximum number of such connections from one remote address. Default 256.
 	AnonymousPerHost int
-	// PerIdentity of one certificate or user; control nodes are exempt. Default 256.
+	// PerIdentity is the maximum number of connections of one certificate or user. Control nodes are
+	// exempt. Default 256.
 	PerIdentity int
-	// Known connections in all. Default 16,384.
+	// Known is the maximum number of authenticated connections. Default 16,384.
 	Known int
 	// Patience is how long a connection may stay anonymous before it is closed. Default 30 s.
 	Patience time.Duration
@@ -40,15 +41,16 @@ func (l Limits) withDefaults() Limits {
 	return l
 }
 
-// ErrTooMany is wrapped when an identity, or all of them, have too many connections.
+// ErrTooMany is wrapped by the error for a connection beyond Limits.PerIdentity or Limits.Known.
 var ErrTooMany = errors.New("too many connections")
 
-// Admission bounds the connections of a port, so that nobody can use up its memory or
-// keep others out: strangers get few and not for long, each identity its share. Safe
-// for concurrent use.
+// Admission limits the connections of a port, so that no peer can exhaust the server's memory or lock
+// others out. Anonymous connections are limited in number and time, and authenticated ones per
+// identity. It is safe for concurrent use.
 type Admission struct {
-	// Refuse says why a certificate's owner is not let in, nil for whoever is; optional,
-	// set before the first connection. Whom it refuses later has to be cut off with Drop.
+	// Refuse returns an error if the identity in a client certificate must be rejected. It is optional
+	// and must be set before the first connection. It is called only during a handshake: use Drop to
+	// close the open connections of an identity that is rejected later.
 	Refuse func(id string) error
 
 	limits Limits
@@ -56,29 +58,30 @@ type Admission struct {
 	mu        sync.Mutex
 	anonymous int
 	known     int
-	hosts     map[string]int // strangers by remote address
+	hosts     map[string]int // number of anonymous connections by remote address
 	ids       map[string]map[*admittedConn]struct{}
 }
 
-// NewAdmission returns an Admission that has let nobody in.
+// NewAdmission returns an Admission without connections.
 func NewAdmission(limits Limits) *Admission {
 	return &Admission{limits: limits.withDefaults(), hosts: map[string]int{}, ids: map[string]map[*admittedConn]struct{}{}}
 }
 
-// Drop closes all connections of an identity, whatever goes on on them, and returns how
-// many that were.
+// Drop closes all connections of an identity, including those with requests in flight, and returns
+// their number.
 func (a *Admission) Drop(id string) int {
 	a.mu.Lock()
 	open := slices.Collect(maps.Keys(a.ids[id]))
 	a.mu.Unlock()
 	for _, conn := range open {
-		// The peer sees the end, and whoever serves it.
+		// The peer and the serving goroutine both notice the close, so its error is of no use.
 		_ = conn.Close()
 	}
 	return len(open)
 }
 
-// Listener closes what is too much at once, unread.
+// Listener wraps l so that connections beyond the limits are closed at once, without reading from
+// them.
 func (a *Admission) Listener(l net.Listener) net.Listener { return &admittingListener{l, a} }
 
 type admittingListener struct {
@@ -96,14 +99,14 @@ func (l *admittingListener) Accept() (net.Conn, error) {
 		if admitted := l.admission.enter(conn); admitted != nil {
 			return admitted, nil
 		}
-		// The peer sees the end; there is nobody else to tell.
+		// The connection is rejected, so an error from Close changes nothing.
 		_ = conn.Close()
 	}
 }
 
-// Admit is for ports without a listener to wrap: it returns the connection to use
-// instead, or false for one that is too much. One that is never claimed is closed when
-// Patience is over.
+// Admit applies the limits to conn, for ports that have no listener to wrap. It returns the connection
+// to use in place of conn, or false if a limit is reached. A connection that never authenticates is
+// closed after Limits.Patience.
 func (a *Admission) Admit(conn net.Conn) (net.Conn, bool) {
 	if admitted := a.enter(conn); admitted != nil {
 		return admitted, true
@@ -111,7 +114,8 @@ func (a *Admission) Admit(conn net.Conn) (net.Conn, bool) {
 	return nil, false
 }
 
-// Config returns a TLS configuration whose handshakes say whose a connection is.
+// Config returns a copy of conf whose handshakes attribute each connection to the identity in its
+// client certificate.
 func (a *Admission) Config(conf *tls.Config) *tls.Config {
 	out, choose := conf.Clone(), conf.GetConfigForClient
 	out.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
@@ -136,12 +140,13 @@ func (a *Admission) Config(conf *tls.Config) *tls.Config {
 			}
 			id, err := Peer(cs)
 			if err != nil {
-				return nil // No certificate: a stranger still.
+				return nil // Without a certificate the connection stays anonymous.
 			}
 			if err := conn.claim(id.ID, id.Role == RoleControl); err != nil || a.Refuse == nil {
 				return err
 			}
-			// Only now: whom Drop did not find is refused here.
+			// Refuse comes after claim, so that a concurrent Drop either finds the connection or
+			// precedes this check.
 			return a.Refuse(id.ID)
 		}
 		return chosen, nil
@@ -151,7 +156,8 @@ func (a *Admission) Config(conf *tls.Config) *tls.Config {
 
 type connKey struct{}
 
-// ConnContext is for http.Server: handlers can then say whose a connection is.
+// ConnContext is a function for http.Server.ConnContext. It stores the connection in the context, so
+// that handlers can call Claim.
 func (a *Admission) ConnContext(ctx context.Context, conn net.Conn) context.Context {
 	if t, ok := conn.(*tls.Conn); ok {
 		conn = t.NetConn()
@@ -159,8 +165,8 @@ func (a *Admission) ConnContext(ctx context.Context, conn net.Conn) context.Cont
 	return context.WithValue(ctx, connKey{}, conn)
 }
 
-// Claim says that the connection of a request is of this identity, which came without
-// a certificate. Errors wrap ErrTooMany.
+// Claim attributes the connection of a request to an identity that authenticated without a
+// certificate. Errors wrap ErrTooMany.
 func Claim(ctx context.Context, id string) error {
 	if conn, ok := ctx.Value(connKey{}).(*admittedConn); ok {
 		return conn.claim(id, false)
@@ -168,11 +174,11 @@ func Claim(ctx context.Context, id string) error {
 	return nil
 }
 
-// GossipLimits are those of a gossip port, whose connections last for one exchange.
+// GossipLimits returns the limits for a gossip port, whose connections last for one exchange.
 func GossipLimits() Limits { return Limits{Anonymous: 512, AnonymousPerHost: 64} }
 
-// AdminLimits are those of an admin port, which machines that watch the process keep
-// open, and which reads no certificates.
+// AdminLimits returns the limits for an admin port. Monitoring systems keep their connections open,
+// and these stay anonymous because the port reads no certificates.
 func AdminLimits() Limits {
 	return Limits{Anonymous: 128, AnonymousPerHost: 32, Patience: 24 * time.Hour}
 }
@@ -190,12 +196,12 @@ func (a *Admission) enter(conn net.Conn) *admittedConn {
 	a.anonymous++
 	a.hosts[host]++
 	c := &admittedConn{Conn: conn, admission: a, host: host}
-	c.patience = time.AfterFunc(a.limits.Patience, c.outstay)
+	c.patience = time.AfterFunc(a.limits.Patience, c.closeIfAnonymous)
 	return c
 }
 
-// admittedConn counts as a stranger's until it is claimed, then as its owner's. The
-// admission's lock guards owner, stranger and gone.
+// admittedConn counts as anonymous until it is claimed, and then counts against its owner.
+// Admission.mu guards known, gone and owner.
 type admittedConn struct {
 	net.Conn
 	admission *Admission
@@ -227,7 +233,8 @@ func (c *admittedConn) claim(id string, exempt bool) error {
 	return nil
 }
 
-// leaveAnonymous is called with the lock held.
+// leaveAnonymous removes the connection from the counts of anonymous connections. The caller holds
+// Admission.mu.
 func (c *admittedConn) leaveAnonymous() {
 	a := c.admission
 	a.anonymous--
@@ -236,8 +243,8 @@ func (c *admittedConn) leaveAnonymous() {
 	}
 }
 
-// outstay closes the connection of a stranger who did not say who it is.
-func (c *admittedConn) outstay() {
+// closeIfAnonymous closes the connection unless it has authenticated.
+func (c *admittedConn) closeIfAnonymous() {
 	c.admission.mu.Lock()
 	known := c.known
 	c.admission.mu.Unlock()

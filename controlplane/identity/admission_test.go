@@ -157,7 +157,7 @@ func TestTheKnownStay(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		conn.outstay()
+		conn.closeIfAnonymous()
 		if err := ours.SetDeadline(time.Now()); !errors.Is(err, want) {
 			t.Errorf("claimed %v: %v", claimed, err)
 		}

@@ -22,7 +22,7 @@ import (
 
 const (
 	caLifetime = 10 * 365 * 24 * time.Hour
-	// DefaultTTL is the lifetime of a certificate whose subject names none.
+	// DefaultTTL is the lifetime of a certificate if Subject.TTL is zero.
 	DefaultTTL = 7 * 24 * time.Hour
 	// backdate tolerates peers whose clock is a little behind the issuer's.
 	backdate = 5 * time.Minute
@@ -93,14 +93,13 @@ func (ca *CA) Cluster() string { return ca.cert.Subject.CommonName }
 // CertPEM returns the authority's certificate.
 func (ca *CA) CertPEM() []byte { return encodeCert(ca.cert.Raw) }
 
-// KeyPEM returns the authority's key, for another control node that shall issue
-// certificates too.
+// KeyPEM returns the authority's private key, so that another control node can issue certificates too.
 func (ca *CA) KeyPEM() ([]byte, error) { return encodeKey(ca.key) }
 
-// Hash returns what join tokens pin: see CAHash.
+// Hash returns the hash of the authority's certificate, which join tokens pin. See CAHash.
 func (ca *CA) Hash() string { return hashDER(ca.cert.Raw) }
 
-// AuthorityPEM returns the authority's certificate out of the chain that a server has shown.
+// AuthorityPEM returns the authority's certificate from the chain that the server presented.
 func AuthorityPEM(cs tls.ConnectionState) ([]byte, error) {
 	for _, cert := range cs.PeerCertificates[1:] {
 		if cert.IsCA && cs.PeerCertificates[0].CheckSignatureFrom(cert) == nil {
@@ -125,7 +124,7 @@ func hashDER(der []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// Subject says what a new certificate shall state.
+// Subject describes the holder and the lifetime of a new certificate.
 type Subject struct {
 	Role        Role
 	ID          string // canonical UUID
@@ -215,9 +214,9 @@ func (ca *CA) IssueKey(s Subject) (certPEM, keyPEM []byte, err error) {
 	return certPEM, keyPEM, err
 }
 
-// IssueCSR signs a certificate for s over the key of a signing request, in DER.
-// What the request asks for is ignored: names come from the token or session
-// that authenticated it. A request whose self-signature fails is refused.
+// IssueCSR signs a certificate for s over the key of a DER-encoded signing request. Names in the
+// request are ignored: they come from the token or session that authenticated it. A request with an
+// invalid self-signature is rejected.
 func (ca *CA) IssueCSR(s Subject, csrDER []byte) (certPEM []byte, err error) {
 	csr, err := x509.ParseCertificateRequest(csrDER)
 	if err != nil {

@@ -11,11 +11,11 @@ import (
 	"time"
 )
 
-// dialTime bounds what Dialer does for one connection, the handshake included.
+// dialTime is the timeout for opening one connection, including the handshake.
 const dialTime = 5 * time.Second
 
-// Dialer opens TLS connections and knows whose the open ones are, so that they can be cut
-// when that identity is refused later. Safe for concurrent use.
+// Dialer opens TLS connections and tracks them by the server's identity, so that they can be closed
+// when that identity is rejected later. It is safe for concurrent use.
 type Dialer struct {
 	conf   *tls.Config
 	refuse func(id string) error
@@ -24,9 +24,9 @@ type Dialer struct {
 	open map[string]map[*dialedConn]struct{} // by the server's id
 }
 
-// NewDialer returns a dialer that connects to whoever conf accepts and refuse, nil for
-// nobody, gives no error for. Whom refuse refuses later has to be cut off with Drop. conf
-// is cloned; its ALPN list holds for every connection.
+// NewDialer returns a dialer that connects to servers that conf accepts and for whose identity refuse
+// returns no error. A nil refuse rejects no server. Use Drop to close the open connections to an
+// identity that is rejected later. conf is cloned, and its ALPN list applies to every connection.
 func NewDialer(conf *tls.Config, refuse func(id string) error) *Dialer {
 	if refuse == nil {
 		refuse = func(string) error { return nil }
@@ -34,8 +34,8 @@ func NewDialer(conf *tls.Config, refuse func(id string) error) *Dialer {
 	return &Dialer{conf: conf.Clone(), refuse: refuse, open: map[string]map[*dialedConn]struct{}{}}
 }
 
-// DialTLS is for http.Transport.DialTLSContext: the connection is a *tls.Conn whose
-// handshake is over. It takes at most 5 s. A refusal is what refuse returned, wrapped.
+// DialTLS is a function for http.Transport.DialTLSContext. It returns a *tls.Conn whose handshake is
+// complete, and times out after 5 s. If refuse rejects the server, its error is wrapped.
 func (d *Dialer) DialTLS(ctx context.Context, network, addr string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTime)
 	defer cancel()
@@ -44,21 +44,21 @@ func (d *Dialer) DialTLS(ctx context.Context, network, addr string) (net.Conn, e
 		return nil, err
 	}
 	tracked := &dialedConn{Conn: raw, dialer: d}
-	conn := tls.Client(tracked, d.named(addr))
+	conn := tls.Client(tracked, d.configFor(addr))
 	err = conn.HandshakeContext(ctx)
 	if err == nil {
 		err = d.admit(conn.ConnectionState(), tracked)
 	}
 	if err != nil {
-		// The peer is not one to say goodbye to.
+		// Close the raw connection: a rejected peer needs no TLS close_notify.
 		_ = tracked.Close()
 		return nil, fmt.Errorf("connect to %s: %w", addr, err)
 	}
 	return conn, nil
 }
 
-// named is the configuration for a server, whose name crypto/tls wants to know.
-func (d *Dialer) named(addr string) *tls.Config {
+// configFor returns the TLS configuration for addr, with the ServerName that crypto/tls needs.
+func (d *Dialer) configFor(addr string) *tls.Config {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil || d.conf.ServerName != "" {
 		return d.conf
@@ -68,8 +68,8 @@ func (d *Dialer) named(addr string) *tls.Config {
 	return conf
 }
 
-// admit notes whose the connection is, and asks only then: whom Drop did not find is
-// refused here.
+// admit registers the connection under the server's identity and then calls refuse. In this order, a
+// concurrent Drop either finds the connection or precedes the check.
 func (d *Dialer) admit(state tls.ConnectionState, c *dialedConn) error {
 	peer, err := Peer(state)
 	if err != nil {
@@ -85,20 +85,20 @@ func (d *Dialer) admit(state tls.ConnectionState, c *dialedConn) error {
 	return d.refuse(peer.ID)
 }
 
-// Drop closes all connections to an identity, whatever goes on on them, and returns how
-// many that were.
+// Drop closes all connections to an identity, including those with requests in flight, and returns
+// their number.
 func (d *Dialer) Drop(id string) int {
 	d.mu.Lock()
 	open := slices.Collect(maps.Keys(d.open[id]))
 	d.mu.Unlock()
 	for _, c := range open {
-		// Whoever uses it sees the end.
+		// The connection's user gets an error from its next read or write.
 		_ = c.Close()
 	}
 	return len(open)
 }
 
-// dialedConn is forgotten when it is closed. The dialer's lock guards owner.
+// dialedConn removes itself from its Dialer when it is closed. Dialer.mu guards owner.
 type dialedConn struct {
 	net.Conn
 	dialer *Dialer

@@ -14,11 +14,12 @@ type file struct {
 	data []byte
 }
 
-// disk is a directory of identity files. Each of its steps happens whole or not at all, and
-// what comes before a sync is on the disk before what comes after it.
+// disk is a directory of identity files. Each write and removal is atomic, and the steps before a sync
+// are durable before any step after it.
 type disk struct {
 	dir string
-	// before is asked before each step; nil: there is nobody to ask. Tests stop here.
+	// before, if not nil, is called before each step. Tests return an error from it to simulate a
+	// crash.
 	before func(step string) error
 }
 

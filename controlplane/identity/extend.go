@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// Extended returns the authority with ten more years, or itself if it has more than ten left. Key
-// and name stay, so certificates of before stay good. Every holder of the key gets the same bytes,
-// which tokens pin.
+// Extended returns the authority with its validity extended by ten years, or ca itself if more than
+// ten years are left. The key and name do not change, so existing certificates stay valid. The result
+// is deterministic: every holder of the key gets the same certificate, whose hash tokens pin.
 func (ca *CA) Extended() (*CA, error) {
 	if time.Until(ca.cert.NotAfter) > caLifetime {
 		return ca, nil
@@ -24,7 +24,7 @@ func (ca *CA) Extended() (*CA, error) {
 	return parseCA(der, ca.key)
 }
 
-// AuthorityEnd returns when the certificate of an authority ends.
+// AuthorityEnd returns the time at which an authority's certificate expires.
 func AuthorityEnd(caPEM []byte) (time.Time, error) {
 	cert, err := parseCertPEM(caPEM)
 	if err != nil {
@@ -33,8 +33,9 @@ func AuthorityEnd(caPEM []byte) (time.Time, error) {
 	return cert.NotAfter, nil
 }
 
-// longer returns offered if that is the same authority as own with a later end, and else own.
-func longer(own, offered []byte) []byte {
+// longerLivedCA returns offered if it is a certificate of the same authority as own and expires later.
+// Otherwise it returns own.
+func longerLivedCA(own, offered []byte) []byte {
 	old, err := parseCertPEM(own)
 	if err != nil {
 		return own

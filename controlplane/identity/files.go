@@ -15,16 +15,15 @@ import (
 // File names within an identity directory, which has mode 0700; the files have 0600.
 const (
 	CAFile      = "ca.pem"   // certificate of the cluster's authority
-	CAKeyFile   = "ca.key"   // its key: control-plane nodes that issue certificates
+	CAKeyFile   = "ca.key"   // its key; only on control-plane nodes that issue certificates
 	CertFile    = "node.pem" // this node's certificate
 	NodeKeyFile = "node.key" // its key
-	// NextFile holds key, certificate and authority together while they are being
-	// replaced. It is read when the three files do not fit together.
+	// NextFile holds the new key, certificate and authority while the three files are being replaced.
+	// It is read when those files do not match each other.
 	NextFile = "node.next"
 )
 
-// Save writes ca.pem and ca.key into dir, creating it if needed. Each file
-// appears whole or not at all.
+// Save writes ca.pem and ca.key into dir, creating it if needed. Each file is replaced atomically.
 func (ca *CA) Save(dir string) error {
 	keyPEM, err := encodeKey(ca.key)
 	if err != nil {
@@ -34,7 +33,7 @@ func (ca *CA) Save(dir string) error {
 	return errors.Join(d.make(), d.write(file{CAKeyFile, keyPEM}, file{CAFile, ca.CertPEM()}), d.sync())
 }
 
-// LoadCA reads the authority that Save wrote. A missing file is fs.ErrNotExist.
+// LoadCA reads the authority that Save wrote. If a file is missing, the error wraps fs.ErrNotExist.
 func LoadCA(dir string) (*CA, error) {
 	certPEM, err := os.ReadFile(filepath.Join(dir, CAFile))
 	if err != nil {
@@ -51,7 +50,7 @@ func LoadCA(dir string) (*CA, error) {
 	return ca, nil
 }
 
-// ParseCA returns the authority of CertPEM and KeyPEM; they must belong together.
+// ParseCA parses the output of CertPEM and KeyPEM. It fails if the key does not match the certificate.
 func ParseCA(certPEM, keyPEM []byte) (*CA, error) {
 	cert, err := parseCertPEM(certPEM)
 	if err != nil {
@@ -80,9 +79,9 @@ func parseKey(keyPEM []byte) (*ecdsa.PrivateKey, error) {
 	return key, nil
 }
 
-// SaveNode writes a node's three files into dir, creating it if needed. Wherever it is
-// stopped, LoadMaterial finds what was there before or what is new, whole: the new files
-// are first written as one, NextFile, which goes when the last of the three is on the disk.
+// SaveNode writes a node's key, certificate and authority into dir, creating it if needed. After a
+// crash at any point, LoadMaterial finds either the complete old set or the complete new one: the new
+// set is first written as one file, NextFile, which is removed once all three files are durable.
 func SaveNode(dir string, caPEM, certPEM, keyPEM []byte) error {
 	return disk{dir: dir}.saveNode(caPEM, certPEM, keyPEM)
 }
@@ -100,7 +99,7 @@ func (d disk) saveNode(caPEM, certPEM, keyPEM []byte) error {
 	return d.settle(caPEM, certPEM, keyPEM)
 }
 
-// settle puts what NextFile holds into the files that it is about.
+// settle writes the three files whose contents NextFile holds, and then removes NextFile.
 func (d disk) settle(caPEM, certPEM, keyPEM []byte) error {
 	if err := d.write(file{NodeKeyFile, keyPEM}, file{CertFile, certPEM}, file{CAFile, caPEM}); err != nil {
 		return err
@@ -111,7 +110,8 @@ func (d disk) settle(caPEM, certPEM, keyPEM []byte) error {
 	return d.remove(NextFile)
 }
 
-// readNext takes NextFile apart. Without that file the error is fs.ErrNotExist.
+// readNext splits NextFile into its three parts. If the file is missing, the error wraps
+// fs.ErrNotExist.
 func readNext(dir string) (caPEM, certPEM, keyPEM []byte, err error) {
 	rest, err := os.ReadFile(filepath.Join(dir, NextFile))
 	if err != nil {
@@ -128,9 +128,9 @@ func readNext(dir string) (caPEM, certPEM, keyPEM []byte, err error) {
 	return parts[2], parts[1], parts[0], nil
 }
 
-// Settle ends what a SaveNode that was stopped began, so that others who read the three
-// files find them whole. It does nothing when there is nothing to end, and leaves files
-// alone that fit together: they are what was there before, or what is new.
+// Settle completes an interrupted SaveNode, so that programs that read only the three files find a
+// matching set. It does nothing if NextFile does not exist. If the three files already match, as the
+// old set or the new one, it only removes NextFile.
 func Settle(dir string) error {
 	caPEM, certPEM, keyPEM, err := readNext(dir)
 	if errors.Is(err, fs.ErrNotExist) {

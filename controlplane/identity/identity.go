@@ -12,8 +12,8 @@ import (
 	"github.com/google/uuid"
 )
 
-// Role is what the holder of a certificate is in the cluster. It is the first
-// path element of the SPIFFE id.
+// Role is the function of a certificate's holder in the cluster. It is the first path element of the
+// SPIFFE id.
 type Role string
 
 // The roles. A certificate has exactly one.
@@ -54,7 +54,7 @@ func ValidCluster(name string) bool {
 	return clusterPattern.MatchString(name) && !strings.Contains(name, "..")
 }
 
-// Identity is who a certificate says its holder is.
+// Identity describes the holder of a certificate.
 type Identity struct {
 	Cluster     string // trust domain
 	Role        Role
@@ -109,7 +109,7 @@ func parseURI(u *url.URL) (Identity, error) {
 	return id, nil
 }
 
-// check tells whether cluster, role and id are well formed.
+// check returns an error unless cluster, role and id are well formed.
 func (i Identity) check() error {
 	if !ValidCluster(i.Cluster) {
 		return fmt.Errorf("%w: trust domain %q", ErrIdentity, i.Cluster)
@@ -124,8 +124,8 @@ func (i Identity) check() error {
 	return nil
 }
 
-// withProject adds a client's project and refuses a project on any other role,
-// so that a forgotten role check can never turn one into the other.
+// withProject adds the project from a client's certificate to id. It rejects a project on any other
+// role, so that a forgotten role check cannot treat such a peer as a project's user.
 func withProject(id Identity, cert *x509.Certificate) (Identity, error) {
 	orgs, units := cert.Subject.Organization, cert.Subject.OrganizationalUnit
 	if id.Role != RoleClient {
@@ -151,8 +151,8 @@ func checkProject(project, role string) error {
 	return nil
 }
 
-// Peer returns the identity of the other end of an established connection.
-// A connection without a client certificate gives ErrIdentity.
+// Peer returns the identity of the other end of an established connection. If the peer sent no
+// certificate, the error wraps ErrIdentity.
 func Peer(cs tls.ConnectionState) (Identity, error) {
 	if len(cs.PeerCertificates) == 0 {
 		return Identity{}, fmt.Errorf("%w: peer sent no certificate", ErrIdentity)

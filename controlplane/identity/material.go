@@ -13,10 +13,9 @@ import (
 	"time"
 )
 
-// Material is a node's certificate, key and authority as they are on disk. It
-// looks at the files at every handshake and takes up new ones without a
-// restart; while new files do not fit together it keeps the old. Safe for
-// concurrent use.
+// Material is a node's certificate, key and authority, loaded from a directory. It checks the files at
+// every handshake and reloads them when they have changed. While the new files do not match each
+// other, it keeps using the old ones. It is safe for concurrent use.
 type Material struct {
 	dir string
 
@@ -38,8 +37,9 @@ type fileStamp struct {
 	size     int64
 }
 
-// LoadMaterial reads ca.pem, node.pem and node.key from dir, or what SaveNode was about to
-// make of them. It fails if they do not fit together; it does not check dates, the peer does.
+// LoadMaterial reads ca.pem, node.pem and node.key from dir, or NextFile after an interrupted
+// SaveNode. It fails if they do not match each other. It does not check the validity period, which is
+// left to the peer.
 func LoadMaterial(dir string) (*Material, error) {
 	m := &Material{dir: dir}
 	m.current()
@@ -49,14 +49,14 @@ func LoadMaterial(dir string) (*Material, error) {
 	return m, nil
 }
 
-// Identity returns who this node is, by its current certificate.
+// Identity returns the identity in the current certificate.
 func (m *Material) Identity() Identity { return m.current().identity }
 
 // NotAfter returns when the current certificate expires.
 func (m *Material) NotAfter() time.Time { return m.current().cert.Leaf.NotAfter }
 
-// Dates returns when the current certificate ends and when it is to be renewed, and when the
-// authority ends; the zero time if its certificate cannot be read.
+// Dates returns when the current certificate expires, when it is due for renewal, and when the
+// authority expires. The last is the zero time if the authority's certificate cannot be parsed.
 func (m *Material) Dates() (ends, renewal, authority time.Time) {
 	if ca, err := parseCertPEM(m.CAPEM()); err == nil {
 		authority = ca.NotAfter
@@ -86,7 +86,8 @@ func (m *Material) current() *loaded {
 	return m.loaded
 }
 
-// stampFiles leaves the stamp of what is not there empty: loadDir tells what is missing.
+// stampFiles returns the size and modification time of each identity file. A missing file gets a zero
+// stamp, and loadDir reports the error.
 func stampFiles(dir string) (stamp [4]fileStamp, err error) {
 	for i, name := range []string{CAFile, CertFile, NodeKeyFile, NextFile} {
 		info, err := os.Stat(filepath.Join(dir, name))
@@ -101,7 +102,7 @@ func stampFiles(dir string) (stamp [4]fileStamp, err error) {
 	return stamp, nil
 }
 
-// loadDir prefers the three files, and takes NextFile if they are not what it says yet.
+// loadDir loads the three files, and falls back to NextFile if they are missing or do not match.
 func loadDir(dir string) (*loaded, error) {
 	now, err := loadFiles(dir)
 	if err == nil {
@@ -131,7 +132,7 @@ func loadFiles(dir string) (*loaded, error) {
 	return assemble(pems[0], pems[1], pems[2])
 }
 
-// assemble demands that key, certificate and authority belong together.
+// assemble parses key, certificate and authority, and fails unless they belong together.
 func assemble(caPEM, certPEM, keyPEM []byte) (*loaded, error) {
 	ca, err := parseCertPEM(caPEM)
 	if err != nil {
@@ -155,9 +156,8 @@ func assemble(caPEM, certPEM, keyPEM []byte) (*loaded, error) {
 	return &loaded{cert: cert, identity: id, pool: pool, caPEM: caPEM}, nil
 }
 
-// ServerConfig returns the TLS configuration of a listener that demands a
-// certificate of this cluster from every peer. nextProtos is the ALPN list.
-// Which roles may call what is decided above, per method.
+// ServerConfig returns the TLS configuration of a listener that requires a certificate of this cluster
+// from every peer. nextProtos is the ALPN list. The caller has to authorize roles per method.
 func (m *Material) ServerConfig(nextProtos ...string) *tls.Config {
 	return m.serverConfig(tls.RequireAndVerifyClientCert, nextProtos)
 }
@@ -201,7 +201,8 @@ func (m *Material) ClientConfig(expect ...Role) *tls.Config {
 			cert := m.current().cert
 			return &cert, nil
 		},
-		// Off only in name: VerifyConnection checks chain, dates, use and id.
+		// This turns off only the default check: VerifyConnection checks chain, dates, key usage and
+		// id.
 		InsecureSkipVerify: true,
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			now := m.current()
@@ -213,8 +214,8 @@ func (m *Material) ClientConfig(expect ...Role) *tls.Config {
 	}
 }
 
-// Person returns the identity in a certificate that another node saw, if it is a valid one
-// of an operator or a client of this cluster.
+// Person verifies a DER-encoded certificate that another node has forwarded, and returns its identity.
+// It accepts only operators and clients of this cluster.
 func (m *Material) Person(der []byte) (Identity, error) {
 	cert, err := x509.ParseCertificate(der)
 	if err != nil {
@@ -245,7 +246,8 @@ func verifyServer(cs tls.ConnectionState, roots *x509.CertPool) error {
 	return nil
 }
 
-// checkPeer is the last word on a peer whose chain is already verified.
+// checkPeer checks the cluster and, unless expect is nil, the role of a peer whose chain is already
+// verified.
 func checkPeer(cs tls.ConnectionState, cluster string, expect []Role) error {
 	id, err := Peer(cs)
 	if err != nil {

@@ -11,32 +11,33 @@ import (
 )
 
 const (
-	// renewCheck bounds the sleep: a suspended machine and a clock that was set
-	// are noticed, as are files that somebody else replaced.
+	// renewCheck is the longest sleep between checks, so that the renewer notices a suspended machine,
+	// a changed clock and files that another process replaced.
 	renewCheck = time.Minute
 	// maxRetry is the longest pause after an attempt.
 	maxRetry = time.Hour
-	// renewRetry is the least pause after a failure.
+	// renewRetry is the shortest pause after a failure.
 	renewRetry = 10 * time.Second
 )
 
-// RenewerConfig of a Renewer. All fields are required.
+// RenewerConfig configures a Renewer. All fields are required.
 type RenewerConfig struct {
 	// Dir holds the files that Material reads.
 	Dir      string
 	Material *Material
-	// Sign gives a certificate, in PEM, for a signing request, in DER. It says what
-	// the present certificate says. That of the authority may follow it, and is taken if it was Extended.
+	// Sign returns a PEM certificate for a DER signing request, with the same identity as the current
+	// certificate. The authority's certificate may follow it, and replaces the local one if it is the
+	// result of CA.Extended.
 	Sign   func(ctx context.Context, csr []byte) (certPEM []byte, err error)
 	Logger *slog.Logger
 }
 
-// Renewer replaces a node's certificate when two thirds of its life are over. The
-// node's Material takes the new files up by itself. A failure is no reason to stop:
-// it is logged and repeated, more often than there are days left for an operator.
+// Renewer replaces a node's certificate after two thirds of its lifetime. The node's Material reloads
+// the new files by itself. A failed renewal is logged and retried at least about hourly, which leaves
+// an operator time to react.
 type Renewer struct{ cfg RenewerConfig }
 
-// NewRenewer checks the configuration and starts nothing.
+// NewRenewer validates cfg and returns a Renewer, which does nothing until Run is called.
 func NewRenewer(cfg RenewerConfig) (*Renewer, error) {
 	if cfg.Dir == "" || cfg.Material == nil || cfg.Sign == nil || cfg.Logger == nil {
 		return nil, errors.New("renewer needs a directory, its material, a signer and a logger")
@@ -44,15 +45,16 @@ func NewRenewer(cfg RenewerConfig) (*Renewer, error) {
 	return &Renewer{cfg}, nil
 }
 
-// Run ends a renewal that was stopped halfway, renews until ctx ends, and returns nil then.
+// Run completes an interrupted renewal, and then renews the certificate whenever it is due. It returns
+// nil when ctx ends.
 func (r *Renewer) Run(ctx context.Context) error {
 	if err := Settle(r.cfg.Dir); err != nil {
 		r.cfg.Logger.Error("identity files could not be put in order", "dir", r.cfg.Dir, "err", err)
 	}
 	for ctx.Err() == nil {
 		wait := min(time.Until(r.cfg.Material.RenewAt()), renewCheck)
-		// Nobody takes a certificate before its time comes, as after the clock was set back.
-		if wait <= 0 || r.cfg.Material.early(time.Now()) {
+		// Peers reject a certificate that is not valid yet, as after the clock was set back.
+		if wait <= 0 || r.cfg.Material.notYetValid(time.Now()) {
 			wait = r.attempt(ctx)
 		}
 		pause(ctx, wait)
@@ -60,13 +62,13 @@ func (r *Renewer) Run(ctx context.Context) error {
 	return nil
 }
 
-// attempt renews and returns how long to wait then.
+// attempt tries one renewal and returns how long to wait before the next check.
 func (r *Renewer) attempt(ctx context.Context) time.Duration {
 	err := r.renew(ctx)
 	ends := r.cfg.Material.NotAfter()
 	if err == nil {
 		r.cfg.Logger.Info("certificate renewed", "ends", ends)
-		// Not at once again, should the authority itself be about to end.
+		// If the authority is about to expire, the new certificate is due at once. Avoid a busy loop.
 		return maxRetry
 	}
 	if ctx.Err() == nil {
@@ -76,8 +78,8 @@ func (r *Renewer) attempt(ctx context.Context) time.Duration {
 	return wait + rand.N(wait/4)
 }
 
-// renew makes a new key, has it signed and stores both, if the authority and the
-// identity are what they were: a renewal is no way to change either.
+// renew creates a key, has it signed, and stores key and certificate. It rejects a certificate with
+// another authority or identity: a renewal must change neither.
 func (r *Renewer) renew(ctx context.Context) error {
 	csr, key, err := NewCSR()
 	if err != nil {
@@ -92,7 +94,7 @@ func (r *Renewer) renew(ctx context.Context) error {
 		return err
 	}
 	own, offered := pem.Decode(cert)
-	return SaveNode(r.cfg.Dir, longer(ca, offered), pem.EncodeToMemory(own), key)
+	return SaveNode(r.cfg.Dir, longerLivedCA(ca, offered), pem.EncodeToMemory(own), key)
 }
 
 func (r *Renewer) check(caPEM, certPEM []byte) error {
@@ -121,9 +123,10 @@ func (r *Renewer) check(caPEM, certPEM []byte) error {
 	return nil
 }
 
-// checkDates refuses a certificate that is none yet, or no longer, by this machine's clock: a
-// signer whose clock is wrong would lock the node out with it. It may be this clock that is
-// wrong, though: in the second half of the time that is left, one that starts later is taken.
+// checkDates rejects a certificate that is expired or not yet valid by the local clock, because a
+// signer with a wrong clock would otherwise lock the node out. The local clock may be the wrong one,
+// though. So once half the time between RenewAt and expiry has passed, a certificate that is not yet
+// valid is accepted.
 func (r *Renewer) checkDates(from, to time.Time) error {
 	now, m := time.Now(), r.cfg.Material
 	spare := m.NotAfter().Sub(m.RenewAt()) / 2
@@ -140,8 +143,10 @@ func (m *Material) RenewAt() time.Time {
 	return leaf.NotAfter.Add(-leaf.NotAfter.Sub(leaf.NotBefore) / 3)
 }
 
-// early tells whether the current certificate is not good yet.
-func (m *Material) early(now time.Time) bool { return now.Before(m.current().cert.Leaf.NotBefore) }
+// notYetValid reports whether the validity of the current certificate begins after now.
+func (m *Material) notYetValid(now time.Time) bool {
+	return now.Before(m.current().cert.Leaf.NotBefore)
+}
 
 func pause(ctx context.Context, d time.Duration) {
 	select {

@@ -138,7 +138,7 @@ func TestRenewalMindsTheClock(t *testing.T) {
 		}
 		r.ahead = time.Hour
 		pause(t.Context(), time.Until(before)-time.Hour)
-		if err := r.renewer(t).renew(t.Context()); err != nil || !r.material.early(time.Now()) {
+		if err := r.renewer(t).renew(t.Context()); err != nil || !r.material.notYetValid(time.Now()) {
 			t.Errorf("a last resort: %v", err)
 		}
 	})
@@ -155,7 +155,7 @@ func TestClockSetBack(t *testing.T) {
 		done := make(chan error)
 		go func() { done <- r.renewer(t).Run(ctx) }()
 		synctest.Wait()
-		if r.material.early(time.Now()) || r.asked.Load() != 1 {
+		if r.material.notYetValid(time.Now()) || r.asked.Load() != 1 {
 			t.Errorf("asked %d times, still good from the future", r.asked.Load())
 		}
 		cancel()

@@ -24,21 +24,21 @@ const (
 	revocationsLast  = "end "
 )
 
-// Revocations are the identities that the control plane has revoked, as this machine has
-// heard, on its disk. What was revoked once stays so here, whatever a control-plane node
-// that lags behind or a restored one says. Safe for concurrent use.
+// Revocations is this machine's persistent copy of the identities that the control plane has revoked.
+// Entries are never removed, even if a lagging or restored control-plane node omits them. It is safe
+// for concurrent use.
 type Revocations struct {
 	path string
 
 	mu      sync.Mutex
 	known   bool
-	unsaved bool // the disk lacks what ids has
+	unsaved bool // ids has entries that are not on disk yet
 	digest  []byte
 	ids     map[string]struct{}
 }
 
-// OpenRevocations reads what path holds. Without that file nothing is known yet. One that
-// is damaged is an error: going without it would let revoked peers in.
+// OpenRevocations reads the list at path. If the file is missing, the list is empty and not Known. A
+// damaged file is an error, because ignoring it would admit revoked peers.
 func OpenRevocations(path string) (*Revocations, error) {
 	r := &Revocations{path: path, ids: map[string]struct{}{}}
 	text, err := os.ReadFile(path)
@@ -55,14 +55,14 @@ func OpenRevocations(path string) (*Revocations, error) {
 	return r, nil
 }
 
-// Known tells whether a list was ever heard. Until then nobody is refused for being on it.
+// Known reports whether a list has ever been received and saved.
 func (r *Revocations) Known() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.known
 }
 
-// Digest is that of the list that Take was given last, nil if this process was given none.
+// Digest returns the digest of the last successful Take, or nil if this process has made none.
 func (r *Revocations) Digest() []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -79,9 +79,10 @@ func (r *Revocations) Check(id string) error {
 	return nil
 }
 
-// Take adds a list, of which digest is noted, and returns what is new. It holds from then
-// on; an error says that it could not be written down, and Digest stays what it was, so
-// that the list comes again. What is no canonical UUID is left out: no certificate has it.
+// Take adds ids to the list, records digest, and returns the ids that are new. They are rejected from
+// then on, even if saving fails. In that case Take returns an error and leaves Digest unchanged, so
+// that the control plane sends the list again. Ids that are not canonical UUIDs are skipped: no
+// certificate has one.
 func (r *Revocations) Take(ids []string, digest []byte) (fresh []string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

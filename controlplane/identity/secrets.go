@@ -6,8 +6,8 @@ import (
 	"tarn/internal/durable"
 )
 
-// Loose returns a sentence for each of the files that others than its owner may read. Files
-// that are not there are nobody's.
+// Loose returns a warning for each of the files that is accessible to its group or to others. Missing
+// files are skipped.
 func Loose(paths ...string) (all []string) {
 	for _, path := range paths {
 		if info, err := os.Stat(path); err == nil && info.Mode().IsRegular() && info.Mode().Perm()&0o077 != 0 {
@@ -17,7 +17,7 @@ func Loose(paths ...string) (all []string) {
 	return all
 }
 
-// WriteSecret puts a file in its place, whole and with mode 0600, whatever was there before.
+// WriteSecret atomically replaces the file at path with one of mode 0600.
 func WriteSecret(path string, data []byte) error {
 	return durable.Replace(path, data)
 }

@@ -14,18 +14,18 @@ import (
 )
 
 const (
-	tokenPrefix = "tarn1"  // joins once
-	userPrefix  = "tarnu1" // names a user until it ends or is revoked
+	tokenPrefix = "tarn1"  // join token, valid for one use
+	userPrefix  = "tarnu1" // user token, valid until it expires or is revoked
 	secretBytes = 32
 )
 
-// ErrToken is wrapped by every refusal of a join token. It does not tell a
-// wrong secret from an expired or a used one.
+// ErrToken is wrapped by every refusal of a join token. It does not distinguish a wrong secret from an
+// expired or a used one.
 var ErrToken = errors.New("join token refused")
 
-// Token lets a node without a certificate join once, or names a user. Its printed form
-// is <prefix>.<cluster>.<authority hash>.<secret>, the prefix tarn1 or tarnu1: neither
-// kind can be taken for the other.
+// Token lets a node without a certificate join once, or authenticates a user. Its printed form is
+// <prefix>.<cluster>.<authority hash>.<secret>. The prefix is tarn1 for a join token and tarnu1 for a
+// user token, so that the two cannot be confused.
 type Token struct {
 	prefix  string
 	Cluster string
@@ -33,36 +33,36 @@ type Token struct {
 	secret  [secretBytes]byte
 }
 
-// TokenRecord is what the cluster keeps of a token: never the secret.
+// TokenRecord is the cluster's stored record of a token. It does not contain the secret.
 type TokenRecord struct {
 	Hash    string // SHA-256 of the printed token, 64 hex digits
 	Role    Role   // the only role it can be exchanged for
 	Expires time.Time
 }
 
-// NewToken draws a 256-bit secret for a joining node of the given role and
-// returns the token to print and the record to store. It is valid for ttl from
-// now. The store makes it single-use by deleting the record.
+// NewToken generates a 256-bit secret for a joining node of the given role and returns the token to
+// print and the record to store. It is valid for ttl from now. The store makes it single-use by
+// deleting the record.
 func NewToken(cluster, caHash string, role Role, now time.Time, ttl time.Duration) (Token, TokenRecord, error) {
 	if !ValidCluster(cluster) || !validHash(caHash) || !role.Valid() || ttl <= 0 {
 		return Token{}, TokenRecord{}, fmt.Errorf("%w: cluster %q, role %q, lifetime %s", ErrToken, cluster, role, ttl)
 	}
-	t, err := draw(tokenPrefix, cluster, caHash)
+	t, err := generateToken(tokenPrefix, cluster, caHash)
 	if err != nil {
 		return Token{}, TokenRecord{}, err
 	}
 	return t, TokenRecord{Hash: t.Hash(), Role: role, Expires: now.Add(ttl)}, nil
 }
 
-// NewUserToken draws a 256-bit secret for a user. The cluster keeps its hash.
+// NewUserToken generates a token with a 256-bit secret for a user. The cluster stores only its hash.
 func NewUserToken(cluster, caHash string) (Token, error) {
 	if !ValidCluster(cluster) || !validHash(caHash) {
 		return Token{}, fmt.Errorf("%w: cluster %q", ErrToken, cluster)
 	}
-	return draw(userPrefix, cluster, caHash)
+	return generateToken(userPrefix, cluster, caHash)
 }
 
-func draw(prefix, cluster, caHash string) (Token, error) {
+func generateToken(prefix, cluster, caHash string) (Token, error) {
 	t := Token{prefix: prefix, Cluster: cluster, CAHash: caHash}
 	if _, err := rand.Read(t.secret[:]); err != nil {
 		return Token{}, fmt.Errorf("draw token secret: %w", err)
@@ -96,7 +96,8 @@ func ParseToken(text string) (Token, error) { return parseToken(tokenPrefix, tex
 // ParseUserToken reads a printed user token.
 func ParseUserToken(text string) (Token, error) { return parseToken(userPrefix, text) }
 
-// parseToken takes the fields from both ends: a cluster name may contain dots.
+// parseToken parses a printed token. It cuts the fields from both ends, because a cluster name may
+// contain dots.
 func parseToken(prefix, text string) (Token, error) {
 	rest, ok := strings.CutPrefix(text, prefix+".")
 	if !ok {
@@ -128,16 +129,15 @@ func validHash(h string) bool {
 	return err == nil && len(raw) == sha256.Size && strings.ToLower(h) == h
 }
 
-// ClientConfig returns the TLS configuration with which somebody who has only this
-// token calls the control plane: it accepts a control-plane node whose chain
-// ends in the authority that the token pins, and nothing else.
+// ClientConfig returns the TLS configuration for a caller that has only this token. It accepts only a
+// control-plane node whose chain ends in the authority that the token pins.
 func (t Token) ClientConfig() *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13,
-		// Off only in name: VerifyConnection pins the authority.
+		// This turns off only the default check: VerifyConnection pins the authority.
 		InsecureSkipVerify: true,
 		VerifyConnection: func(cs tls.ConnectionState) error {
-			roots, err := t.pinned(cs.PeerCertificates)
+			roots, err := t.pinnedRoots(cs.PeerCertificates)
 			if err != nil {
 				return err
 			}
@@ -149,7 +149,7 @@ func (t Token) ClientConfig() *tls.Config {
 	}
 }
 
-func (t Token) pinned(chain []*x509.Certificate) (*x509.CertPool, error) {
+func (t Token) pinnedRoots(chain []*x509.Certificate) (*x509.CertPool, error) {
 	for _, cert := range chain {
 		if cert.IsCA && hashDER(cert.Raw) == t.CAHash {
 			pool := x509.NewCertPool()
@@ -160,7 +160,7 @@ func (t Token) pinned(chain []*x509.Certificate) (*x509.CertPool, error) {
 	return nil, fmt.Errorf("%w: server's authority is not the one the token names", ErrIdentity)
 }
 
-// CheckCA tells whether caPEM, received from the join method, is the pinned authority.
+// CheckCA returns an error unless caPEM, received from the join method, is the pinned authority.
 func (t Token) CheckCA(caPEM []byte) error {
 	got, err := CAHash(caPEM)
 	if err != nil {
