@@ -21,50 +21,53 @@ import (
 const (
 	// ProjectHeader names the project that an operator works in.
 	ProjectHeader = "Tarn-Project"
-	// ReasonHeader says why, for the audit log.
+	// ReasonHeader carries the caller's reason for a request, for the audit log.
 	ReasonHeader = "Tarn-Reason"
-	// KeyHeader names a request for all its attempts: a UUID, new for each request. What
-	// is asked for again under its key is done once, and answered as the first time.
+	// KeyHeader carries the idempotency key: a UUID that is new for each request and the same for all
+	// its attempts. The cluster executes a request once and answers retries with the first result.
 	KeyHeader = "Tarn-Idempotency-Key"
-	// DirectHeader, with any value, has a node refuse what only the leader answers, and not
-	// pass it on.
+	// DirectHeader, with any value, makes a follower reject a request that needs the leader instead of
+	// forwarding it.
 	DirectHeader = "Tarn-Direct"
-	// KeepsKeysHeader comes with every answer of a cluster that remembers keys, which it
+	// KeepsKeysHeader is set on every response of a cluster that remembers idempotency keys, which it
 	// does for 10 minutes.
 	KeepsKeysHeader = "Tarn-Keeps-Keys"
-	// NodesHeader, with any value, asks for the addresses of all control-plane nodes. The leader's
-	// answer has them under the same name, separated by spaces.
+	// NodesHeader, with any value, requests the addresses of all control-plane nodes. The leader's
+	// response has them in the same header, separated by spaces.
 	NodesHeader = "Tarn-Nodes"
-	// WarningHeader comes with an answer that its caller should look at twice: a sentence in
-	// Go's quotes, for each warning one.
+	// WarningHeader carries a warning about a successful request, as a quoted Go string. It is
+	// repeated for each warning.
 	WarningHeader = "Tarn-Warning"
-	// RetryAfterHeader comes with an error that a later attempt need not meet: whole seconds.
+	// RetryAfterHeader is set on a temporary error. It is the time to wait before a retry, in whole
+	// seconds.
 	RetryAfterHeader = "Retry-After"
 
 	defaultAttempt  = 10 * time.Second
 	defaultPatience = 30 * time.Second
-	// maxResponse bounds an answer: a full page of shares with much metadata.
+	// maxResponse is the size limit of a response. It allows for a full page of shares with much
+	// metadata.
 	maxResponse = 64 << 20
 )
 
-// Config says whom to call, and as whom.
+// Config holds the addresses, credentials and timeouts of a Client.
 type Config struct {
-	// StaleAfter, if set, is how long a read waits for a leader. Then any node answers from its own
-	// state, and Warn is told so.
+	// StaleAfter, if set, is how long a read waits for a leader. After that any node may answer from
+	// its local state, and Warn is called.
 	StaleAfter time.Duration
 	// Addresses are host:port of control-plane nodes, at least one. One that
 	// answers is enough: the leader's address is learned.
 	Addresses []string
-	// Learns says that Client.Learn will name nodes, so that Addresses may be empty.
+	// Learns allows Addresses to be empty, because the caller will supply nodes through Client.Learn.
 	Learns bool
-	// NodesFile makes the client learn all nodes from answers, and keep their addresses in this
-	// file for the next client with the same Addresses. Empty: it learns only of leaders.
+	// NodesFile makes the client learn the addresses of all nodes from responses, and cache them in
+	// this file for the next client with the same Addresses. If it is empty, the client learns only
+	// the addresses of leaders.
 	NodesFile string
 	// TLS carries the caller's certificate and verifies the server; required.
 	// It is cloned.
 	TLS *tls.Config
-	// DialTLS opens connections in place of one's own dialling and handshake with TLS: of
-	// http.Transport.DialTLSContext, with HTTP/2 on the ALPN list. Nil: the client's own.
+	// DialTLS, if not nil, replaces the client's dialing and TLS handshake, like
+	// http.Transport.DialTLSContext. It must offer HTTP/2 through ALPN.
 	DialTLS func(ctx context.Context, network, addr string) (net.Conn, error)
 	// Project is sent by operators as the project to work in; others leave it empty.
 	Project string
@@ -72,17 +75,18 @@ type Config struct {
 	Token string
 	// Reason is sent with every call, for the audit log: at most 255 bytes of printable text.
 	Reason string
-	// Attempt bounds one try of one call, not counting a long poll's wait. Zero: 10 s.
+	// Attempt is the timeout of one attempt, not counting a long poll's wait. Default 10 s.
 	Attempt time.Duration
-	// Patience bounds all tries of a call whose context has no deadline, again
-	// without a long poll's wait. Zero: 30 s.
+	// Patience is the timeout of a call with all its retries if its context has no deadline, again not
+	// counting a long poll's wait. Default 30 s.
 	Patience time.Duration
-	// Reach bounds all tries of a client that has never reached a node, while no address
-	// takes a connection. Zero: Patience.
+	// Reach is a shorter timeout for the calls of a client that has never reached a node, while no
+	// address accepts a connection. If it is zero, only Patience applies.
 	Reach time.Duration
-	// Logger receives one debug line per repeated attempt. Nil: none.
+	// Logger, if not nil, receives one debug line per retry.
 	Logger *slog.Logger
-	// Warn is told what an answer warns of, from any goroutine that calls. Nil: nobody is.
+	// Warn, if not nil, is called with each warning of a response, on the goroutine that made the
+	// call.
 	Warn func(text string)
 }
 
@@ -133,14 +137,14 @@ type Client struct {
 	nodes     *nodes
 }
 
-// Learn names nodes that the client may ask besides the configured ones, and the leader, ""
-// if nobody knows. A wrong address costs an attempt: nodes show certificates.
+// Learn adds node addresses to the configured ones. leader is the leader's address, or "" if it is
+// unknown. A wrong address only costs an attempt, because nodes must present a certificate.
 func (c *Client) Learn(addresses []string, leader string) { c.nodes.learn(addresses, leader) }
 
 // Nodes returns the addresses that the client knows, the configured ones first.
 func (c *Client) Nodes() []string { return c.nodes.all() }
 
-// New returns a client that has not yet called anybody. Close it after use.
+// New returns a client without connecting to any node. Close it after use.
 func New(cfg Config) (*Client, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
@@ -185,5 +189,5 @@ func assemble(transport *http.Transport, follow *follower) *Client {
 	}
 }
 
-// Close closes idle connections. Calls under way go on.
+// Close closes idle connections. Calls in flight continue.
 func (c *Client) Close() { c.transport.CloseIdleConnections() }

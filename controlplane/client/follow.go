@@ -22,17 +22,17 @@ import (
 const (
 	firstPause = 50 * time.Millisecond
 	longPause  = 2 * time.Second
-	// electionPause is the longest while a leader is elected: leases run out meanwhile.
+	// electionPause caps the backoff during a leader election, because leases keep expiring meanwhile.
 	electionPause = 400 * time.Millisecond
 )
 
-// follower is the interceptor that finds the leader and repeats what may be repeated.
+// follower is the Connect interceptor that finds the leader and retries calls where that is safe.
 type follower struct {
 	cfg   Config
 	nodes *nodes
-	// keeps says that the cluster remembers the keys of requests; once true it stays so.
+	// keeps is true once the cluster has reported that it remembers idempotency keys.
 	keeps *atomic.Bool
-	// reached says that a node has taken a connection.
+	// reached is true once any node has accepted a connection.
 	reached *atomic.Bool
 	// leaderless is when a read last found no leader.
 	leaderless atomic.Pointer[time.Time]
@@ -48,8 +48,8 @@ func (f *follower) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 		if f.cfg.Project != "" {
 			req.Header().Set(ProjectHeader, f.cfg.Project)
 		}
-		req.Header().Set(DirectHeader, "yes") // the next request goes to the leader, too
-		// The renewal of a lease must not wait for a disk.
+		req.Header().Set(DirectHeader, "yes") // be redirected, so that the next request goes straight to the leader
+		// A lease renewal must not wait for a write of NodesFile.
 		if f.cfg.NodesFile != "" && req.Spec().Procedure != tarnv1connect.AgentServiceRenewLeaseProcedure {
 			req.Header().Set(NodesHeader, "yes")
 		}
@@ -70,8 +70,8 @@ func (f *follower) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 			c := &call{follower: f, next: next, req: req, limit: f.cfg.Attempt + wait, anyNode: answeredByAny(req), began: began}
 			return c.run(ctx)
 		}
-		if read, ok := req.Any().(reading); ok && f.cfg.StaleAfter > 0 && !answeredByAny(req) {
-			return f.orStale(ctx, read, run)
+		if read, ok := req.Any().(readRequest); ok && f.cfg.StaleAfter > 0 && !answeredByAny(req) {
+			return f.readOrStale(ctx, read, run)
 		}
 		return run(ctx)
 	}
@@ -95,8 +95,8 @@ type call struct {
 	limit   time.Duration
 	anyNode bool
 	began   time.Time
-	refused map[string]string // by address: why it took no connection
-	// silent is the address that last did not answer, and silentAt when that was known.
+	refused map[string]string // dial error by address
+	// silent is the address of the last attempt that timed out, and silentAt is when it did.
 	silent    string
 	silentAt  time.Time
 	notLeader bool // the last answer came from a node that does not lead
@@ -106,14 +106,14 @@ func (c *call) run(ctx context.Context) (connect.AnyResponse, error) {
 	pause := firstPause
 	var last error
 	doubtful := false      // an earlier attempt may have taken effect
-	kept := c.keeps.Load() // and then this one is told the same
+	kept := c.keeps.Load() // if so, a retry gets the result of that attempt
 	for {
 		res, err := c.attempt(ctx)
-		if doubtful && !kept && connect.CodeOf(err) == connect.CodeNotFound && deletes(c.req) {
-			return connect.NewResponse(&tarnv1.Empty{}), nil // by whichever attempt
+		if doubtful && !kept && connect.CodeOf(err) == connect.CodeNotFound && isDeletion(c.req) {
+			return connect.NewResponse(&tarnv1.Empty{}), nil // an earlier attempt may have deleted it
 		}
 		if err != nil && ctx.Err() != nil && last != nil {
-			// "Deadline exceeded" would hide what stood in the way all the time.
+			// Return the previous error: "deadline exceeded" would hide the cause.
 			return nil, last
 		}
 		if err == nil || !repeatable(err) || ctx.Err() != nil {
@@ -136,30 +136,31 @@ func (c *call) run(ctx context.Context) (connect.AnyResponse, error) {
 	}
 }
 
-// electing reports that a node has just been silent, and that another has no leader to offer.
+// electing reports whether a leader election is probably in progress: one node has just timed out, and
+// another has answered that it is not the leader.
 func (c *call) electing() bool { return c.notLeader && time.Since(c.silentAt) < c.limit }
 
-// likely returns the address to try. During an election the silent one is passed over: the
-// others may have a leader while the call would still wait for it.
-func (c *call) likely() string {
+// nextAddress returns the address to try. During an election it skips the node that timed out, because
+// the others may elect a leader while the call would still wait for that node.
+func (c *call) nextAddress() string {
 	if c.electing() {
 		c.nodes.leave(c.silent, c.anyNode)
 	}
 	return c.nodes.current(c.anyNode)
 }
 
-// attempt calls the likely node, and the leader if that node names another.
+// attempt calls the next address and, if that node redirects to a leader, the leader.
 func (c *call) attempt(ctx context.Context) (connect.AnyResponse, error) {
-	address := c.likely()
+	address := c.nextAddress()
 	if address == "" {
 		return nil, connect.NewError(connect.CodeUnavailable, errors.New("no control-plane node is known yet"))
 	}
-	res, err := c.once(ctx, address)
+	res, err := c.callAddress(ctx, address)
 	hint := leaderHint(err)
 	if hint != "" && hint != address {
 		c.nodes.follow(hint)
 		address = hint
-		res, err = c.once(ctx, address)
+		res, err = c.callAddress(ctx, address)
 	}
 	if err != nil && repeatable(err) && ctx.Err() == nil {
 		c.nodes.leave(address, c.anyNode)
@@ -167,25 +168,25 @@ func (c *call) attempt(ctx context.Context) (connect.AnyResponse, error) {
 	return res, err
 }
 
-func (c *call) once(ctx context.Context, address string) (connect.AnyResponse, error) {
+func (c *call) callAddress(ctx context.Context, address string) (connect.AnyResponse, error) {
 	limited, cancel := context.WithTimeout(ctx, c.limit)
 	defer cancel()
 	res, err := c.next(withTarget(limited, address), c.req)
 	c.learn(res, err)
-	c.dialled(address, err)
+	c.recordDial(address, err)
 	_, c.notLeader = Detail[*tarnv1.NotLeader](err)
 	if err != nil && limited.Err() != nil && ctx.Err() == nil {
-		// Only this attempt ran out of time: nobody knows whether it took effect.
+		// Only this attempt timed out, so its outcome is unknown.
 		c.silent, c.silentAt = address, time.Now()
 		return nil, connect.NewError(connect.CodeUnavailable, errors.New(address+" did not answer in time"))
 	}
 	if dial, ok := errors.AsType[*net.OpError](err); ok && dial.Op == "dial" && ctx.Err() == nil {
-		return nil, connect.NewError(connect.CodeUnavailable, dial) // a machine that is off is no deadline of the caller
+		return nil, connect.NewError(connect.CodeUnavailable, dial) // a dial timeout must not look like the caller's deadline
 	}
 	return res, err
 }
 
-// learn takes note of what an answer says of the cluster.
+// learn processes the response headers: support for idempotency keys, node addresses and warnings.
 func (c *call) learn(res connect.AnyResponse, err error) {
 	said := ""
 	if rpc, ok := errors.AsType[*connect.Error](err); ok {
@@ -208,14 +209,14 @@ func (c *call) warn(all []string) {
 	}
 }
 
-// hasKey tells whether the call is one of people, who change things. Hosts say what they
-// know, and a join token is spent by its key.
+// hasKey reports whether the request gets an idempotency key. Agents need none because they only
+// report state, and a retried join is recognized by its public key.
 func hasKey(req connect.AnyRequest) bool {
 	procedure := req.Spec().Procedure
 	return !strings.HasPrefix(procedure, "/"+tarnv1connect.AgentServiceName+"/") && !strings.HasPrefix(procedure, "/"+tarnv1connect.JoinServiceName+"/")
 }
 
-// mayHaveRun says of a repeatable error whether the call may have taken effect all the same.
+// mayHaveRun reports whether a call that failed with a retryable error may still have taken effect.
 func mayHaveRun(err error) bool {
 	if _, follower := Detail[*tarnv1.NotLeader](err); follower || connect.CodeOf(err) == connect.CodeResourceExhausted {
 		return false
@@ -224,19 +225,19 @@ func mayHaveRun(err error) bool {
 	return !ok || dial.Op != "dial"
 }
 
-// conditional tells whether a change names the revision that it expects: done once, it
-// would be refused the second time, and that refusal would be wrong.
+// conditional reports whether the request names an expected revision. A retry of such a request after
+// its success would be rejected, and would wrongly report a conflict.
 func conditional(req connect.AnyRequest) bool {
 	if strings.HasPrefix(req.Spec().Procedure, "/"+tarnv1connect.AgentServiceName+"/") {
-		return false // hosts say what they know, and change nothing by it
+		return false // agents only report state
 	}
 	named, ok := req.Any().(interface{ GetRevision() uint64 })
 	return ok && named.GetRevision() != 0
 }
 
-// deletes tells whether the method removes what its request names, and answers nothing.
-// Ids are never used again: what is gone the second time was removed.
-func deletes(req connect.AnyRequest) bool {
+// isDeletion reports whether the method removes the resource in its request and returns Empty. Ids are
+// never reused, so NotFound on a retry means that the resource was removed.
+func isDeletion(req connect.AnyRequest) bool {
 	method, ok := req.Spec().Schema.(protoreflect.MethodDescriptor)
 	if !ok || method.Output().FullName() != (&tarnv1.Empty{}).ProtoReflect().Descriptor().FullName() {
 		return false
@@ -244,21 +245,20 @@ func deletes(req connect.AnyRequest) bool {
 	return strings.HasPrefix(string(method.Name()), "Delete") || method.Name() == "DenyAccess" || method.Name() == "RemoveHost"
 }
 
-// repeatable says whether another attempt can have another outcome. The methods of
-// tarn.v1 are idempotent by the key that each request has, so that an unknown outcome may
-// be repeated. Of a cluster that has never said that it remembers keys (one that is being
-// upgraded, or not heard of yet) less is asked: creations and promotions do nothing twice
-// by their ids, deletions find nothing the second time, what depends on a revision is not
-// repeated, and an update without one may be done twice, with another's in between.
+// repeatable reports whether a retry could succeed after err. Idempotency keys make it safe to retry a
+// call whose outcome is unknown. A cluster that has not reported support for keys (during an upgrade,
+// or before its first response) gives weaker guarantees: creations and promotions are idempotent by
+// their ids, deletions find nothing the second time, updates with a revision are not retried, and an
+// update without one may be applied twice, with another caller's update in between.
 func repeatable(err error) bool {
 	switch connect.CodeOf(err) {
 	case connect.CodeUnavailable:
 		return true
 	case connect.CodeUnknown, connect.CodeCanceled, connect.CodeInternal:
-		// Not said by the server but by a connection that broke half-way.
+		// Retry if the error comes from a broken connection and not from the server.
 		return !connect.IsWireError(err)
 	case connect.CodeResourceExhausted:
-		// Too many requests by us: with a hint. A quota comes without.
+		// Rate limiting sets Retry-After. An exceeded quota does not.
 		rpc, ok := errors.AsType[*connect.Error](err)
 		return ok && rpc.Meta().Get(RetryAfterHeader) != ""
 	}
@@ -274,7 +274,7 @@ func leaderHint(err error) string {
 	return detail.GetLeaderAddress()
 }
 
-// answeredByAny tells whether followers answer the call as well as the leader.
+// answeredByAny reports whether followers can answer the call, too.
 func answeredByAny(req connect.AnyRequest) bool {
 	switch req.Spec().Procedure {
 	case tarnv1connect.AgentServiceAssignmentsProcedure, tarnv1connect.MessageServiceListEventsProcedure:
@@ -284,9 +284,9 @@ func answeredByAny(req connect.AnyRequest) bool {
 	return ok && stale.GetConsistency() == tarnv1.Consistency_CONSISTENCY_STALE
 }
 
-// pollWait is how long the server may hold the answer back.
+// pollWait returns how long the server may delay its response.
 func pollWait(msg any) time.Duration {
-	// Besides long polls, these are questions that are passed on to hosts.
+	// Long polls have max_wait, and so do queries that the server forwards to hosts.
 	if held, ok := msg.(interface{ GetMaxWait() *durationpb.Duration }); ok {
 		return held.GetMaxWait().AsDuration()
 	}

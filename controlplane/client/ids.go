@@ -6,8 +6,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// mintIDs fills the idempotency key of requests that create something, so that a
-// repetition cannot create it twice. Keys that the caller gave stay.
+// mintIDs sets the id in a request that creates something, so that a retry cannot create it twice. An
+// id that the caller has set is kept.
 func mintIDs(msg any) {
 	if key := idempotencyKey(msg); key != nil && *key == "" {
 		*key = newID()

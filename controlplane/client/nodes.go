@@ -9,9 +9,9 @@ import (
 // maxLearned bounds how many addresses the client keeps beside the given ones.
 const maxLearned = 16
 
-// nodes remembers where calls got through. Calls that need the leader share one
-// position; those that any node answers have their own, so that they do not all
-// gather at the leader.
+// nodes holds the known node addresses and which one to try next. Calls that need the leader and calls
+// that any node can answer have separate positions, so that the latter do not all end up at the
+// leader.
 type nodes struct {
 	keeping sync.Mutex // held while members are written to their file
 
@@ -20,8 +20,8 @@ type nodes struct {
 	given   int
 	leader  string
 	anybody string
-	told    string   // the leader that learn heard of last
-	members []string // as the cluster named them last
+	told    string   // the last leader passed to learn
+	members []string // the node addresses that the cluster last reported
 }
 
 func newNodes(addresses []string) *nodes {
@@ -49,7 +49,7 @@ func (n *nodes) all() []string {
 	return slices.Clone(n.known)
 }
 
-// follow makes address the leader's.
+// follow records address as that of the leader.
 func (n *nodes) follow(address string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -57,8 +57,9 @@ func (n *nodes) follow(address string) {
 	n.add(address)
 }
 
-// learn takes what is told of nodes. A leader is asked first when it is news: one that has
-// died is told again until others miss it, and calls have found another one by then.
+// learn adds addresses, and switches to leader only if it differs from the one last passed. A dead
+// leader keeps being announced until its failure is detected, and by then calls may have found the new
+// one.
 func (n *nodes) learn(addresses []string, leader string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -98,7 +99,7 @@ func (n *nodes) add(address string) {
 	n.known = append(n.known, address)
 }
 
-// leave moves on from an address that did not help, unless somebody has already.
+// leave advances to the address after one that failed, unless another call has already done so.
 func (n *nodes) leave(address string, anyNode bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

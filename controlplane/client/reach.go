@@ -9,7 +9,8 @@ import (
 	"connectrpc.com/connect"
 )
 
-// UnreachableError says that no known node takes connections: of each, its address and why.
+// UnreachableError reports that no known node accepts connections. Nodes has the address and the dial
+// error of each.
 type UnreachableError struct{ Nodes []string }
 
 // Error implements error.
@@ -17,8 +18,8 @@ func (e *UnreachableError) Error() string {
 	return "no control-plane node can be reached: " + strings.Join(e.Nodes, ", ")
 }
 
-// dialled remembers which addresses take no connections, and that one has.
-func (c *call) dialled(address string, err error) {
+// recordDial records the dial error of an address, or that a node has accepted a connection.
+func (c *call) recordDial(address string, err error) {
 	dial, ok := errors.AsType[*net.OpError](err)
 	if !ok || dial.Op != "dial" {
 		c.reached.Store(true)
@@ -30,9 +31,9 @@ func (c *call) dialled(address string, err error) {
 	c.refused[address] = strings.TrimPrefix(dial.Err.Error(), "connect: ")
 }
 
-// unreachable ends the calls of a client that has never reached anybody, once all known
-// addresses have refused for as long as Config.Reach. A cluster that was there a moment
-// ago is given more time to come back.
+// unreachable returns an UnreachableError if the client has never reached a node, the call has lasted
+// for Config.Reach, and dialing has failed for every known address. A cluster that was reached before
+// gets more time to come back.
 func (c *call) unreachable() error {
 	if c.cfg.Reach == 0 || c.reached.Load() || time.Since(c.began) < c.cfg.Reach {
 		return nil

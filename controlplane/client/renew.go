@@ -10,15 +10,15 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Renew asks one control-plane node after the other to sign a request, DER, for the
-// identity that cfg.TLS has, and returns the certificate, PEM, of the first that
-// does: a node without the authority's key refuses, and no leader is needed.
+// Renew asks the control-plane nodes in turn to sign a DER signing request for the identity in
+// cfg.TLS, and returns the first PEM certificate that it gets. A node without the authority's key
+// refuses. No leader is needed.
 func Renew(ctx context.Context, cfg Config, csr []byte) ([]byte, error) {
 	res, err := renew(ctx, cfg, csr)
 	return res.GetCertificate(), err
 }
 
-// RenewChain is Renew with the certificate of the authority after the new one.
+// RenewChain is like Renew, but appends the authority's certificate to the new one.
 func RenewChain(ctx context.Context, cfg Config, csr []byte) ([]byte, error) {
 	res, err := renew(ctx, cfg, csr)
 	return append(res.GetCertificate(), res.GetCa()...), err

@@ -12,15 +12,16 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// reading is a request that any node can answer.
-type reading interface {
+// readRequest is a request with a consistency field, which any node can answer if stale data are
+// allowed.
+type readRequest interface {
 	proto.Message
 	GetConsistency() tarnv1.Consistency
 }
 
-// orStale asks the leader, and after Config.StaleAfter any node. For as long again, further reads do not
-// wait for a leader.
-func (f *follower) orStale(ctx context.Context, req reading, run func(context.Context) (connect.AnyResponse, error)) (connect.AnyResponse, error) {
+// readOrStale sends a read to the leader, and falls back to a stale read from any node after
+// Config.StaleAfter. For the same duration afterwards, further reads do not wait for a leader.
+func (f *follower) readOrStale(ctx context.Context, req readRequest, run func(context.Context) (connect.AnyResponse, error)) (connect.AnyResponse, error) {
 	if at := f.leaderless.Load(); at == nil || time.Since(*at) > f.cfg.StaleAfter {
 		brief, cancel := context.WithTimeout(ctx, f.cfg.StaleAfter)
 		res, err := run(brief)

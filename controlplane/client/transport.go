@@ -20,8 +20,8 @@ const (
 	pingTimeout = 2 * time.Second
 )
 
-// newTransport speaks HTTP/2 over TLS and pings silent connections, so that a
-// long poll does not hang on a node that lost its power.
+// newTransport returns an HTTP/2 transport over TLS that pings idle connections, so that a long poll
+// does not hang on a node that lost power.
 func newTransport(conf *tls.Config) *http.Transport {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP2(true)
@@ -58,8 +58,8 @@ func (t targeted) Do(req *http.Request) (*http.Response, error) {
 	if err != nil || res.StatusCode == http.StatusOK {
 		return res, err
 	}
-	// A refusal is its body: one of which a dying server sent the status alone would be
-	// taken for another one ("not found" for "unimplemented"), which nobody repeats.
+	// Read the whole body of an error here. If a dying server sent only the HTTP status, Connect would
+	// guess a wrong code ("unimplemented" for "not found"), and the call would not be retried.
 	body, err := io.ReadAll(io.LimitReader(res.Body, maxRefusal))
 	if err = errors.Join(err, res.Body.Close()); err != nil {
 		return nil, fmt.Errorf("answer of %s was cut off: %w", req.Host, err)
@@ -68,5 +68,5 @@ func (t targeted) Do(req *http.Request) (*http.Response, error) {
 	return res, nil
 }
 
-// maxRefusal bounds what is kept of an answer that is an error.
+// maxRefusal is the size limit for the body of an error response.
 const maxRefusal = 1 << 20

@@ -9,13 +9,14 @@ import (
 	"tarn/internal/durable"
 )
 
-// Config.NodesFile has two lines: the configured addresses, and those of the cluster that
-// answered there.
+// Config.NodesFile has two lines: the configured addresses, and the addresses of all nodes of the
+// cluster that answered at them.
 
-// keptNodes reads the file. One of other configured addresses does not count: they may be those
-// of another cluster with the same authority, such as one restored from a backup.
+// keptNodes returns the node addresses cached in NodesFile. It ignores a file that was written for
+// other configured addresses, which may belong to another cluster with the same authority, such as one
+// restored from a backup.
 func (c *Config) keptNodes() []string {
-	text, _ := os.ReadFile(c.NodesFile) // the first answer replaces what cannot be read
+	text, _ := os.ReadFile(c.NodesFile) // an unreadable file is replaced after the first response
 	configured, members, _ := strings.Cut(string(text), "\n")
 	if !slices.Equal(strings.Fields(configured), c.Addresses) {
 		return nil
@@ -23,7 +24,8 @@ func (c *Config) keptNodes() []string {
 	return addressesIn(members)
 }
 
-// keepNodes takes the nodes that an answer names, and writes them down if they have changed.
+// keepNodes takes the node addresses from a NodesHeader, and writes them to NodesFile if they have
+// changed.
 func (f *follower) keepNodes(said string) {
 	members := addressesIn(said)
 	if f.cfg.NodesFile == "" || len(members) == 0 {
