@@ -92,7 +92,7 @@ func (s *story) addReplica(ctx context.Context) error {
 	return s.sameBytes(ctx, s.first, s.second)
 }
 
-// sameBytes waits until the copy has everything and compares it with the original.
+// sameBytes waits until the two replicas have identical files.
 func (s *story) sameBytes(ctx context.Context, from, to string) error {
 	a, err := s.mountpoint(ctx, from)
 	if err != nil {
@@ -149,8 +149,8 @@ func (s *story) takeSnapshot(ctx context.Context) error {
 	})
 }
 
-// sameGUID asks the pools themselves, where there are real ones: a snapshot is the
-// same if its GUID is.
+// sameGUID checks with zfs get that all instances of a snapshot have the same GUID. It does nothing
+// without real pools.
 func (s *story) sameGUID(ctx context.Context, instances []*tarnv1.SnapshotInstance) error {
 	if s.cluster.Engine() == "" {
 		return nil
@@ -189,7 +189,8 @@ func (s *story) watchLag(ctx context.Context) error {
 	return s.sameBytes(ctx, s.first, s.second)
 }
 
-// sampleLag reads a replica's lag four times a second, seldomer where times are longer. Unknown is -1.
+// sampleLag samples a replica's lag four times a second, or less often with Config.Pace. An unknown
+// lag is -1.
 func (s *story) sampleLag(ctx context.Context, id string, during time.Duration) ([]time.Duration, error) {
 	tick := time.Tick(s.cluster.Paced(250 * time.Millisecond))
 	end := time.After(during)
@@ -214,8 +215,7 @@ func (s *story) sampleLag(ctx context.Context, id string, during time.Duration) 
 	}
 }
 
-// roseAndFell tells whether some sample is well above an earlier one and some
-// later one well below that.
+// roseAndFell reports whether the lag clearly rose and afterwards clearly fell.
 func roseAndFell(samples []time.Duration) bool {
 	const clear = 200 * time.Millisecond
 	low, rose := time.Hour, time.Duration(-1)

@@ -1,10 +1,9 @@
-// Package demo walks through what tarn does on a cluster of real processes and
-// checks every step on real bytes.
+// Package demo demonstrates tarn on a cluster of real processes, and checks every step on real files.
 //
-// It hides how the story is told: commands are run as a user would type them, and
-// printed with the output they really had; checks go through the API and the files.
+// It runs commands as a user would type them and prints them with their real output. Its checks use
+// the API and the file system.
 //
-// It may import cmd/tarn/dev and what a client may.
+// It may import cmd/tarn/dev and the packages of an API client.
 //
-// It promises that Run answers nil only if every check held.
+// It promises that Run returns nil only if every check passed.
 package demo

@@ -12,8 +12,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// failOver loses the active replica's host while its copy is behind. Zone 1 takes over
-// by force, and what only the lost host had is kept when it comes back.
+// failOver kills the active replica's host while the copy is behind, and forces a failover to zone 1.
+// It checks that the unreplicated writes are kept when the old host returns.
 func (s *story) failOver(ctx context.Context) error {
 	old, err := s.replica(ctx, s.second)
 	if err != nil {
@@ -29,7 +29,7 @@ func (s *story) failOver(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := s.writeAlone(ctx, heir, dir); err != nil {
+	if err := s.writeUnreplicated(ctx, heir, dir); err != nil {
 		return err
 	}
 	if err := s.tarn(ctx, "dev", "kill", lost); err != nil {
@@ -39,7 +39,7 @@ func (s *story) failOver(ctx context.Context) error {
 	if err := s.tarn(ctx, "dev", "start", heir); err != nil {
 		return err
 	}
-	if err := s.heardSince(ctx, s.first, before); err != nil {
+	if err := s.awaitReport(ctx, s.first, before); err != nil {
 		return err
 	}
 	killed := time.Now()
@@ -54,8 +54,9 @@ func (s *story) failOver(ctx context.Context) error {
 	return s.rejoin(ctx, lost)
 }
 
-// writeAlone writes what no copy gets: the copy's host is down.
-func (s *story) writeAlone(ctx context.Context, heir, dir string) error {
+// writeUnreplicated kills the copy's host and then writes a file that exists only on the active
+// replica.
+func (s *story) writeUnreplicated(ctx context.Context, heir, dir string) error {
 	if err := s.tarn(ctx, "dev", "kill", heir); err != nil {
 		return err
 	}
@@ -72,16 +73,17 @@ func (s *story) writeAlone(ctx context.Context, heir, dir string) error {
 	})
 }
 
-// heardSince waits until the host of a replica has reported on it after a moment. That it is up
-// does not say so: it stays up for a while after its death.
-func (s *story) heardSince(ctx context.Context, replica string, since time.Time) error {
+// awaitReport waits until a replica's host has reported on it after since. The host's state is not
+// enough, because a dead host is listed as up for a while.
+func (s *story) awaitReport(ctx context.Context, replica string, since time.Time) error {
 	return s.until(ctx, "its host is heard of", func(ctx context.Context) (bool, error) {
 		r, err := s.replica(ctx, replica)
 		return r.GetObserved().GetReportedAt().AsTime().After(since), err
 	})
 }
 
-// rejoin brings the lost host back.
+// rejoin restarts the lost host, and checks that it follows the new active replica and keeps a
+// divergent copy.
 func (s *story) rejoin(ctx context.Context, lost string) error {
 	dir, err := s.mountpoint(ctx, s.first)
 	if err != nil {
@@ -124,7 +126,7 @@ func (s *story) rejoin(ctx context.Context, lost string) error {
 	return s.purge(ctx, aside)
 }
 
-// purge looks at what was put aside, and lets it go.
+// purge shows the divergent copy and deletes it.
 func (s *story) purge(ctx context.Context, aside *tarnv1.DivergentCopy) error {
 	guid := strconv.FormatUint(aside.GetGuid(), 10)
 	for _, args := range [][]string{

@@ -54,7 +54,7 @@ func (s *story) loseLeader(ctx context.Context) error {
 	return s.tarn(ctx, "operator", "raft", "list")
 }
 
-// leader is the name of the node that leads.
+// leader waits for a Raft leader and returns its name.
 func (s *story) leader(ctx context.Context) (name string, err error) {
 	err = s.until(ctx, "there is a leader", func(ctx context.Context) (bool, error) {
 		status, err := s.api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{})
@@ -106,8 +106,8 @@ func (s *story) loseAgent(ctx context.Context) error {
 	return s.caughtUpByIncrement(ctx, node, before)
 }
 
-// caughtUpByIncrement reads the restarted agent's own counter: it began at zero,
-// so what it shows is what catching up took.
+// caughtUpByIncrement checks that the restarted agent received far less than the whole share. Its byte
+// counter began at zero, so it shows the cost of catching up.
 func (s *story) caughtUpByIncrement(ctx context.Context, node string, whole int64) error {
 	var moved float64
 	err := s.until(ctx, "the agent's counter shows the increment", func(ctx context.Context) (bool, error) {
@@ -167,7 +167,7 @@ func sumOf(page, name, label string) (sum float64) {
 	return sum
 }
 
-// scrape checks that every process answers Prometheus, and keeps the pages if asked to.
+// scrape checks that every process serves /metrics, and saves the pages if Config.Scrape is set.
 func (s *story) scrape(ctx context.Context) error {
 	s.title("Metrics of every process")
 	if s.cfg.Scrape != "" {
@@ -219,7 +219,7 @@ func (s *story) deleteAll(ctx context.Context) error {
 		return err
 	}
 	for _, dir := range dirs {
-		// The mountpoint may stay, with nothing in it.
+		// An empty mountpoint may remain.
 		entries, err := os.ReadDir(dir)
 		if err := s.check(errors.Is(err, os.ErrNotExist) || err == nil && len(entries) == 0, "%s is gone", dir); err != nil {
 			return err

@@ -15,21 +15,20 @@ import (
 	"tarn/cmd/tarn/dev"
 )
 
-// nfsClient is libnfs's command line: a real client that needs no kernel, no mount
-// and no root. before is what its programs are started with.
+// nfsClient runs the command-line tools of libnfs, a real NFS client that needs no kernel support, no
+// mount and no root. before is a command prefix for these tools.
 type nfsClient struct {
 	cp, cat string
 	before  []string
-	files   int // tried to write
+	files   int // number of attempted writes
 }
 
-// nfsUser writes over NFS: a client's root is nobody.
+// nfsUser is the UID for writes over NFS, because the server squashes root.
 const nfsUser = 1000
 
-// shiftedClock starts a program whose monotonic clock is 25 days ahead. libnfs makes
-// the verifier of an exclusive create from it, which the server keeps in the file's
-// times; zfs-fuse has 31 bits for those, and the verifier of a machine that has not
-// been up for so long has 32.
+// shiftedClock returns a command prefix that sets a program's monotonic clock 25 days ahead. libnfs
+// derives the verifier of an exclusive create from that clock, and the server stores it in the file's
+// timestamps. zfs-fuse has only 31 bits for those, and with a shorter uptime the verifier needs 32.
 func shiftedClock() []string { return []string{"unshare", "--time", "--monotonic", "2200000"} }
 
 func (c nfsClient) command(ctx context.Context, program string, args ...string) *exec.Cmd {
@@ -38,7 +37,7 @@ func (c nfsClient) command(ctx context.Context, program string, args ...string) 
 	return exec.CommandContext(ctx, line[0], line[1:]...)
 }
 
-// findNFS finds the client; nil if there is none on this machine.
+// findNFS returns the libnfs client, or nil if it is not installed.
 func findNFS() *nfsClient {
 	cp, err := exec.LookPath("nfs-cp")
 	if err != nil {
@@ -51,8 +50,8 @@ func findNFS() *nfsClient {
 	return &nfsClient{cp: cp, cat: cat}
 }
 
-// useNFS writes and reads through a real client, where shares are served over NFS
-// and there is one.
+// useNFS writes and reads through a real NFS client, if shares are exported and the client is
+// installed.
 func (s *story) useNFS(ctx context.Context) error {
 	r, err := s.replica(ctx, s.first)
 	if err != nil {
@@ -80,7 +79,7 @@ func (s *story) useNFS(ctx context.Context) error {
 	return s.nfsRefused(ctx, s.second, "the copy is read-only")
 }
 
-// nfsAfterPromotion shows that the same rules write on the new active, and there only.
+// nfsAfterPromotion checks that the same access rules now allow writes on the new active replica only.
 func (s *story) nfsAfterPromotion(ctx context.Context) error {
 	if s.nfs == nil {
 		return nil
@@ -95,8 +94,8 @@ func (s *story) nfsAfterPromotion(ctx context.Context) error {
 	return s.nfsRefused(ctx, s.first, "the old active is read-only")
 }
 
-// target is the URL of a file of a replica.
-func (s *story) target(ctx context.Context, replica, file string) (string, error) {
+// nfsURL returns the libnfs URL of a file in a replica.
+func (s *story) nfsURL(ctx context.Context, replica, file string) (string, error) {
 	r, err := s.replica(ctx, replica)
 	if err != nil {
 		return "", err
@@ -106,28 +105,30 @@ func (s *story) target(ctx context.Context, replica, file string) (string, error
 		return "", err
 	}
 	u := url.URL{Scheme: "nfs", Host: n.IP, Path: filepath.Join(r.GetObserved().GetMountpoint(), file)}
-	// The order is libnfs's: the user is of the connection that the version makes.
+	// The order matters to libnfs: version creates the connection, and uid and gid apply to it.
 	u.RawQuery = fmt.Sprintf("version=%d&nfsport=%d&mountport=%d&uid=%d&gid=%d", n.NFSVersion, n.NFS, n.NFS, nfsUser, nfsUser)
 	return u.String(), nil
 }
 
-// nfsContent is no more than Debian's libnfs can write over NFSv4 in one piece.
+// nfsContent returns the content of a test file. It is small enough for Debian's libnfs to write over
+// NFSv4 in one piece.
 func nfsContent(file string) []byte {
 	return []byte(strings.Repeat(file+" was written over NFS\n", 60))
 }
 
-// nfsCopy prepares to copy a file of known content to a replica.
+// nfsCopy returns a command that copies a file of known content to a replica, and the words to print
+// for it.
 func (s *story) nfsCopy(ctx context.Context, replica, file string) (cmd *exec.Cmd, words []string, err error) {
 	local := filepath.Join(s.cfg.Dir, file)
 	if err := os.WriteFile(local, nfsContent(file), 0o600); err != nil {
 		return nil, nil, err
 	}
-	to, err := s.target(ctx, replica, file)
+	to, err := s.nfsURL(ctx, replica, file)
 	return s.nfs.command(ctx, s.nfs.cp, local, to), []string{"nfs-cp", local, to}, err
 }
 
-// nfsWrites waits until a client may write, which is a moment after a change, and
-// gives the file's name: a try that failed half way keeps its own.
+// nfsWrites retries a write over NFS until the export allows it, and returns the file's name. Each
+// attempt uses a new name, because a failed one may leave a partial file.
 func (s *story) nfsWrites(ctx context.Context, replica string) (file string, err error) {
 	begun := time.Now()
 	err = s.until(ctx, "a client may write", func(ctx context.Context) (bool, error) {
@@ -158,7 +159,7 @@ func (s *story) nfsWrites(ctx context.Context, replica string) (file string, err
 }
 
 func (s *story) nfsReads(ctx context.Context, replica, file string) error {
-	from, err := s.target(ctx, replica, file)
+	from, err := s.nfsURL(ctx, replica, file)
 	if err != nil {
 		return err
 	}

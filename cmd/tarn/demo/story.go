@@ -18,23 +18,23 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Config says where the story is told.
+// Config configures a run of the demo.
 type Config struct {
-	Binary string    // the tarn program that is shown
+	Binary string    // path of the tarn program
 	Dir    string    // state directory; it must not exist or be empty
-	Out    io.Writer // what the audience sees
+	Out    io.Writer // receives the demo's output
 	Keep   bool      // leave the cluster running, and its data
-	Scrape string    // directory for a copy of every /metrics page; "" none
-	// Storage of the hosts: "dir" if left out, or "zfs": real pools, as root.
+	Scrape string    // directory for a copy of every /metrics page; "" for none
+	// Storage is "dir" (the default), or "zfs" for real pools, which need root.
 	Storage string
-	// Pace makes all times as many times as long, for slow machines; 0 is 1.
+	// Pace multiplies all intervals and timeouts, for slow machines. 0 means 1.
 	Pace int
 }
 
-// patience bounds each single thing that is waited for, where times are not longer.
+// patience is the timeout of each wait, before Config.Pace is applied.
 const patience = 30 * time.Second
 
-// story is one telling.
+// story holds the state of one run of the demo.
 type story struct {
 	cfg     Config
 	cluster *dev.Cluster
@@ -42,15 +42,15 @@ type story struct {
 	begun   time.Time
 	chapter int
 	checks  int
-	// share and replica ids, known once they exist: first is made in the first zone,
-	// second in the next.
+	// share, first and second are the ids of the share and of its replicas in the first and second
+	// zone. They are set when these are created.
 	share, first, second string
 	files                *filetree.Tree
-	nfs                  *nfsClient // nil: shares are not reached over NFS here
+	nfs                  *nfsClient // nil if the demo does not use NFS
 	last                 string     // output of the last command shown
 }
 
-// Run tells the whole story. The first check that does not hold ends it.
+// Run runs the whole demo. It stops at the first check that fails.
 func Run(ctx context.Context, cfg Config) error {
 	s := &story{cfg: cfg, begun: time.Now()}
 	err := s.open(ctx)
@@ -94,7 +94,8 @@ func (s *story) tell(ctx context.Context) error {
 	return nil
 }
 
-// close ends the cluster and removes its data, or says how to go on with it.
+// close stops the cluster and, after a successful run, removes its data. With Config.Keep it prints
+// how to use the cluster instead.
 func (s *story) close(ctx context.Context, failed bool) error {
 	if s.api != nil {
 		s.api.Close()
@@ -158,7 +159,7 @@ func (s *story) title(text string) {
 	s.say("\n== %d. %s  [%.1f s]", s.chapter, text, time.Since(s.begun).Seconds())
 }
 
-// check counts what held and ends the story at what did not.
+// check prints and counts a check that passed, and returns an error for one that failed.
 func (s *story) check(ok bool, format string, args ...any) error {
 	claim := fmt.Sprintf(format, args...)
 	if !ok {
@@ -169,14 +170,14 @@ func (s *story) check(ok bool, format string, args ...any) error {
 	return nil
 }
 
-// tarn runs one command as a user would, shows it with its output, and fails if it does.
+// tarn runs a tarn command against the cluster and prints it with its output.
 func (s *story) tarn(ctx context.Context, args ...string) error {
 	cmd := exec.CommandContext(ctx, s.cfg.Binary, args...)
 	cmd.Env = append(os.Environ(), "TARN_CONFIG="+s.cluster.ClientConfig(), "TARN_DEV=", "TARN_PROJECT=")
 	return s.show(cmd, append([]string{"tarn"}, args...)...)
 }
 
-// show runs a command, shows it as words that a user would type, and its output.
+// show prints words as a command line, runs cmd, and prints its output.
 func (s *story) show(cmd *exec.Cmd, words ...string) error {
 	line := strings.Join(words, " ")
 	s.say("\n$ %s", line)
@@ -191,12 +192,12 @@ func (s *story) show(cmd *exec.Cmd, words ...string) error {
 	return nil
 }
 
-// until polls cond until it holds. what is for the error.
-func (s *story) until(ctx context.Context, what string, cond func(context.Context) (bool, error)) error {
+// until polls cond until it is true or the timeout expires. goal describes the condition in the error.
+func (s *story) until(ctx context.Context, goal string, cond func(context.Context) (bool, error)) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cluster.Paced(patience))
 	defer cancel()
 	tick := time.Tick(100 * time.Millisecond)
-	var last error // of a try that was not cut
+	var last error // error of the last attempt that the timeout did not interrupt
 	for {
 		ok, err := cond(ctx)
 		if ok {
@@ -207,7 +208,7 @@ func (s *story) until(ctx context.Context, what string, cond func(context.Contex
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("not within %s: %s (%w)", s.cluster.Paced(patience), what, errors.Join(last, ctx.Err()))
+			return fmt.Errorf("not within %s: %s (%w)", s.cluster.Paced(patience), goal, errors.Join(last, ctx.Err()))
 		case <-tick:
 		}
 	}
@@ -217,8 +218,8 @@ func (s *story) replica(ctx context.Context, id string) (*tarnv1.Replica, error)
 	return s.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: id})
 }
 
-// mountpoint waits until the replica's data can be seen as a directory, and gives
-// the path that leads there from here.
+// mountpoint waits until the replica is mounted, and returns the path under which this process can
+// reach it.
 func (s *story) mountpoint(ctx context.Context, id string) (dir string, err error) {
 	err = s.until(ctx, "replica "+id+" is mounted", func(ctx context.Context) (bool, error) {
 		r, err := s.replica(ctx, id)
@@ -231,13 +232,13 @@ func (s *story) mountpoint(ctx context.Context, id string) (dir string, err erro
 	return dir, err
 }
 
-// nodeOf is the node that holds a replica.
+// nodeOf returns the name of the node that holds a replica.
 func (s *story) nodeOf(r *tarnv1.Replica) string {
 	name, _, _ := strings.Cut(r.GetHost(), "@")
 	return name
 }
 
-// DefaultDir is a fresh place for one telling.
+// DefaultDir creates a temporary state directory for one run.
 func DefaultDir() (string, error) {
 	dir, err := os.MkdirTemp("", "tarn-demo-")
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// pastName is the share in which the story looks at the past.
+// pastName is the name of the share that is cloned from an earlier state.
 const pastName = "past"
 
 func (s *story) goBack(ctx context.Context) error {
@@ -25,7 +25,7 @@ func (s *story) goBack(ctx context.Context) error {
 	if err := errors.Join(s.files.Write(reports+"/january", 80_000), s.files.Write(reports+"/february", 80_000)); err != nil {
 		return err
 	}
-	good, err := s.settled(ctx)
+	good, err := s.syncPoint(ctx)
 	if err != nil {
 		return err
 	}
@@ -35,14 +35,15 @@ func (s *story) goBack(ctx context.Context) error {
 	if err := s.sameBytes(ctx, s.first, s.second); err != nil {
 		return err
 	}
-	if err := s.fetch(ctx, good, reports); err != nil {
+	if err := s.restoreDir(ctx, good, reports); err != nil {
 		return err
 	}
 	return errors.Join(s.tarn(ctx, "share", "delete", pastName, "--wait"), s.sameBytes(ctx, s.first, s.second))
 }
 
-// settled returns a second, which has passed, at the end of which both replicas had the present files.
-func (s *story) settled(ctx context.Context) (time.Time, error) {
+// syncPoint waits until both replicas are equal and returns that time. It returns only in the next
+// second, so that later changes get a later timestamp.
+func (s *story) syncPoint(ctx context.Context) (time.Time, error) {
 	if err := s.sameBytes(ctx, s.first, s.second); err != nil {
 		return time.Time{}, err
 	}
@@ -50,8 +51,8 @@ func (s *story) settled(ctx context.Context) (time.Time, error) {
 	return at, s.until(ctx, "a second has passed", func(context.Context) (bool, error) { return time.Now().Unix() > at.Unix(), nil })
 }
 
-// fetch copies a directory from a clone of the share's state at a time.
-func (s *story) fetch(ctx context.Context, at time.Time, dir string) error {
+// restoreDir clones the share's state at the given time and copies dir back from the clone.
+func (s *story) restoreDir(ctx context.Context, at time.Time, dir string) error {
 	if err := s.tarn(ctx, "share", "history", shareName); err != nil {
 		return err
 	}
@@ -75,7 +76,7 @@ func (s *story) fetch(ctx context.Context, at time.Time, dir string) error {
 	return errors.Join(err, unread, s.check(len(diff) == 0 && len(files) == 2, "both files are back"))
 }
 
-// run shows and runs a program of this machine.
+// run prints and runs a local program.
 func (s *story) run(ctx context.Context, words ...string) error {
 	return s.show(exec.CommandContext(ctx, words[0], words[1:]...), words...)
 }
