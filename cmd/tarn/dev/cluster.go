@@ -17,7 +17,7 @@ import (
 
 const (
 	pollEvery = 50 * time.Millisecond
-	// stopPatience is how long a node gets to end by itself.
+	// stopPatience is how long a node has between SIGTERM and SIGKILL.
 	stopPatience = 10 * time.Second
 )
 
@@ -31,9 +31,9 @@ type Cluster struct {
 	children sync.WaitGroup
 }
 
-// Enter lets every node that is started from now on live in namespaces of the caller's:
-// enter is called for it on a thread that starts this node and nothing else, and may
-// change what that thread sees, and the command. Call it before anything is started.
+// Enter sets a hook that moves nodes into the caller's namespaces. enter is called before each start
+// of a node, on an OS thread that is used for that start only. It may change the thread's namespaces
+// and the command. Call Enter before starting any node.
 func (c *Cluster) Enter(enter func(Node, *exec.Cmd) error) { c.enter = enter }
 
 // Open reads the cluster in dir. binary is the tarn program that its nodes run.
@@ -72,20 +72,20 @@ func Create(dir, binary string, o Options) (*Cluster, error) {
 	if err := c.provision(); err != nil {
 		return nil, err
 	}
-	// Last: a directory without it is not a cluster yet.
+	// The layout file comes last, because it marks the directory as a complete cluster.
 	return c, writeJSON(filepath.Join(dir, layoutFile), l)
 }
 
-// Dir is the absolute path of the state directory.
+// Dir returns the absolute path of the state directory.
 func (c *Cluster) Dir() string { return c.dir }
 
-// Nodes are control nodes, then agents.
+// Nodes returns the control nodes, followed by the agents.
 func (c *Cluster) Nodes() []Node { return append(c.layout.of(Control), c.layout.of(Agent)...) }
 
-// Storages are the processes that serve the agents' pools, where there are such.
+// Storages returns the zfs-fuse daemons that serve the agents' pools, if the cluster has any.
 func (c *Cluster) Storages() []Node { return c.layout.of(Storage) }
 
-// Node finds one by name; the error lists the names.
+// Node returns the node with the given name. The error lists the valid names.
 func (c *Cluster) Node(name string) (Node, error) {
 	var names []string
 	for _, n := range c.layout.Nodes {
@@ -97,13 +97,13 @@ func (c *Cluster) Node(name string) (Node, error) {
 	return Node{}, fmt.Errorf("no node %q; there are %v", name, names)
 }
 
-// LogFile is where a node's output goes.
+// LogFile returns the path of a node's log.
 func (c *Cluster) LogFile(node string) string { return filepath.Join(c.dir, "logs", node+".log") }
 
-// ClientConfig is the path of client.toml for an operator of this cluster.
+// ClientConfig returns the path of client.toml for an operator of this cluster.
 func (c *Cluster) ClientConfig() string { return filepath.Join(c.dir, "client.toml") }
 
-// State is "running", "stopped" (by a signal) or "down", and the process id.
+// State returns "running", "stopped" (by a signal) or "down", and the process id.
 func (c *Cluster) State(node string) (state string, pid int) {
 	p := c.process(node)
 	if state = p.state(); state == "" {
@@ -132,8 +132,7 @@ func (c *Cluster) Start(node string) error {
 	return c.spawn(n)
 }
 
-// StartAll starts every node that is down; agents together, since making pools takes
-// its time.
+// StartAll starts every node that is down. Agents start concurrently, because creating pools is slow.
 func (c *Cluster) StartAll() error {
 	for _, kind := range []Kind{Control, Agent} {
 		if err := c.each(kind, func(n Node) error { return c.Start(n.Name) }); err != nil {
@@ -143,7 +142,7 @@ func (c *Cluster) StartAll() error {
 	return nil
 }
 
-// each does something for all nodes of a kind at once.
+// each calls do concurrently for all nodes of a kind, and joins the errors.
 func (c *Cluster) each(kind Kind, do func(Node) error) error {
 	nodes := c.layout.of(kind)
 	errs := make([]error, len(nodes))
@@ -171,10 +170,10 @@ func (c *Cluster) Kill(ctx context.Context, node string) error {
 	if err := c.Signal(node, syscall.SIGKILL); err != nil {
 		return err
 	}
-	return c.gone(ctx, node)
+	return c.awaitExit(ctx, node)
 }
 
-func (c *Cluster) gone(ctx context.Context, node string) error {
+func (c *Cluster) awaitExit(ctx context.Context, node string) error {
 	tick := time.Tick(pollEvery)
 	for c.process(node).state() != "" {
 		select {
@@ -186,8 +185,8 @@ func (c *Cluster) gone(ctx context.Context, node string) error {
 	return nil
 }
 
-// Terminate ends a node gracefully, and by force if it does not end in time. The
-// end of what serves a host's pools is the end of all that is on that host.
+// Terminate sends a node SIGTERM, and SIGKILL after a timeout. Terminating a storage node also
+// terminates its agent and every other process on that host.
 func (c *Cluster) Terminate(ctx context.Context, node string) error {
 	if n, err := c.Node(node); err == nil && n.Kind == Storage {
 		host, err := c.Node(n.Host)
@@ -204,19 +203,19 @@ func (c *Cluster) terminateProcess(ctx context.Context, node string) error {
 	if p.state() == "" {
 		return nil
 	}
-	// A stopped process cannot act on the signal that ends it.
+	// A stopped process cannot handle SIGTERM, so continue it.
 	if err := errors.Join(ignoreDone(p.signal(syscall.SIGTERM)), ignoreDone(p.signal(syscall.SIGCONT))); err != nil {
 		return fmt.Errorf("end %s: %w", node, err)
 	}
 	patience, cancel := context.WithTimeout(ctx, c.Paced(stopPatience))
 	defer cancel()
-	if c.gone(patience, node) == nil {
+	if c.awaitExit(patience, node) == nil {
 		return nil
 	}
 	if err := ignoreDone(p.signal(syscall.SIGKILL)); err != nil {
 		return fmt.Errorf("kill %s: %w", node, err)
 	}
-	return c.gone(ctx, node)
+	return c.awaitExit(ctx, node)
 }
 
 func ignoreDone(err error) error {
@@ -226,8 +225,8 @@ func ignoreDone(err error) error {
 	return err
 }
 
-// TerminateAll ends every node, agents first so that they can say goodbye, and puts
-// the pools away.
+// TerminateAll terminates every node and exports the pools. Agents go first, so that they can still
+// reach the control plane while they shut down.
 func (c *Cluster) TerminateAll(ctx context.Context) error {
 	for _, step := range []func() error{
 		func() error { return c.each(Agent, func(n Node) error { return c.Terminate(ctx, n.Name) }) },
@@ -242,9 +241,8 @@ func (c *Cluster) TerminateAll(ctx context.Context) error {
 	return nil
 }
 
-// Remove deletes the state directory and all data. Nothing may run any more. The
-// directories get their write bit first: without it only root could delete what is in
-// them.
+// Remove deletes the state directory with all data. No node may be running. It makes directories
+// writable first, because otherwise only root could delete their entries.
 func (c *Cluster) Remove() error {
 	err := filepath.WalkDir(c.dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.IsDir() {

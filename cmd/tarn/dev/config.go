@@ -2,20 +2,21 @@ package dev
 
 import "time"
 
-// Paced is d as many times as long as this cluster's times are longer than usual.
+// Paced returns d multiplied by the cluster's Options.Pace.
 func (c *Cluster) Paced(d time.Duration) time.Duration {
 	return d * time.Duration(max(1, c.layout.Pace))
 }
 
 func (c *Cluster) paced(d time.Duration) string { return c.Paced(d).String() }
 
-// leaseClocks are those of a playground: failures are noticed in seconds. The inequalities
-// between them are the same as in production and checked by the daemons.
+// leaseClocks returns short lease timings, so that failures are noticed within seconds. They satisfy
+// the same inequalities as in production, which the daemons check.
 func (c *Cluster) leaseClocks() map[string]any {
 	return map[string]any{"duration": c.paced(3 * time.Second), "renew": c.paced(500 * time.Millisecond), "margin": c.paced(time.Second)}
 }
 
-// gossipProfile is the most patient one where things are slow.
+// gossipProfile returns "wan", which has the longest timeouts, for a slowed-down cluster, and
+// otherwise "local".
 func (c *Cluster) gossipProfile() string {
 	if c.layout.Pace > 1 {
 		return "wan"
@@ -48,7 +49,7 @@ func (c *Cluster) controlConfig(cfg map[string]any) map[string]any {
 	servers := len(c.layout.of(Control))
 	cfg["bootstrap_expect"] = servers
 	if servers == 1 {
-		// There is nobody to join, and a node that says so is asked to decide.
+		// A single node has no peer to join, and must not be configured with one.
 		delete(cfg, "join")
 	}
 	cfg["raft"] = map[string]any{"heartbeat_timeout": c.paced(time.Second), "promote_after": c.paced(2 * time.Second)}
@@ -69,14 +70,14 @@ func (c *Cluster) agentConfig(cfg map[string]any, n Node) map[string]any {
 			pool["path"], pool["capacity"] = c.poolDir(n, p), "100GiB"
 		} else {
 			pool["mountpoint"] = c.mountRoot(n, p)
-			pool["max_over_subscription_ratio"] = 250.0 // 2,000 GiB, as in a directory
+			pool["max_over_subscription_ratio"] = 250.0 // 2,000 GiB, the same as with storage dir
 		}
 		pools = append(pools, pool)
 	}
 	cfg["pool"] = pools
 	cfg["lease"] = c.leaseClocks()
 	if n.NFS != 0 {
-		// Clients of a playground are ordinary users of this machine, whose ports are high.
+		// NFS clients here are unprivileged local users, who connect from high ports: hence any_port.
 		server := "embedded"
 		if n.NFSVersion == 4 {
 			server = "ganesha"

@@ -1,8 +1,8 @@
 // Package dev runs a whole cluster as separate processes on loopback addresses,
 // from one state directory.
 //
-// It hides certificates, keys, ports, configuration files, process ids and logs:
-// what is left is nodes with names that can be started, stopped, killed and seen.
+// It hides certificates, keys, ports, configuration files, process ids and logs. Callers see named
+// nodes that they can start, stop, kill and inspect.
 //
 // It may import the configuration types of the daemons and the cluster's identity.
 //

@@ -7,13 +7,13 @@ import (
 	"os/exec"
 )
 
-// What drives the pools of a cluster with storage zfs.
+// The ZFS implementations that a cluster with storage zfs can use.
 const (
 	OpenZFS = "openzfs"  // the module of this machine's kernel
 	ZFSFuse = "zfs-fuse" // a daemon per host of the cluster
 )
 
-// probe is what findEngine asks of the machine.
+// probe is findEngine's view of the machine, which tests replace.
 type probe struct {
 	root     bool
 	exists   func(path string) bool
@@ -37,8 +37,8 @@ func machine() probe {
 var errNoZFS = errors.New("this machine has no ZFS that runs: install zfs-fuse (Debian: apt-get install zfs-fuse nfs-ganesha nfs-ganesha-vfs libnfs-utils), " +
 	"or OpenZFS with its kernel module (Debian contrib: zfsutils-linux zfs-dkms); or use --storage dir")
 
-// findEngine picks the ZFS of this machine: the kernel's if its module is loaded, else
-// zfs-fuse. Its error names what to install or to do.
+// findEngine returns OpenZFS if the kernel module is loaded, and otherwise ZFSFuse. If neither is
+// usable, the error explains the remedy.
 func findEngine(m probe) (string, error) {
 	if !m.root {
 		return "", errors.New("--storage zfs makes pools and mounts file systems: run it as root, or use --storage dir")
@@ -57,12 +57,13 @@ func findEngine(m probe) (string, error) {
 	return "", errNoZFS
 }
 
-// hasGanesha tells whether shares can be served over NFS without touching the
-// machine's own server: each host of the cluster then runs an NFS-Ganesha on its address.
+// hasGanesha reports whether NFS-Ganesha is installed. Each host of the cluster can then run one on
+// its address, without touching the machine's NFS server.
 func hasGanesha(m probe) bool { return m.programs("ganesha.nfsd") }
 
-// available refuses a storage that this machine does not have.
-func available(storage string) (engine string, err error) {
+// engineFor returns the ZFS implementation for a storage, or "" for dir. It fails if this machine
+// cannot provide that storage.
+func engineFor(storage string) (engine string, err error) {
 	switch storage {
 	case "dir":
 		return "", nil

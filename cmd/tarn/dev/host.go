@@ -12,11 +12,11 @@ import (
 	"time"
 )
 
-// daemonPatience bounds the time until a zfs-fuse answers.
+// daemonPatience is how long a new zfs-fuse daemon may take to answer.
 const daemonPatience = 15 * time.Second
 
-// storageOf is the node that serves the pools of a host; ok is false where the
-// kernel does, or nobody has to.
+// storageOf returns the storage node that serves a host's pools. ok is false with the kernel's ZFS and
+// with storage dir.
 func (c *Cluster) storageOf(host string) (n Node, ok bool) {
 	for _, n := range c.layout.Nodes {
 		if n.Kind == Storage && n.Host == host {
@@ -26,9 +26,9 @@ func (c *Cluster) storageOf(host string) (n Node, ok bool) {
 	return Node{}, false
 }
 
-// begin starts cmd where n lives: an agent and its storage see what is mounted on
-// their host, which the rest of the machine does not.
-func (c *Cluster) begin(n Node, cmd *exec.Cmd) error {
+// startOnHost starts cmd in the namespaces of n's host. With zfs-fuse, a host's mounts are visible
+// only in the mount namespace of its daemon.
+func (c *Cluster) startOnHost(n Node, cmd *exec.Cmd) error {
 	host := n.Name
 	if n.Kind == Storage {
 		host = n.Host
@@ -53,11 +53,11 @@ func (c *Cluster) begin(n Node, cmd *exec.Cmd) error {
 	if p.state() == "" {
 		return fmt.Errorf("%s is down, and with it the file systems of %s: tarn dev start %s", storage.Name, host, host)
 	}
-	return beside(p.PID, start)
+	return inNamespaceOf(p.PID, start)
 }
 
-// startStorage makes the pools of an agent usable. A daemon that had to be started
-// anew takes nothing over: what ran on its predecessor's file systems ends.
+// startStorage makes an agent's pools usable. If the zfs-fuse daemon has to be started, the agent is
+// terminated first, because the previous daemon's mounts are gone.
 func (c *Cluster) startStorage(ctx context.Context, agent Node) error {
 	if c.layout.Engine == "" {
 		return nil
@@ -69,14 +69,14 @@ func (c *Cluster) startStorage(ctx context.Context, agent Node) error {
 		if err := c.spawn(storage); err != nil {
 			return err
 		}
-		if err := c.daemonAnswers(ctx, storage); err != nil {
+		if err := c.awaitDaemon(ctx, storage); err != nil {
 			return err
 		}
 	}
 	return c.usePools(ctx, agent)
 }
 
-func (c *Cluster) daemonAnswers(ctx context.Context, storage Node) error {
+func (c *Cluster) awaitDaemon(ctx context.Context, storage Node) error {
 	ctx, cancel := context.WithTimeout(ctx, daemonPatience)
 	defer cancel()
 	tick := time.Tick(pollEvery)
@@ -93,15 +93,15 @@ func (c *Cluster) daemonAnswers(ctx context.Context, storage Node) error {
 	}
 }
 
-// stopStorage exports a host's pools and ends what serves them, with everything that
-// still lives there: an NFS server that a killed agent left, for one.
+// stopStorage exports a host's pools and terminates its zfs-fuse daemon, with all processes left in
+// its namespace, such as the NFS server of a killed agent.
 func (c *Cluster) stopStorage(ctx context.Context, agent Node) error {
 	if c.layout.Engine == "" {
 		return nil
 	}
 	storage, apart := c.storageOf(agent.Name)
 	if !apart {
-		return c.leavePools(ctx, agent)
+		return c.exportPools(ctx, agent)
 	}
 	p := c.process(storage.Name)
 	if p.state() == "" {
@@ -113,18 +113,17 @@ func (c *Cluster) stopStorage(ctx context.Context, agent Node) error {
 	if err := c.emptyNamespace(ctx, p.PID); err != nil {
 		return fmt.Errorf("end what is left on %s: %w", agent.Name, err)
 	}
-	// Pools are in files and have lived through worse; one that is busy is no reason
-	// to keep its daemon.
-	errs := c.leavePools(ctx, agent)
+	// Terminate the daemon even if a pool is too busy to export: pools survive that like a crash.
+	errs := c.exportPools(ctx, agent)
 	return errors.Join(errs, c.terminateProcess(ctx, storage.Name))
 }
 
-// emptyNamespace ends every process in the mount namespace of a daemon but itself.
+// emptyNamespace terminates every process in a daemon's mount namespace except the daemon.
 func (c *Cluster) emptyNamespace(ctx context.Context, daemon int) error {
 	tick := time.Tick(pollEvery)
 	begun := time.Now()
 	for {
-		left, err := companions(daemon)
+		left, err := namespacePeers(daemon)
 		if err != nil || len(left) == 0 {
 			return err
 		}
@@ -145,9 +144,9 @@ func (c *Cluster) emptyNamespace(ctx context.Context, daemon int) error {
 	}
 }
 
-// companions are the other processes in the mount namespace of a process, if that
-// is one of its own.
-func companions(pid int) ([]process, error) {
+// namespacePeers returns the other processes in the mount namespace of pid. It returns none if that is
+// also the namespace of this process.
+func namespacePeers(pid int) ([]process, error) {
 	ns, err := mountNamespace(pid)
 	if err != nil {
 		return nil, err
@@ -168,7 +167,7 @@ func companions(pid int) ([]process, error) {
 		}
 		p := process{PID: id}
 		if p.Started, _, err = procState(id); err != nil {
-			continue // it has ended meanwhile
+			continue // it has exited meanwhile
 		}
 		if other, err := mountNamespace(id); err == nil && other == ns && p.state() != "" {
 			all = append(all, p)
@@ -179,7 +178,7 @@ func companions(pid int) ([]process, error) {
 
 func mountNamespace(pid int) (string, error) { return os.Readlink(fmt.Sprintf("/proc/%d/ns/mnt", pid)) }
 
-// See is the path under which this process finds what a node has at path.
+// See translates a path on a node into the path under which this process can reach it.
 func (c *Cluster) See(node, path string) (string, error) {
 	n, err := c.Node(node)
 	if err != nil {
@@ -196,36 +195,37 @@ func (c *Cluster) See(node, path string) (string, error) {
 	return seenFrom(p.PID, path), nil
 }
 
-// Command runs a program where a node's pools are and file systems are mounted; the
-// caller has set what it reads and writes.
+// Command runs cmd on a node's host, where its pools and mounts are visible, and waits for it. The
+// caller sets up cmd's input and output.
 func (c *Cluster) Command(node string, cmd *exec.Cmd) error {
 	n, err := c.Node(node)
 	if err != nil {
 		return err
 	}
-	if err := c.begin(n, cmd); err != nil {
+	if err := c.startOnHost(n, cmd); err != nil {
 		return err
 	}
 	return cmd.Wait()
 }
 
-// Engine says what drives the pools: "openzfs", "zfs-fuse", or "" for directories.
+// Engine returns the ZFS implementation in use: "openzfs", "zfs-fuse", or "" for storage dir.
 func (c *Cluster) Engine() string { return c.layout.Engine }
 
-// program is what a node runs, with its arguments.
+// program returns the command line of a node.
 func (c *Cluster) program(n Node) []string {
 	if n.Kind == Storage {
-		// What a copy receives has to be seen at once: the kernel must not remember names.
+		// Turn off the kernel's attribute and entry caches, so that received changes are visible at
+		// once.
 		return []string{"zfs-fuse", "--no-daemon", "--no-kstat-mount", "--max-arc-size", "64", "-a", "0", "-e", "0"}
 	}
 	return []string{c.binary, string(n.Kind), "--config", c.configFile(n)}
 }
 
-// PoolsLeft are pools of this cluster that the machine still shows.
+// PoolsLeft returns the pools of this cluster that are still imported.
 func (c *Cluster) PoolsLeft(ctx context.Context) ([]string, error) {
 	var left []string
 	if c.layout.Engine != OpenZFS {
-		return nil, nil // they end with their daemons
+		return nil, nil // pools of zfs-fuse disappear with their daemons
 	}
 	for _, n := range c.layout.of(Agent) {
 		for _, pool := range n.Pools {
@@ -245,8 +245,8 @@ func (c *Cluster) PoolsLeft(ctx context.Context) ([]string, error) {
 	return left, nil
 }
 
-// poolName makes names unlike those of any other cluster: with a ZFS in the kernel
-// all pools of the machine share their names.
+// poolName returns a pool name that contains the cluster's id, because with the kernel's ZFS pool
+// names must be unique on the machine.
 func poolName(base string, agent int, id string) string {
 	return strings.Join([]string{base, strconv.Itoa(agent), id}, "-")
 }

@@ -24,8 +24,7 @@ const (
 	Agent   Kind = "agent"
 )
 
-// Storage is the kind of what serves the pools of one agent, where that is a
-// process of its own.
+// Storage is the kind of a zfs-fuse daemon, which serves the pools of one agent.
 const Storage Kind = "storage"
 
 // Bounds of a cluster: control nodes use 127.0.0.11 to .20, agents .21 to .220.
@@ -40,19 +39,19 @@ const (
 	loopback                                 = "127.0.0"
 )
 
-// Options say what cluster to make. Zero values are the defaults.
+// Options describes the cluster to create. A field that is zero takes its default.
 type Options struct {
 	Servers int    // 1 to 9, default 3
 	Agents  int    // 1 to 200, default 4
 	Zones   int    // default 2
 	Storage string // "dir", or "zfs": real pools, in files
 	Port    int    // first of four ports; 0 picks free ones from 7400 on
-	// NFS3 has shares served by the agents themselves, over version 3, whatever there is.
+	// NFS3 makes the agents use their embedded NFSv3 server even if NFS-Ganesha is installed.
 	NFS3 bool
-	// Network is the first three numbers of all addresses, default "127.0.0". Hosts of
-	// another network have to be given it by Enter.
+	// Network is the first three octets of all addresses, default "127.0.0". For any other network,
+	// the hook passed to Enter has to provide the addresses.
 	Network string
-	// Pace makes all times as many times as long, for slow machines: 1 to 20, default 1.
+	// Pace multiplies all intervals and timeouts, for slow machines: 1 to 20, default 1.
 	Pace int
 }
 
@@ -90,8 +89,8 @@ type Node struct {
 	Pools []string `json:"pools,omitempty"`
 	// Host is the agent that a storage node serves.
 	Host string `json:"host,omitempty"`
-	// NFS is the port on which the agent serves shares over NFS, with NFSVersion 3 by
-	// itself or 4 through an NFS-Ganesha; 0 if it does not.
+	// NFS is the port on which the agent exports shares, or 0 if it does not. NFSVersion is 3 for the
+	// embedded server and 4 for NFS-Ganesha.
 	NFS        int `json:"nfs,omitempty"`
 	NFSVersion int `json:"nfs_version,omitempty"`
 }
@@ -107,22 +106,22 @@ func (n Node) Gossip() string { return n.at(portGossip) }
 // Admin is host:port of the node's plain listener with /metrics.
 func (n Node) Admin() string { return n.at(portAdmin) }
 
-// layout is dev.json: what was decided when the cluster was made.
+// layout is the content of dev.json, which is fixed when the cluster is created.
 type layout struct {
 	Cluster string `json:"cluster"`
 	Storage string `json:"storage"`
-	// Engine of storage zfs: the kernel's ZFS, or a zfs-fuse per agent.
+	// Engine is OpenZFS or ZFSFuse with storage zfs, and otherwise empty.
 	Engine string `json:"engine,omitempty"`
 	Zones  int    `json:"zones"`
-	// Pace is how many times longer all times are; 0 in older files is 1.
+	// Pace is Options.Pace. Older files have 0, which means 1.
 	Pace  int    `json:"pace,omitempty"`
 	Nodes []Node `json:"nodes"`
-	// claim keeps the ports from clusters that are created before the nodes listen.
+	// claim reserves the port range against other clusters that are created before these nodes listen.
 	claim net.Listener
 }
 
 func newLayout(o Options) (*layout, error) {
-	engine, err := available(o.Storage)
+	engine, err := engineFor(o.Storage)
 	if err != nil {
 		return nil, err
 	}
@@ -139,7 +138,7 @@ func newLayout(o Options) (*layout, error) {
 			Zone: fmt.Sprintf("az%d", i%o.Zones+1), Pools: poolsOf(i),
 		})
 	}
-	base := max(o.Port, defaultBase) // nobody else is on a network of its own
+	base := max(o.Port, defaultBase) // in a private network all ports are free
 	if o.Network == loopback {
 		if base, err = l.freeBase(o.Port); err != nil {
 			return nil, err
@@ -155,8 +154,8 @@ func newLayout(o Options) (*layout, error) {
 	return l, nil
 }
 
-// addStorage gives the agents real pools, with names that no other cluster on this
-// machine has, and what serves them.
+// addStorage gives the agents' pools names that are unique on this machine. With zfs-fuse it also adds
+// a storage node for each agent.
 func (l *layout) addStorage(id string) {
 	for i, n := range l.of(Agent) {
 		for j, p := range n.Pools {
@@ -168,8 +167,8 @@ func (l *layout) addStorage(id string) {
 	}
 }
 
-// addNFS gives every agent a server on its address. Real pools have a real one where
-// there is any, unless nfs3 says otherwise.
+// addNFS gives every agent an NFS server on its address: NFS-Ganesha if the pools are real, it is
+// installed and nfs3 is false, and otherwise the embedded server.
 func (l *layout) addNFS(nfs3 bool) {
 	version := 3
 	if l.Engine != "" && !nfs3 && hasGanesha(machine()) {
@@ -182,7 +181,7 @@ func (l *layout) addNFS(nfs3 bool) {
 	}
 }
 
-// poolsOf gives the second agent two pools, so that placement by pool shows.
+// poolsOf returns an agent's pool names. The second agent has two, to demonstrate placement by pool.
 func poolsOf(agent int) []string {
 	if agent == 1 {
 		return []string{"tank", "pond"}
@@ -190,7 +189,7 @@ func poolsOf(agent int) []string {
 	return []string{"tank"}
 }
 
-// freeBase finds ports that are free on every node's address.
+// freeBase returns the first port of a range that is free on every node's address.
 func (l *layout) freeBase(wanted int) (int, error) {
 	if wanted != 0 {
 		return wanted, l.tryBase(wanted)
@@ -207,7 +206,7 @@ func (l *layout) freeBase(wanted int) (int, error) {
 func (l *layout) tryBase(base int) (err error) {
 	first := l.Nodes[0]
 	first.Port = base
-	// One port beyond those of the nodes; it stays open as long as this process.
+	// Listening on the port after the range reserves the range until this process exits.
 	if l.claim, err = net.Listen("tcp", first.at(portsPerNode)); err != nil {
 		return err
 	}
@@ -243,7 +242,7 @@ func (l *layout) of(kind Kind) []Node {
 
 const layoutFile = "dev.json"
 
-// Exists tells whether dir holds a cluster.
+// Exists reports whether dir holds a cluster.
 func Exists(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, layoutFile))
 	return !errors.Is(err, fs.ErrNotExist)

@@ -9,17 +9,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// zfs-fuse keeps its socket and its cache in fixed places, so that there can be one
-// daemon per mount namespace. Each host of a playground gets one of its own: its
-// file systems are mounted there and nowhere else, and all that is left of it is
-// gone when its last process ends, whatever killed it.
+// zfs-fuse keeps its socket and its cache at fixed paths, so only one daemon can run per mount
+// namespace. Each host therefore gets a mount namespace. The host's file systems are mounted only
+// there, and disappear when its last process exits or is killed.
 
-// daemonDirs are what each zfs-fuse needs for itself.
+// daemonDirs returns the directories that zfs-fuse daemons cannot share.
 func daemonDirs() []string { return []string{"/var/run/zfs", "/var/lib/zfs", "/var/lock/zfs"} }
 
-// apart runs start on a thread in a new mount namespace, of which the processes that
-// it starts are the first. It is made ready for a zfs-fuse.
-func apart(start func() error) error {
+// inNewNamespace calls start on a thread in a new mount namespace that has private daemonDirs.
+// Processes that start creates inherit the namespace.
+func inNewNamespace(start func() error) error {
 	for _, dir := range daemonDirs() {
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return fmt.Errorf("make a place for zfs-fuse: %w", err)
@@ -41,8 +40,8 @@ func apart(start func() error) error {
 	})
 }
 
-// beside runs start on a thread in the mount namespace of a process.
-func beside(pid int, start func() error) error {
+// inNamespaceOf calls start on a thread in the mount namespace of the process pid.
+func inNamespaceOf(pid int, start func() error) error {
 	ns, err := os.Open(fmt.Sprintf("/proc/%d/ns/mnt", pid))
 	if err != nil {
 		return fmt.Errorf("find mount namespace: %w", err)
@@ -60,18 +59,18 @@ func beside(pid int, start func() error) error {
 	return errors.Join(err, ns.Close())
 }
 
-// onThread runs f on a thread of its own, which ends with it: what f did to the
-// thread concerns nobody else.
+// onThread runs f on a dedicated OS thread that exits afterwards, so that changes to the thread's
+// namespaces affect no other goroutine.
 func onThread(f func() error) error {
 	done := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // never unlocked: that is what ends the thread
+		runtime.LockOSThread() // never unlocked, so that the thread exits with the goroutine
 		done <- f()
 	}()
 	return <-done
 }
 
-// seenFrom is the path under which this process sees what another one has at path.
+// seenFrom returns the path under which this process can reach path in the mount namespace of pid.
 func seenFrom(pid int, path string) string {
 	return fmt.Sprintf("/proc/%d/root%s", pid, path)
 }

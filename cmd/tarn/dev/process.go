@@ -13,14 +13,15 @@ import (
 	"syscall"
 )
 
-// process is what is remembered of a started node. The start time tells it from
-// a later process that got the same id.
+// process identifies the process of a started node. The start time distinguishes it from a later
+// process with the same id.
 type process struct {
 	PID     int    `json:"pid"`
 	Started uint64 `json:"started"` // clock ticks after boot
 }
 
-// procState reads start time and state letter of a process; an error when there is none.
+// procState returns the start time and the state letter of a process, or an error if it does not
+// exist.
 func procState(pid int) (started uint64, state byte, err error) {
 	data, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
@@ -36,7 +37,7 @@ func procState(pid int) (started uint64, state byte, err error) {
 	return started, fields[0][0], err
 }
 
-// state is "running", "stopped" or "" for a process that is gone.
+// state returns "running", "stopped", or "" if the process has exited.
 func (p process) state() string {
 	if p.PID <= 0 {
 		return ""
@@ -72,7 +73,7 @@ func (c *Cluster) process(node string) process {
 	return p
 }
 
-// spawn starts a node detached from this terminal and remembers it.
+// spawn starts a node, detached from the terminal, and records its process in the run file.
 func (c *Cluster) spawn(n Node) error {
 	log, err := os.OpenFile(c.LogFile(n.Name), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -83,12 +84,12 @@ func (c *Cluster) spawn(n Node) error {
 	cmd := exec.Command(program[0], program[1:]...)
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Dir = c.dir
-	// Its own session: Ctrl-C reaches the one that decides the order, not everybody.
+	// In a new session the node does not get Ctrl-C, so the supervisor can stop the nodes in order.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if n.Kind == Storage {
-		err = apart(cmd.Start)
+		err = inNewNamespace(cmd.Start)
 	} else {
-		err = c.begin(n, cmd)
+		err = c.startOnHost(n, cmd)
 	}
 	if err != nil {
 		return fmt.Errorf("start %s: %w", n.Name, err)
@@ -101,8 +102,8 @@ func (c *Cluster) spawn(n Node) error {
 	return writeJSON(c.runFile(n.Name), process{PID: cmd.Process.Pid, Started: started})
 }
 
-// reap collects the exit status of a child, so that it does not stay a zombie.
-// What became of it is read from /proc, the same for children and others.
+// reap waits for a child in the background, so that it does not stay a zombie. The exit status is
+// ignored: node states are read from /proc, for children and other processes alike.
 func (c *Cluster) reap(cmd *exec.Cmd) {
 	c.children.Go(func() { _ = cmd.Wait() })
 }

@@ -16,7 +16,7 @@ import (
 	"tarn/controlplane/identity"
 )
 
-// certLifetime is long: nobody rotates the certificates of a playground.
+// certLifetime is long, so that a development cluster needs no certificate rotation.
 const certLifetime = 5 * 365 * 24 * time.Hour
 
 func (c *Cluster) pkiDir(name string) string       { return filepath.Join(c.dir, "pki", name) }
@@ -24,7 +24,7 @@ func (c *Cluster) configFile(n Node) string        { return filepath.Join(c.dir,
 func (c *Cluster) dataDir(n Node) string           { return filepath.Join(c.dir, "nodes", n.Name) }
 func (c *Cluster) poolDir(n Node, p string) string { return filepath.Join(c.dataDir(n), "pools", p) }
 
-// provision writes everything that the nodes and their user need.
+// provision writes the certificates, keys and configuration files of all nodes and of the operator.
 func (c *Cluster) provision() error {
 	ca, err := identity.NewCA(c.layout.Cluster)
 	if err != nil {
@@ -44,7 +44,8 @@ func (c *Cluster) provision() error {
 	return c.provisionOperator(ca)
 }
 
-// writeGossipKeys gives each node a file of its own, which a rotation changes.
+// writeGossipKeys writes the same new gossip key for every node, into separate files because a key
+// rotation rewrites each node's file.
 func (c *Cluster) writeGossipKeys() error {
 	var key [32]byte
 	if _, err := rand.Read(key[:]); err != nil {
@@ -72,7 +73,7 @@ func (c *Cluster) provisionNode(ca *identity.CA, n Node) error {
 		return err
 	}
 	if n.Kind == Control {
-		// Control nodes sign the certificates of those that join.
+		// Control nodes need the authority's key to sign the certificates of joining nodes.
 		if err := ca.Save(c.pkiDir(n.Name)); err != nil {
 			return err
 		}
@@ -80,7 +81,8 @@ func (c *Cluster) provisionNode(ca *identity.CA, n Node) error {
 	return writeTOML(c.configFile(n), c.nodeConfig(n))
 }
 
-// mintID has the node's identity made where the node itself will look for it.
+// mintID returns the role and a new id for a node. A control node's id is stored in its data
+// directory, where the daemon reads it.
 func (c *Cluster) mintID(n Node) (identity.Role, string, error) {
 	if n.Kind == Control {
 		id, err := controlplane.NodeID(c.dataDir(n))

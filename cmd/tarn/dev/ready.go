@@ -12,7 +12,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Client calls the cluster as its operator, in project "default". Close it.
+// Client returns an API client with the operator's identity, for project "default". The caller must
+// close it.
 func (c *Cluster) Client() (*client.Client, error) {
 	material, err := identity.LoadMaterial(c.pkiDir("operator"))
 	if err != nil {
@@ -25,8 +26,8 @@ func (c *Cluster) Client() (*client.Client, error) {
 	})
 }
 
-// Ready waits until there is a leader and every agent is up. A node that ended
-// meanwhile is an error with the end of its log.
+// Ready waits until there is a leader and every agent is up. If a node exits meanwhile, it returns an
+// error with the end of that node's log.
 func (c *Cluster) Ready(ctx context.Context) error {
 	api, err := c.Client()
 	if err != nil {
@@ -35,11 +36,11 @@ func (c *Cluster) Ready(ctx context.Context) error {
 	defer api.Close()
 	tick := time.Tick(2 * pollEvery)
 	for {
-		missing := c.missing(ctx, api)
+		missing := c.notReadyReason(ctx, api)
 		if missing == "" {
 			return nil
 		}
-		if err := c.fallen(); err != nil {
+		if err := c.checkNoneDown(); err != nil {
 			return err
 		}
 		select {
@@ -50,8 +51,8 @@ func (c *Cluster) Ready(ctx context.Context) error {
 	}
 }
 
-// missing says in a few words what the cluster still lacks, "" when nothing.
-func (c *Cluster) missing(ctx context.Context, api *client.Client) string {
+// notReadyReason returns why the cluster is not ready yet, or "" if it is ready.
+func (c *Cluster) notReadyReason(ctx context.Context, api *client.Client) string {
 	ctx, cancel := context.WithTimeout(ctx, c.Paced(2*time.Second))
 	defer cancel()
 	s, err := api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{})
@@ -70,8 +71,8 @@ func (c *Cluster) missing(ctx context.Context, api *client.Client) string {
 	return ""
 }
 
-// fallen reports the first node that is down.
-func (c *Cluster) fallen() error {
+// checkNoneDown returns an error for the first node that is down.
+func (c *Cluster) checkNoneDown() error {
 	for _, n := range c.layout.Nodes {
 		if state, _ := c.State(n.Name); state == "down" {
 			return fmt.Errorf("%s ended; the end of %s:\n%s", n.Name, c.LogFile(n.Name), c.LogTail(n.Name, 10))
@@ -80,7 +81,7 @@ func (c *Cluster) fallen() error {
 	return nil
 }
 
-// LogTail is the last lines of a node's log.
+// LogTail returns the last lines of a node's log.
 func (c *Cluster) LogTail(node string, lines int) string {
 	data, err := os.ReadFile(c.LogFile(node))
 	if err != nil {

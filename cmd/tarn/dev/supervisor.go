@@ -11,7 +11,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// supervisor names the run file of the process that restarts the nodes. Released builds wrote it.
+// supervisor is the name of the run file of the `tarn dev` process that holds the cluster's Lock. The
+// value must stay, because released builds wrote it.
 const supervisor = "keeper"
 
 // Lock makes this process the cluster's supervisor until release is called; a second
@@ -36,14 +37,14 @@ func (c *Cluster) Lock() (release func(), err error) {
 	return func() { f.Close() }, nil
 }
 
-// Down ends the supervisor, if there is one, and every node. A supervisor ends its nodes itself.
+// Down terminates the supervisor, if there is one, and then every node that it has left running.
 func (c *Cluster) Down(ctx context.Context) error {
 	p := c.process(supervisor)
-	// A stopped process cannot act on the signal that ends it.
+	// A stopped process cannot handle SIGTERM, so continue it.
 	if err := errors.Join(ignoreDone(p.signal(syscall.SIGTERM)), ignoreDone(p.signal(syscall.SIGCONT))); err != nil {
 		return fmt.Errorf("end the cluster's supervisor: %w", err)
 	}
-	if err := c.gone(ctx, supervisor); err != nil {
+	if err := c.awaitExit(ctx, supervisor); err != nil {
 		return err
 	}
 	return c.TerminateAll(ctx)

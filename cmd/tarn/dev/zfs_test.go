@@ -48,7 +48,7 @@ func TestEngineIsWhatTheMachineHas(t *testing.T) {
 func newZFSCluster(t *testing.T) *Cluster {
 	t.Helper()
 	testenv.Root(t)
-	_, err := available("zfs")
+	_, err := engineFor("zfs")
 	testenv.Require(t, "ZFS", err)
 	binary, err := os.Executable()
 	if err != nil {
@@ -163,7 +163,7 @@ func TestForeignPoolsAreLeftAlone(t *testing.T) {
 	if err := c.Start(agent.Name); err == nil || !strings.Contains(err.Error(), "not this cluster's") {
 		t.Errorf("a foreign pool was used: %v", err)
 	}
-	must(t, c.leavePools(t.Context(), agent))
+	must(t, c.exportPools(t.Context(), agent))
 	if got, err := c.poolGUID(t.Context(), agent, pool); err != nil || got != own {
 		t.Errorf("a foreign pool was exported: %q, %v", got, err)
 	}

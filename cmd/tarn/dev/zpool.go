@@ -15,18 +15,18 @@ import (
 	"time"
 )
 
-// diskSize of a pool's file. It is sparse: what is not written costs nothing.
+// diskSize is the size of a pool's backing file, which is sparse.
 const diskSize = 8 << 30
 
 const (
 	// toolPatience bounds one zpool command; creating a pool on a busy disk takes seconds.
 	toolPatience = time.Minute
-	// exportPatience is how long a pool may be busy with what just ended.
+	// exportPatience is how long an export is retried while the pool is busy.
 	exportPatience = 15 * time.Second
 )
 
-// disk is what is remembered of a pool: enough to know it again, and to leave alone
-// whatever else may have its name.
+// disk is the stored record of a pool. It identifies the pool, so that a foreign pool with the same
+// name is never touched.
 type disk struct {
 	Pool string `json:"pool"`
 	File string `json:"file"`
@@ -61,7 +61,7 @@ func (c *Cluster) disk(pool string) (disk, error) {
 	return d, nil
 }
 
-// usePools makes or imports the pools of a host; those that are there are left alone.
+// usePools creates or imports the pools of a host, unless they are already imported.
 func (c *Cluster) usePools(ctx context.Context, n Node) error {
 	for _, pool := range n.Pools {
 		if err := c.usePool(ctx, n, pool); err != nil {
@@ -81,7 +81,8 @@ func (c *Cluster) usePool(ctx context.Context, n Node, pool string) error {
 	case err != nil:
 		return err
 	case guid != "" && d.GUID == "" && d.Pool == pool:
-		// Made by us and not yet written down: its name has the cluster's own number.
+		// The pool was created but its GUID not recorded. It is ours, because its name contains the
+		// cluster's id.
 		d.GUID = guid
 		return writeJSON(c.diskRecord(pool), d)
 	case guid != "" && guid != d.GUID:
@@ -98,7 +99,7 @@ func (c *Cluster) makePool(ctx context.Context, n Node, d disk) error {
 	if err := os.MkdirAll(filepath.Dir(d.File), 0o700); err != nil {
 		return err
 	}
-	// Before the pool exists, so that it is known as ours whatever happens.
+	// Write the record first, so that the pool is recognized as ours after a crash.
 	if err := writeJSON(c.diskRecord(d.Pool), d); err != nil {
 		return err
 	}
@@ -119,7 +120,7 @@ func (c *Cluster) makePool(ctx context.Context, n Node, d disk) error {
 	return writeJSON(c.diskRecord(d.Pool), d)
 }
 
-// poolGUID is "" when no pool of that name is there.
+// poolGUID returns the GUID of an imported pool, or "" if there is no pool of that name.
 func (c *Cluster) poolGUID(ctx context.Context, n Node, pool string) (string, error) {
 	out, err := c.output(ctx, n, "zpool", "list", "-H", "-o", "name,guid")
 	if err != nil {
@@ -133,14 +134,13 @@ func (c *Cluster) poolGUID(ctx context.Context, n Node, pool string) (string, er
 	return "", nil
 }
 
-// leavePools exports the pools of a host, so that nothing of them is left but their
-// files. Only what is known by its GUID is touched.
-func (c *Cluster) leavePools(ctx context.Context, n Node) error {
+// exportPools exports the pools of a host. It touches only pools whose GUID matches the record.
+func (c *Cluster) exportPools(ctx context.Context, n Node) error {
 	var errs []error
 	for _, pool := range n.Pools {
 		d, err := c.disk(pool)
 		if err == nil && d.GUID != "" {
-			err = c.leavePool(ctx, n, d)
+			err = c.exportPool(ctx, n, d)
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("export pool %s of %s: %w", pool, n.Name, err))
@@ -149,8 +149,9 @@ func (c *Cluster) leavePools(ctx context.Context, n Node) error {
 	return errors.Join(errs...)
 }
 
-// leavePool is patient: file systems are busy for a moment after their users ended.
-func (c *Cluster) leavePool(ctx context.Context, n Node, d disk) error {
+// exportPool exports a pool. It retries, because file systems stay busy for a moment after their users
+// have exited.
+func (c *Cluster) exportPool(ctx context.Context, n Node, d disk) error {
 	ctx, cancel := context.WithTimeout(ctx, c.Paced(exportPatience))
 	defer cancel()
 	tick := time.Tick(pollEvery)
@@ -164,7 +165,7 @@ func (c *Cluster) leavePool(ctx context.Context, n Node, d disk) error {
 			err = c.zpool(ctx, n, "export", d.Pool)
 		}
 		if err == nil {
-			continue // and see that it is gone
+			continue // verify that the pool is gone
 		}
 		select {
 		case <-ctx.Done():
@@ -174,25 +175,25 @@ func (c *Cluster) leavePool(ctx context.Context, n Node, d disk) error {
 	}
 }
 
-// settleAsks is how often a filesystem is asked before it is unmounted: each answer of
-// zfs-fuse proves that it has read some more of what the kernel had for it.
+// settleAsks is the number of statfs calls on a file system before it is unmounted. Each reply proves
+// that zfs-fuse has read more of the kernel's queued requests.
 const settleAsks = 8
 
-// settleTime bounds it: a daemon that answers no more is not waited for.
+// settleTime is the timeout of settlePool, in case the daemon hangs.
 const settleTime = time.Second
 
-// settlePool lets zfs-fuse hear of the files that have been closed: an unmount before that
-// hangs the daemon (zfs/settle.go). What goes wrong here goes wrong again in the export.
+// settlePool gives zfs-fuse time to process pending file closes, because an unmount before that hangs
+// the daemon (zfs/settle.go). Errors are ignored: the export that follows reports them.
 func (c *Cluster) settlePool(ctx context.Context, n Node, pool string) {
 	if c.layout.Engine != ZFSFuse {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.Paced(settleTime))
 	asked := make(chan struct{})
-	go func() { // what asks a daemon that hangs cannot be killed before that is
+	go func() { // a process that is blocked on a hung daemon cannot be killed, so do not wait for it
 		defer cancel()
 		defer close(asked)
-		c.askPool(ctx, n, pool)
+		c.statMounts(ctx, n, pool)
 	}()
 	select {
 	case <-asked:
@@ -200,7 +201,7 @@ func (c *Cluster) settlePool(ctx context.Context, n Node, pool string) {
 	}
 }
 
-func (c *Cluster) askPool(ctx context.Context, n Node, pool string) {
+func (c *Cluster) statMounts(ctx context.Context, n Node, pool string) {
 	list, err := c.output(ctx, n, "zfs", "list", "-H", "-o", "mounted,mountpoint", "-r", pool)
 	if err != nil {
 		return
@@ -217,7 +218,7 @@ func (c *Cluster) zpool(ctx context.Context, n Node, args ...string) error {
 	return err
 }
 
-// output runs a program where a host's pools are, and gives what it wrote.
+// output runs a program on a node's host and returns its standard output.
 func (c *Cluster) output(ctx context.Context, n Node, program string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, toolPatience)
 	defer cancel()
@@ -225,7 +226,7 @@ func (c *Cluster) output(ctx context.Context, n Node, program string, args ...st
 	cmd.Env = append(os.Environ(), "LC_ALL=C")
 	var out, errs bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errs
-	err := c.begin(n, cmd)
+	err := c.startOnHost(n, cmd)
 	if err == nil {
 		err = cmd.Wait()
 	}
