@@ -18,11 +18,11 @@ type Finding struct {
 	Level   string `json:"level"`
 	Subject string `json:"subject"`
 	Text    string `json:"text"`
-	// Fix is the command that mends it.
+	// Fix is the command or action that solves the problem.
 	Fix string `json:"fix,omitempty"`
 }
 
-// The levels of findings. A note stops nothing.
+// The levels of findings. A note does not stop the setup.
 const (
 	OK      = "ok"
 	Note    = "note"
@@ -46,13 +46,13 @@ func (f Finding) note() Finding {
 
 const (
 	moduleVersion = "/sys/module/zfs/version"
-	// toolTime bounds a look at a pool.
+	// toolTime is the timeout for the commands that the checks run.
 	toolTime = 30 * time.Second
-	// SetClock is the fix for a clock.
+	// SetClock is the fix for a clock that is not synchronised.
 	SetClock = "timedatectl set-ntp true"
 )
 
-// Check looks at a machine before it is set up.
+// Check checks the prerequisites for setting up this machine as s.
 func (s Server) Check(ctx context.Context) []Finding {
 	all := []Finding{checkPackage(), CheckAddress(s.Address), CheckClock()}
 	if len(s.Pools) > 0 {
@@ -79,7 +79,8 @@ func checkPackage() Finding {
 	return Fine("package", "is installed")
 }
 
-// CheckAddress looks whether a name or an IP address is this machine's. Behind a NAT it need not be.
+// CheckAddress checks that a name or an IP address belongs to this machine. A mismatch is only a note,
+// because it is expected behind a NAT.
 func CheckAddress(host string) Finding {
 	const fix = "tarn setup --address ADDRESS"
 	if host == "" {
@@ -89,7 +90,7 @@ func CheckAddress(host string) Finding {
 	if err != nil {
 		return Wrong("address", fix, "%v", err)
 	}
-	own, _ := net.InterfaceAddrs() // then none is its own
+	own, _ := net.InterfaceAddrs() // after an error no address matches
 	if !slices.ContainsFunc(own, func(a net.Addr) bool { n, ok := a.(*net.IPNet); return ok && slices.ContainsFunc(ips, n.IP.Equal) }) {
 		return Wrong("address", fix, "%s is no address of this machine", host).note()
 	}
@@ -99,7 +100,7 @@ func CheckAddress(host string) Finding {
 	return Fine("address", "%s", host)
 }
 
-// CheckClock asks the kernel whether something keeps its clock right.
+// CheckClock checks that the kernel reports its clock as synchronised.
 func CheckClock() Finding {
 	if state, err := unix.Adjtimex(&unix.Timex{}); err != nil || state == unix.TIME_ERROR {
 		return Wrong("clock", SetClock, "is not synchronised; certificates allow for five minutes").note()
@@ -115,7 +116,8 @@ func dial(ctx context.Context, address string) error {
 	return conn.Close()
 }
 
-// CheckNodes resolves and calls control-plane nodes. One that answers is enough.
+// CheckNodes checks that control-plane nodes accept TCP connections. If at least one does, the
+// failures of the others are only notes.
 func CheckNodes(ctx context.Context, addresses []string) (all []Finding) {
 	for _, a := range addresses {
 		f := Fine("node", "%s takes connections", a)
@@ -134,7 +136,7 @@ func CheckNodes(ctx context.Context, addresses []string) (all []Finding) {
 	return all
 }
 
-// CheckPools looks at ZFS and its pools.
+// CheckPools checks the version of ZFS and the health of the pools.
 func CheckPools(ctx context.Context, pools []string) []Finding {
 	if tool("zpool") == "" {
 		return []Finding{Wrong("zfs", "apt install zfsutils-linux", "is not installed")}
@@ -143,7 +145,7 @@ func CheckPools(ctx context.Context, pools []string) []Finding {
 	if err != nil {
 		return []Finding{Wrong("zfs", "modprobe zfs", "%v", err)}
 	}
-	version, _ := os.ReadFile(moduleVersion) // there is none without the module
+	version, _ := os.ReadFile(moduleVersion) // empty if the module is not loaded
 	all := []Finding{checkVersion(strings.TrimSpace(string(version)))}
 	for _, pool := range pools {
 		_, health, found := strings.Cut("\n"+list, "\n"+pool+"\t")

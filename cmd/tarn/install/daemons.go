@@ -20,7 +20,8 @@ import (
 	"tarn/controlplane/identity"
 )
 
-// CheckNode looks at what a control-plane node needs to start. cfg has its defaults.
+// CheckNode checks the address, certificate and files that a control-plane node needs to start. The
+// defaults of cfg must be filled in.
 func CheckNode(cfg controlplane.Config) []Finding {
 	host, _, _ := net.SplitHostPort(cfg.Advertise)
 	all := []Finding{CheckAddress(host), checkCertificate("node", cfg.PKIDir, "systemctl restart "+NodeUnit)}
@@ -30,7 +31,8 @@ func CheckNode(cfg controlplane.Config) []Finding {
 	return all
 }
 
-// CheckAgent looks at what an agent needs to start. cfg has its defaults.
+// CheckAgent checks the address, certificate and files that an agent needs to start. The defaults of
+// cfg must be filled in.
 func CheckAgent(cfg agent.Config) []Finding {
 	host, _, _ := net.SplitHostPort(cfg.Advertise)
 	all := []Finding{CheckAddress(host), checkCertificate("agent", cfg.PKIDir, "`tarn setup --invite --returning "+cfg.Name+"` on a server with a control-plane node prints the command")}
@@ -43,7 +45,7 @@ func CheckAgent(cfg agent.Config) []Finding {
 	return all
 }
 
-// CheckStorage looks at an agent's pools, NFS server and fence.
+// CheckStorage checks an agent's pools, NFS server and fence class.
 func CheckStorage(ctx context.Context, cfg agent.Config) (all []Finding) {
 	if cfg.Storage == agent.StorageZFS {
 		var pools []string
@@ -63,7 +65,7 @@ func CheckStorage(ctx context.Context, cfg agent.Config) (all []Finding) {
 
 func checkNFS(ctx context.Context, e agent.ExportConfig) Finding {
 	installed := nfsInstalled(e.Server)
-	threads, _ := os.ReadFile("/proc/fs/nfsd/threads") // there are none before its first start
+	threads, _ := os.ReadFile("/proc/fs/nfsd/threads") // missing until the server's first start
 	switch {
 	case installed.Level != OK:
 	case e.Server == "kernel" && strings.Trim(string(threads), "0\n") == "":
@@ -84,7 +86,8 @@ func checkFence(f agent.FenceConfig) Finding {
 	return Fine("fence", "class %s", f.Class)
 }
 
-// checkCertificate looks at the identity of a daemon. renew is the fix for one that ends.
+// checkCertificate checks the expiry of a daemon's certificate and authority, and the modes of its
+// keys. renew is the fix to suggest for a missing or expiring certificate.
 func checkCertificate(whose, dir, renew string) Finding {
 	const subject = "certificate"
 	m, err := identity.LoadMaterial(dir)
@@ -94,7 +97,7 @@ func checkCertificate(whose, dir, renew string) Finding {
 	if err != nil {
 		return Wrong(subject, renew, "%v", err)
 	}
-	authority, _ := identity.AuthorityEnd(m.CAPEM()) // it was read a moment ago
+	authority, _ := identity.AuthorityEnd(m.CAPEM()) // LoadMaterial has already parsed it
 	switch loose := identity.Loose(filepath.Join(dir, identity.NodeKeyFile), filepath.Join(dir, identity.CAKeyFile)); {
 	case time.Until(authority) < 365*24*time.Hour:
 		return Wrong(subject, "tarn pki renew, on each control-plane node", "the authority ends on %s", authority.Format(time.DateOnly))
@@ -112,7 +115,7 @@ func checkOwner(dir, name string) Finding {
 		uid = u.Uid
 	}
 	found := Fine("files", "%s belongs to %s", dir, name)
-	_ = filepath.Walk(dir, func(path string, info fs.FileInfo, _ error) error { // what cannot be read has a wrong owner above it
+	_ = filepath.Walk(dir, func(path string, info fs.FileInfo, _ error) error { // an unreadable entry implies a wrong owner of a parent
 		if info == nil {
 			return nil
 		}
@@ -125,7 +128,7 @@ func checkOwner(dir, name string) Finding {
 	return found
 }
 
-// CheckReady asks a daemon at its admin listener whether it can do its work.
+// CheckReady checks a daemon's readiness through /readyz on its admin listener.
 func CheckReady(ctx context.Context, unit, admin string) Finding {
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()

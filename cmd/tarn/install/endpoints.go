@@ -5,7 +5,8 @@ import (
 	"context"
 )
 
-// endpointsDropIn has what network namespaces with NFS servers in them need beyond the units.
+// endpointsDropIn grants the additional rights that are needed to run NFS servers in network
+// namespaces.
 const endpointsDropIn = `# Service addresses and share servers, written by tarn setup --interface.
 [Service]
 CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW CAP_NET_BIND_SERVICE CAP_SYS_CHROOT
@@ -16,8 +17,8 @@ SystemCallFilter=sethostname
 IPAddressAllow=any
 `
 
-// AllowEndpoints gives the helper and the dead-man the rights for an [[interface]]. The agent has
-// to be started anew afterwards.
+// AllowEndpoints gives the helper and the dead-man the rights that an [[interface]] needs. The caller
+// has to restart the agent afterwards.
 func AllowEndpoints(ctx context.Context) error {
 	return cmp.Or(
 		Write("/etc/systemd/system/tarn-helper.service.d/endpoints.conf", endpointsDropIn, 0o644),

@@ -26,7 +26,8 @@ const (
 	operatorTTL = 100 * 365 * 24 * time.Hour
 )
 
-// Issue writes a new certificate into dir. address is the host or IP that it serves on, if any.
+// Issue writes a new key and certificate into dir. address, if not empty, is the host name or IP
+// address to put into the certificate.
 func Issue(ca *identity.CA, dir string, s identity.Subject, address string) error {
 	if ip := net.ParseIP(address); ip != nil {
 		s.IPs = []net.IP{ip}
@@ -40,7 +41,8 @@ func Issue(ca *identity.CA, dir string, s identity.Subject, address string) erro
 	return identity.SaveNode(dir, ca.CertPEM(), cert, key)
 }
 
-// IssueNode gives a control-plane node the authority and a certificate for the id of its data directory.
+// IssueNode saves the authority for a control-plane node, and issues a certificate for the node id in
+// its data directory.
 func IssueNode(ca *identity.CA, cfg controlplane.Config) error {
 	id, err := controlplane.NodeID(cfg.DataDir)
 	if err != nil {
@@ -51,7 +53,8 @@ func IssueNode(ca *identity.CA, cfg controlplane.Config) error {
 	return errors.Join(err, Own(cfg.DataDir, cfg.DataDir), Own(cfg.PKIDir, cfg.DataDir))
 }
 
-// GiveAccess makes root and the backup timer operators of the cluster with these nodes.
+// GiveAccess writes operator certificates and client configurations for root and for the backup timer.
+// nodes are the control-plane addresses.
 func GiveAccess(nodes []string) error {
 	ca, err := identity.LoadCA(NodePKI)
 	if err != nil {
@@ -61,7 +64,8 @@ func GiveAccess(nodes []string) error {
 	return errors.Join(issueOperators(ca), Write(ClientFile, fmt.Sprintf(text, List(nodes), operatorPKI), 0o600), Write(BackupFile, fmt.Sprintf(text, List(nodes), backupPKI), 0o644))
 }
 
-// issueOperators keeps the ids that they have.
+// issueOperators issues the certificates of root and of the backup timer, and keeps their existing
+// ids.
 func issueOperators(ca *identity.CA) error {
 	for _, dir := range []string{operatorPKI, backupPKI} {
 		id := uuid.NewString()
@@ -75,7 +79,8 @@ func issueOperators(ca *identity.CA) error {
 	return Own(backupPKI, NodeDir)
 }
 
-// SaveAuthority replaces the authority in dir, and the certificates of GiveAccess that end with it.
+// SaveAuthority replaces the authority in dir. If dir is NodePKI, it also reissues the certificates of
+// GiveAccess, which expire with the authority.
 func SaveAuthority(ca *identity.CA, dir string) error {
 	err := ca.Save(dir)
 	if err == nil && dir == NodePKI {
@@ -86,7 +91,8 @@ func SaveAuthority(ca *identity.CA, dir string) error {
 	return err
 }
 
-// MoveAside moves the log and the audit files of a stopped node into a new directory beside them.
+// MoveAside moves the Raft log and the audit files of a stopped node into a new subdirectory of
+// dataDir, and returns its path.
 func MoveAside(dataDir string) (aside string, err error) {
 	if aside, err = os.MkdirTemp(dataDir, "before-"+time.Now().Format("20060102-")); err != nil {
 		return "", err

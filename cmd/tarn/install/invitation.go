@@ -11,19 +11,21 @@ import (
 	"tarn/controlplane/identity"
 )
 
-// Invitation is the token of `tarn setup --join`: all that a machine needs to enter a cluster.
+// Invitation is the token of `tarn setup --join`. It holds everything that a machine needs to join a
+// cluster.
 type Invitation struct {
-	// Host is the join token of its agent, Node that of its control-plane node; "" if the cluster
-	// has enough nodes.
+	// Host is the join token for the machine's agent. Node is the join token for its control-plane
+	// node, or "" if the cluster has enough nodes.
 	Host, Node string
-	// Returning is the host whose identity Host gives back; "" for a new one.
+	// Returning is the name of the existing host whose identity the token Host restores, or "" for a
+	// new host.
 	Returning string
 	// Addresses are those of all control-plane nodes.
 	Addresses []string
 }
 
-// Text is the printed form: Host, a plus, and the rest in base64 with a checksum. Of Node it has
-// only the secret, since both tokens begin alike.
+// Text returns the printed form: Host, the other fields in base64, and a checksum, separated by plus
+// signs. Only the secret of Node is included, because both tokens have the same prefix.
 func (i Invitation) Text() string {
 	rest := strings.Join(append([]string{i.Node[strings.LastIndexByte(i.Node, '.')+1:], i.Returning}, i.Addresses...), "\n")
 	text := i.Host + "+" + base64.RawURLEncoding.EncodeToString([]byte(rest))
@@ -32,7 +34,7 @@ func (i Invitation) Text() string {
 
 var errInvitation = errors.New("this is not a whole token of `tarn setup`")
 
-// ParseInvitation reads Text, also if a terminal or a mail has broken it into lines.
+// ParseInvitation parses the output of Text, even if a terminal or a mail program has wrapped it.
 func ParseInvitation(text string) (Invitation, error) {
 	text = strings.Join(strings.Fields(strings.TrimPrefix(text, "\ufeff")), "")
 	parts := strings.Split(text, "+")

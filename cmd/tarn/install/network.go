@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// checkEndpoints looks for a kernel that slows service addresses down, and a firewall that cuts them off.
+// checkEndpoints warns about a kernel that makes service addresses slow, and about a firewall that
+// blocks them.
 func checkEndpoints(ctx context.Context, server string) (all []Finding) {
 	release, _ := os.ReadFile("/proc/sys/kernel/osrelease") // an unknown kernel gets no note
 	if server == "kernel" && countsSlotsWrongly(string(release)) {

@@ -16,23 +16,24 @@ import (
 	"github.com/BurntSushi/toml"
 )
 
-// Server is what a machine is set up as.
+// Server describes how a machine is to be set up.
 type Server struct {
 	Name, Zone, Address string
-	// Pools are none on a witness.
+	// Pools is empty on a witness.
 	Pools []string
 	// NFS is the value of export.server.
 	NFS string
-	// Join are the control-plane nodes of its cluster; none if it founds one.
+	// Join has the addresses of the cluster's control-plane nodes. It is empty if the machine starts a
+	// new cluster.
 	Join []string
-	// Node: it has a control-plane node.
+	// Node is true if the machine runs a control-plane node.
 	Node bool
 }
 
-// NodeAddress is that of its control-plane node.
+// NodeAddress returns the address of the machine's control-plane node.
 func (s Server) NodeAddress() string { return net.JoinHostPort(s.Address, "7400") }
 
-// Nodes are the control-plane nodes that it knows, its own first.
+// Nodes returns the addresses in Join, preceded by that of the local node if Join lacks it.
 func (s Server) Nodes() []string {
 	if s.Node && !slices.Contains(s.Join, s.NodeAddress()) {
 		return append([]string{s.NodeAddress()}, s.Join...)
@@ -40,7 +41,7 @@ func (s Server) Nodes() []string {
 	return s.Join
 }
 
-// List writes texts as an array of TOML.
+// List formats texts as a TOML array.
 func List(texts []string) string {
 	quoted := make([]string, len(texts))
 	for i, t := range texts {
@@ -52,7 +53,7 @@ func List(texts []string) string {
 // leaseTable makes leases outlast an election, and a restart of both daemons.
 const leaseTable = "\n[lease]\nduration = \"20s\"\n"
 
-// NodeConfig is the text of NodeFile.
+// NodeConfig returns the content of NodeFile.
 func (s Server) NodeConfig() string {
 	cluster := "bootstrap_expect = 1"
 	if len(s.Join) > 0 {
@@ -61,7 +62,7 @@ func (s Server) NodeConfig() string {
 	return fmt.Sprintf("name = %q\ndata_dir = %q\nadvertise = %q\n%s\n%swait = \"25s\"\n", s.Name, NodeDir, s.NodeAddress(), cluster, leaseTable)
 }
 
-// AgentConfig is the text of AgentFile.
+// AgentConfig returns the content of AgentFile.
 func (s Server) AgentConfig(ctx context.Context) (string, error) {
 	text := fmt.Sprintf("name = %q\ndata_dir = %q\nadvertise = %q\njoin = %s\navailability_zone = %q\nstorage = \"zfs\"\n",
 		s.Name, AgentDir, net.JoinHostPort(s.Address, "7410"), List(s.Nodes()), s.Zone)
@@ -76,7 +77,7 @@ func (s Server) AgentConfig(ctx context.Context) (string, error) {
 	return text + leaseTable + "\n[helper]\nsocket = \"/run/tarn/helper.sock\"\ndeadman_socket = \"/run/tarn-deadman/deadman.sock\"\nadopt = true\n", nil
 }
 
-// PoolTable is the text of a pool in AgentFile.
+// PoolTable returns the [[pool]] table of AgentFile for one pool.
 func PoolTable(ctx context.Context, pool, domain string) (string, error) {
 	out, err := output(ctx, toolTime, "zfs", "list", "-H", "-o", "mountpoint", pool)
 	text := fmt.Sprintf("\n[[pool]]\nname = %q\nreplication_domain = %q\n", pool, domain)
@@ -114,8 +115,9 @@ func FindNFS() string {
 	return "kernel"
 }
 
-// FindAddress returns the address from which this machine reaches one of the nodes. Without nodes
-// it is that of the default route, or the only one. It is "" if there is none. Nothing is sent.
+// FindAddress returns the local address from which this machine reaches one of the nodes. Failing
+// that, it returns the address of the default route's interface, or the machine's only global address,
+// or "". It sends no packet to the nodes.
 func FindAddress(ctx context.Context, nodes []string) string {
 	for _, node := range nodes {
 		if conn, err := new(net.Dialer).DialContext(ctx, "udp", node); err == nil {
@@ -144,8 +146,8 @@ func FindAddress(ctx context.Context, nodes []string) string {
 	return all[0]
 }
 
-// SetKey gives a key of a file's first table a value, which is TOML. "" removes the key. All other
-// lines stay as they are.
+// SetKey sets a top-level key of a TOML file to value, which is in TOML syntax. An empty value removes
+// the key. All other lines are preserved.
 func SetKey(file, key, value string) error {
 	line := ""
 	if value != "" {
@@ -166,8 +168,9 @@ func Append(file, table string) error {
 	return edit(file, "add"+strings.ReplaceAll(table, "\n", " "), func(text string) string { return text + table })
 }
 
-// edit changes a file of TOML, and keeps its owner and mode. what says what to do by hand if that fails.
-func edit(file, what string, change func(string) string) error {
+// edit applies change to a TOML file, and keeps the file's owner and mode. If the result is not valid
+// TOML, the error asks the user to perform action by hand.
+func edit(file, action string, change func(string) string) error {
 	old, err := os.ReadFile(file)
 	if err != nil {
 		return err
@@ -178,7 +181,7 @@ func edit(file, what string, change func(string) string) error {
 	}
 	text := change(strings.TrimPrefix(string(old), "\ufeff"))
 	if _, err := toml.Decode(text, &map[string]any{}); err != nil {
-		return fmt.Errorf("%s in %s by hand: %w", what, file, err)
+		return fmt.Errorf("%s in %s by hand: %w", action, file, err)
 	}
 	owner, _ := info.Sys().(*syscall.Stat_t)
 	return errors.Join(Write(file, text, info.Mode().Perm()), os.Chown(file, int(owner.Uid), int(owner.Gid)))

@@ -32,16 +32,16 @@ const (
 	BegunFile = ConfigDir + "/setup-begun"
 )
 
-// Exists reports whether there is a file.
+// Exists reports whether path exists.
 func Exists(path string) bool {
 	_, err := os.Stat(path)
 	return err == nil
 }
 
-// IsSetUp reports that the machine has a configuration, and not that of a set-up that failed.
+// IsSetUp reports whether the machine has a daemon's configuration and no incomplete setup.
 func IsSetUp() bool { return (Exists(NodeFile) || Exists(AgentFile)) && !Exists(BegunFile) }
 
-// tool returns the path of a program, also where PATH lacks sbin; "" if it is not installed.
+// tool returns the path of a program in PATH or in the sbin directories, or "" if it is not installed.
 func tool(name string) string {
 	for _, dir := range []string{"", "/usr/sbin", "/sbin"} {
 		if path, err := exec.LookPath(filepath.Join(dir, name)); err == nil {
@@ -51,7 +51,8 @@ func tool(name string) string {
 	return ""
 }
 
-// output runs a program and returns what it printed, without the last newline.
+// output runs a program with a timeout, and returns its combined output without surrounding white
+// space.
 func output(ctx context.Context, limit time.Duration, name string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -65,13 +66,13 @@ func output(ctx context.Context, limit time.Duration, name string, args ...strin
 	return text, nil
 }
 
-// Systemctl runs that program.
+// Systemctl runs systemctl with args.
 func Systemctl(ctx context.Context, args ...string) error {
 	_, err := output(ctx, 6*time.Minute, "systemctl", args...)
 	return err
 }
 
-// Start enables a unit and starts it anew.
+// Start enables and restarts a unit.
 func Start(ctx context.Context, unit string) error {
 	if err := Systemctl(ctx, "enable", unit); err != nil {
 		return err
@@ -79,7 +80,8 @@ func Start(ctx context.Context, unit string) error {
 	return Systemctl(ctx, "restart", unit)
 }
 
-// StopAll stops and disables the units. The agent ends first, while its helper still unmounts for it.
+// StopAll stops and disables the units. The agent stops first, because it needs the helper to unmount
+// its shares.
 func StopAll(ctx context.Context) error {
 	if err := Systemctl(ctx, "disable", "--now", AgentUnit, NodeUnit, "tarn-backup.timer"); err != nil {
 		return err
@@ -99,7 +101,8 @@ func ImportedPools(ctx context.Context) ([]string, error) {
 	return strings.FieldsFunc(out, func(r rune) bool { return r == '\n' }), err
 }
 
-// Write replaces a file, which every user may read unless mode says otherwise.
+// Write atomically replaces the file at path and sets its mode. It creates missing directories with
+// mode 0755.
 func Write(path, text string, mode fs.FileMode) error {
 	err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), durable.Replace(path, []byte(text)))
 	if err != nil {
@@ -108,7 +111,8 @@ func Write(path, text string, mode fs.FileMode) error {
 	return os.Chmod(path, mode)
 }
 
-// Own gives everything at and below dir to the owner of the file like. It follows no link out of dir.
+// Own recursively changes the owner and group of dir to those of the file like. It follows no symbolic
+// link out of dir.
 func Own(dir, like string) error {
 	info, err := os.Stat(like)
 	if err != nil {
