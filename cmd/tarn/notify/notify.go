@@ -10,20 +10,21 @@ import (
 	"time"
 )
 
-// Manager is the service manager that started this process, if one did. The zero value
-// is none. It is a value; safe for concurrent use.
+// Manager is the service manager that started this process. The zero value stands for no manager. It
+// is safe for concurrent use.
 type Manager struct {
-	socket string // "": nobody listens
-	// watchdog is the silence after which the manager ends this process; 0: never.
+	socket string // "" if there is no manager
+	// watchdog is how long the manager waits for a keep-alive before it kills this process. 0 means no
+	// watchdog.
 	watchdog time.Duration
 }
 
-// FromEnv finds the manager in an environment: NOTIFY_SOCKET, WATCHDOG_USEC, WATCHDOG_PID.
-// A number that cannot be read is an error: whoever set it expects to be told.
+// FromEnv returns the manager that NOTIFY_SOCKET, WATCHDOG_USEC and WATCHDOG_PID describe. An invalid
+// WATCHDOG_USEC is an error, because the manager would wait for keep-alives in vain.
 func FromEnv(env map[string]string) (Manager, error) {
 	m := Manager{socket: env["NOTIFY_SOCKET"]}
 	if pid := env["WATCHDOG_PID"]; pid != "" && pid != strconv.Itoa(os.Getpid()) {
-		return m, nil // meant for whoever started this process
+		return m, nil // the watchdog is meant for another process, such as the parent
 	}
 	text := env["WATCHDOG_USEC"]
 	if m.socket == "" || text == "" {
@@ -37,14 +38,14 @@ func FromEnv(env map[string]string) (Manager, error) {
 	return m, nil
 }
 
-// Ready says that the service is up: what waits for it may start.
-func (m Manager) Ready() error { return m.tell("READY=1") }
+// Ready reports that the service has started, so that units that depend on it may start.
+func (m Manager) Ready() error { return m.send("READY=1") }
 
-func (m Manager) tell(state string) error {
+func (m Manager) send(state string) error {
 	if m.socket == "" {
 		return nil
 	}
-	// A leading @ is a name without a file, to the kernel as to package net.
+	// A leading @ denotes an abstract socket, in sd_notify(3) as in package net.
 	conn, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: m.socket, Net: "unixgram"})
 	if err != nil {
 		return fmt.Errorf("reach the service manager: %w", err)
@@ -57,27 +58,27 @@ func (m Manager) tell(state string) error {
 }
 
 const (
-	// look is how often a service is asked until it is alive for the first time.
-	look = 50 * time.Millisecond
-	// rounds are how often it is asked within the manager's patience after that. Each
-	// answer has to be there before the next question, so that two may come late.
-	rounds = 3
-	// silent is how often it is asked when nobody waits for it: for the log.
-	silent = time.Minute
+	// startupInterval is the interval between liveness checks until the first one succeeds.
+	startupInterval = 50 * time.Millisecond
+	// checksPerTimeout is the number of liveness checks per watchdog timeout after that. Each check
+	// has to finish before the next is due, so two may be late before the watchdog fires.
+	checksPerTimeout = 3
+	// noWatchdogInterval is the interval between liveness checks without a watchdog, when failures are
+	// only logged.
+	noWatchdogInterval = time.Minute
 )
 
-// Watch tells the manager that the service is up as soon as alive gives nil, and that it
-// lives each time that it does so again: often enough, but never without asking. alive
-// has until its context ends to prove something; an error or none in time is logged, and
-// as long as that lasts the manager hears nothing. Watch returns nil when ctx ends, and an
-// error if the manager cannot be reached.
+// Watch sends READY=1 as soon as alive returns nil. It then calls alive periodically, and sends a
+// keep-alive after each success. alive must return before its context ends. A failure or timeout is
+// logged, and no keep-alive is sent for it. Watch returns nil when ctx ends, and an error if the
+// manager cannot be reached.
 func (m Manager) Watch(ctx context.Context, alive func(context.Context) error, log *slog.Logger) error {
 	if m.socket == "" {
 		return nil
 	}
-	every := silent
+	every := noWatchdogInterval
 	if m.watchdog > 0 {
-		every = m.watchdog / rounds
+		every = m.watchdog / checksPerTimeout
 	}
 	if err := m.await(ctx, alive, every); err != nil || ctx.Err() != nil {
 		return err
@@ -89,26 +90,26 @@ func (m Manager) Watch(ctx context.Context, alive func(context.Context) error, l
 	for {
 		select {
 		case <-ctx.Done():
-			return m.tell("STOPPING=1")
+			return m.send("STOPPING=1")
 		case <-ticker:
 		}
-		err := ask(ctx, alive, every)
+		err := checkAlive(ctx, alive, every)
 		switch {
 		case ctx.Err() != nil:
 		case err != nil:
 			log.Error("no proof of life; the service manager is not told of any", "err", err)
 		default:
-			if err := m.tell("WATCHDOG=1"); err != nil {
+			if err := m.send("WATCHDOG=1"); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-// await returns when the service has proved once that it lives, or with ctx.
+// await polls alive until it succeeds or ctx ends.
 func (m Manager) await(ctx context.Context, alive func(context.Context) error, patience time.Duration) error {
-	ticker := time.Tick(look)
-	for ask(ctx, alive, patience) != nil {
+	ticker := time.Tick(startupInterval)
+	for checkAlive(ctx, alive, patience) != nil {
 		select {
 		case <-ctx.Done():
 			return nil
@@ -118,7 +119,7 @@ func (m Manager) await(ctx context.Context, alive func(context.Context) error, p
 	return nil
 }
 
-func ask(ctx context.Context, alive func(context.Context) error, patience time.Duration) error {
+func checkAlive(ctx context.Context, alive func(context.Context) error, patience time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	return alive(ctx)
