@@ -1,5 +1,5 @@
-// Package filetree makes directories of real files and compares them byte for byte:
-// what the demo and the end-to-end tests show and check replication with.
+// Package filetree creates directories of real files and compares them byte for byte. The demo and the
+// end-to-end tests use it to verify replication.
 //
 // It may import the standard library only.
 //

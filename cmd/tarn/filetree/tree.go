@@ -19,12 +19,12 @@ import (
 // concurrent use.
 type Tree struct {
 	random *rand.ChaCha8
-	// Bytes and Count of the files written so far.
+	// Bytes and Count are the total size and the number of the files written so far.
 	Bytes int64
 	Count int
 }
 
-// New begins a tree; equal seeds give equal files.
+// New returns a Tree. Equal seeds produce equal files.
 func New(seed uint64) *Tree {
 	var key [32]byte
 	binary.LittleEndian.PutUint64(key[:], seed)
@@ -52,7 +52,7 @@ func (t *Tree) Fill(dir string) error {
 	return os.Symlink("src/main.go", filepath.Join(dir, "link"))
 }
 
-// Write makes one file of random bytes and syncs it: from then on it is acknowledged.
+// Write creates one file of random bytes and syncs it, so that it counts as an acknowledged write.
 func (t *Tree) Write(path string, size int) error {
 	data := make([]byte, size)
 	if _, err := t.random.Read(data); err != nil {
@@ -89,7 +89,7 @@ func (t *Tree) Grow(ctx context.Context, dir string) error {
 	}
 }
 
-// entry is what two trees must agree on.
+// entry holds the attributes of a file that Difference compares.
 type entry struct {
 	mode   fs.FileMode
 	target string
@@ -130,9 +130,9 @@ func readEntry(path string, d fs.DirEntry) (e entry, err error) {
 	return e, err
 }
 
-// Difference names the first few entries in which two directories differ, nil when they are
-// equal, and counts the entries of a. Modes, link targets and bytes are compared;
-// owners are not: an ordinary user's copy has other ones.
+// Difference describes up to five entries in which two directories differ, or returns nil if they are
+// equal. It also returns the number of entries in a. It compares modes, link targets and contents, but
+// not owners, which differ in a copy made without root.
 func Difference(a, b string) ([]string, int, error) {
 	left, err := readTree(a)
 	if err != nil {
