@@ -251,10 +251,3 @@ func TestRevokedAreDropped(t *testing.T) {
 		t.Errorf("another identity: %q, %v", answers, err)
 	}
 }
-
-// Counts returns the strangers and the known connections that are open.
-func (a *Admission) Counts() (strangers, known int) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.anonymous, a.known
-}
