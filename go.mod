@@ -2,6 +2,8 @@ module tarn
 
 go 1.26.8
 
+// raft-boltdb/v2 v2.3.1 imports go-metrics/compat, which go-metrics v0.7.0 no longer has, and other
+// dependencies require v0.7.0. Remove this line once raft-boltdb builds without that package.
 replace github.com/hashicorp/go-metrics => github.com/hashicorp/go-metrics v0.6.1
 
 require (
