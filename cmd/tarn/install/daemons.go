@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/user"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -18,6 +17,7 @@ import (
 	"tarn/agent"
 	"tarn/controlplane"
 	"tarn/controlplane/identity"
+	"tarn/internal/account"
 )
 
 // CheckNode checks the address, certificate and files that a control-plane node needs to start. The
@@ -111,8 +111,8 @@ func checkCertificate(whose, dir, renew string) Finding {
 
 func checkOwner(dir, name string) Finding {
 	uid := name
-	if u, err := user.Lookup(name); err == nil {
-		uid = u.Uid
+	if id, err := account.UID(name); err == nil {
+		uid = fmt.Sprint(id)
 	}
 	found := Fine("files", "%s belongs to %s", dir, name)
 	_ = filepath.Walk(dir, func(path string, info fs.FileInfo, _ error) error { // an unreadable entry implies a wrong owner of a parent
