@@ -1,30 +1,55 @@
-# Building, packaging and compatibility checks. The Makefile includes this file.
+# Building, installing, packaging and compatibility checks. The Makefile includes this file.
 
 # Newer ones need modules that proxies do not serve.
-NFPM_VERSION        := v2.45.0
-# Where make deb puts the package, and as which version.
-DIST        ?= bin
+NFPM_VERSION    := v2.45.0
+APIDIFF_VERSION := v0.0.0-20261014143641-f0251eb4aa3e
+
+# VERSION is the version of the packages, and the one that tarn --version prints. rpm allows no
+# hyphen in it. DEB_VERSION is its former name.
 DEB_VERSION ?= 0.0~$(shell git log -1 --date=format:%Y%m%d%H%M%S --format=%cd.%h 2>/dev/null || echo dev)
+VERSION     ?= $(DEB_VERSION)
+# make deb and make dist put their packages into DIST.
+DIST        ?= bin
+DIST_ARCHS  ?= amd64 arm64
+# make install copies into DESTDIR/PREFIX, and the units expect the files in PREFIX.
+PREFIX      ?= /usr/local
+DESTDIR     ?=
+
+PACK := NFPM='$(TOOLS)/nfpm' deploy/package/pack '$(DIST)' '$(VERSION)'
 
 .PHONY: build
-build: ## Build bin/tarn.
-	go build -trimpath -o $(TARN) ./cmd/tarn
+build: ## Build bin/tarn, a static binary.
+	CGO_ENABLED=0 go build -trimpath -ldflags '-X main.version=$(VERSION)' -o $(TARN) ./cmd/tarn
+
+.PHONY: install
+install: ## Install program, units, man pages, completions and manual: PREFIX=/usr/local DESTDIR=.
+	@stage=$$(mktemp -d) && trap 'rm -rf "$$stage"' EXIT; \
+	  deploy/package/stage "$$stage" '$(VERSION)'; deploy/package/install "$$stage" '$(DESTDIR)' '$(PREFIX)'
+	@[ -d '$(DESTDIR)/etc/tarn' ] || install -d '$(DESTDIR)/etc/tarn' || echo 'The daemons need /etc/tarn: create it as root.' >&2
+	@[ -n '$(DESTDIR)' ] || echo 'Before tarn setup, run as root: systemd-sysusers $(PREFIX)/lib/sysusers.d/tarn.conf &&' \
+	  'systemd-tmpfiles --create $(PREFIX)/lib/tmpfiles.d/tarn.conf && systemctl daemon-reload'
 
 .PHONY: deb
-deb: build $(TOOLS)/nfpm-$(NFPM_VERSION) ## Build the Debian package into DIST.
-	@mkdir -p $(DIST)
-	deploy/package/copyright $(TARN) >bin/copyright
-	VERSION='$(DEB_VERSION)' ARCH=$$(go env GOARCH) SOURCE_DATE_EPOCH=$$(git log -1 --format=%ct 2>/dev/null || echo 0) \
-	  $(TOOLS)/nfpm package --config deploy/package/nfpm.yaml --packager deb --target $(DIST)
+deb: $(TOOLS)/nfpm-$(NFPM_VERSION) ## Build the Debian package into DIST.
+	$(PACK) "$$(go env GOARCH)" deb
 
-# proto/released has what was released, one file a commit. Programs read the API by names,
-# logs and snapshots by numbers alone.
+.PHONY: dist
+dist: $(TOOLS)/nfpm-$(NFPM_VERSION) ## Build deb, rpm and tar for amd64 and arm64 into DIST, with SHA256SUMS.
+	$(PACK) '$(DIST_ARCHS)' 'deb rpm tar' SHA256SUMS
+
+# proto/released holds a protobuf image and the Go sources of the public packages for each released
+# commit. API clients depend on the names of fields; the Raft log and snapshots only on their numbers.
 .PHONY: breaking
-breaking: tools-proto ## Fail if a message of a released build would be read in another way.
+breaking: tools-proto $(TOOLS)/apidiff-$(APIDIFF_VERSION) ## Fail if messages or importable Go packages are incompatible with a release.
 	@for image in proto/released/*.binpb.gz; do \
 	  $(TOOLS)/buf breaking --against $$image && \
 	  $(TOOLS)/buf breaking --against $$image --config '{"version":"v2","modules":[{"path":"proto"}],"breaking":{"use":["WIRE"]}}' || exit 1; done
+	@APIDIFF='$(TOOLS)/apidiff' deploy/package/apidiff
 
 $(TOOLS)/nfpm-$(NFPM_VERSION):
 	GOBIN=$(TOOLS) go install github.com/goreleaser/nfpm/v2/cmd/nfpm@$(NFPM_VERSION)
+	@touch $@
+
+$(TOOLS)/apidiff-$(APIDIFF_VERSION):
+	GOBIN=$(TOOLS) go install golang.org/x/exp/cmd/apidiff@$(APIDIFF_VERSION)
 	@touch $@

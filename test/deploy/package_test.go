@@ -1,17 +1,19 @@
 package deploy
 
 import (
+	"debug/elf"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 )
 
 const tree = "../.." // of the whole repository
 
-// run runs a program to its end and gives what it printed.
+// run runs a program and returns its combined output.
 func run(t *testing.T, name string, args ...string) string {
 	t.Helper()
 	out, err := exec.CommandContext(t.Context(), name, args...).CombinedOutput()
@@ -21,8 +23,8 @@ func run(t *testing.T, name string, args ...string) string {
 	return string(out)
 }
 
-// needs skips a test for what the machine lacks, and says so; with TARN_REQUIRE_ALL=1
-// what test/packages installs must be there.
+// needs skips a test if one of the programs is missing. With TARN_REQUIRE_ALL=1, as root, it fails
+// the test instead.
 func needs(t *testing.T, programs ...string) {
 	t.Helper()
 	for _, p := range programs {
@@ -90,6 +92,12 @@ func TestPackageContents(t *testing.T) {
 		"/usr/share/doc/tarn/reference/config.md": "-rw-r--r-- root/root",
 		"/usr/share/doc/tarn/copyright":           "-rw-r--r-- root/root",
 	}
+	for _, file := range []string{
+		"doc/tarn/deploying.md", "tarn/dashboard.json", "man/man1/tarn.1.gz",
+		"bash-completion/completions/tarn", "zsh/site-functions/_tarn", "fish/vendor_completions.d/tarn.fish",
+	} {
+		want["/usr/share/"+file] = "-rw-r--r-- root/root"
+	}
 	for _, dir := range []struct{ from, to string }{
 		{"deploy/systemd", "/usr/lib/systemd/system/"}, {"deploy/examples", "/usr/share/doc/tarn/examples/"}, {"deploy/fence", "/usr/share/tarn/fence/"},
 	} {
@@ -107,7 +115,7 @@ func TestPackageContents(t *testing.T) {
 		}
 	}
 	for path, mode := range entries {
-		if strings.ContainsAny(mode[:10], "sStT") || mode[8] == 'w' || !strings.HasSuffix(mode, " root/root") {
+		if strings.ContainsAny(mode[:10], "sStT") || mode[0] != 'l' && mode[8] == 'w' || !strings.HasSuffix(mode, " root/root") {
 			t.Errorf("%s has mode %s", path, mode)
 		}
 	}
@@ -135,4 +143,108 @@ func TestExamplesAreValid(t *testing.T) {
 			t.Errorf("%s.toml: %s", kind, out)
 		}
 	}
+}
+
+// checkProgram checks that a binary is statically linked and prints the given version.
+func checkProgram(t *testing.T, path, version string) {
+	t.Helper()
+	file, err := elf.Open(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	for _, segment := range file.Progs {
+		if segment.Type == elf.PT_INTERP || segment.Type == elf.PT_DYNAMIC {
+			t.Errorf("%s is linked dynamically", path)
+		}
+	}
+	if out := run(t, path, "--version"); !strings.HasPrefix(out, "tarn "+version+" ") {
+		t.Errorf("--version prints %q, want version %s", out, version)
+	}
+}
+
+func TestPackagedProgramIsStatic(t *testing.T) {
+	dir := t.TempDir()
+	run(t, "dpkg-deb", "--extract", debs(t, "1.0")[0], dir)
+	checkProgram(t, filepath.Join(dir, "usr/bin/tarn"), "1.0")
+}
+
+// checkUnits checks that the units installed in dir refer to the program and the manual in prefix.
+func checkUnits(t *testing.T, dir, prefix string) {
+	t.Helper()
+	units, _ := filepath.Glob(filepath.Join(dir, "lib/systemd/system/*.service"))
+	if len(units) == 0 {
+		t.Fatalf("no units in %s", dir)
+	}
+	for _, unit := range units {
+		text := run(t, "cat", unit)
+		for _, want := range []string{"\nExecStart=" + prefix + "/bin/tarn ", "\nDocumentation=file://" + prefix + "/share/doc/tarn/"} {
+			if !strings.Contains(text, want) {
+				t.Errorf("%s lacks %q", unit, want)
+			}
+		}
+	}
+}
+
+func TestMakeInstall(t *testing.T) {
+	needs(t, "make", "go", "dpkg-deb")
+	root := filepath.Join(t.TempDir(), "a root")
+	run(t, "make", "-C", tree, "install", "VERSION=1.0", "DESTDIR="+root, "PREFIX=/opt/tarn")
+	dir := filepath.Join(root, "opt/tarn")
+	checkProgram(t, filepath.Join(dir, "bin/tarn"), "1.0")
+	checkUnits(t, dir, "/opt/tarn")
+	run(t, "test", "-d", filepath.Join(root, "etc/tarn"))
+
+	packaged := t.TempDir()
+	run(t, "dpkg-deb", "--extract", debs(t, "1.0")[0], packaged)
+	const list = `find "$1" -type f -printf '%P %m\n' | sort`
+	if got, want := run(t, "sh", "-c", list, "sh", dir), run(t, "sh", "-c", list, "sh", packaged+"/usr"); got != want {
+		t.Errorf("make install has\n%s\nand the package has\n%s", got, want)
+	}
+}
+
+// This test builds only the machine's architecture, because cross-compiling takes minutes.
+func TestMakeDist(t *testing.T) {
+	needs(t, "make", "go", "tar", "sha256sum")
+	dist, dir := t.TempDir(), t.TempDir()
+	run(t, "make", "-C", tree, "dist", "VERSION=1.0", "DIST="+dist, "DIST_ARCHS="+runtime.GOARCH)
+	checked := run(t, "env", "-C", dist, "LC_ALL=C", "sha256sum", "--check", "SHA256SUMS")
+	for _, format := range []string{".deb", ".rpm", ".tar.gz"} {
+		if strings.Count(checked, format+": OK\n") != 1 {
+			t.Errorf("want one %s in SHA256SUMS:\n%s", format, checked)
+		}
+	}
+	run(t, "tar", "-C", dir, "--strip-components=1", "-xzf", filepath.Join(dist, "tarn_1.0_linux_"+runtime.GOARCH+".tar.gz"))
+	checkProgram(t, filepath.Join(dir, "bin/tarn"), "1.0")
+	checkUnits(t, dir, "/usr/local")
+}
+
+// rpm passes its scripts the number of versions that will remain installed. An upgrade runs the
+// scripts for removal too, with 1, and they must neither stop nor disable anything then.
+func TestScriptsWithArgumentsOfRPM(t *testing.T) {
+	m := newMachine(t, idle)
+	for _, name := range []string{"postinst", "prerm", "postrm"} {
+		m.write("/opt/"+name, run(t, "cat", filepath.Join(tree, "deploy/package", name)))
+	}
+	for _, kind := range []string{"sysusers", "tmpfiles"} {
+		m.write("/usr/lib/"+kind+".d/tarn.conf", run(t, "cat", filepath.Join(tree, "deploy/package", kind+".conf")))
+	}
+	const enabled = "/etc/systemd/system/multi-user.target.wants/tarn-agent.service"
+	m.write(enabled, "")
+	m.write("/opt/bin/systemctl", "#!/bin/sh\necho $1\n")
+	m.run("sh", "-ec", "chmod +x /opt/bin/systemctl; mkdir -p /run/systemd/system; rm -f /usr/bin/deb-systemd-invoke")
+	expect := func(scripts, verbs string) {
+		t.Helper()
+		out := m.run("sh", "-ec", "cd /opt; PATH=/opt/bin:$PATH; exec 2>/dev/null; "+scripts)
+		if got := strings.Join(strings.Fields(out), " "); got != verbs {
+			t.Errorf("%s: systemctl ran with %q, want %q", scripts, got, verbs)
+		}
+	}
+	expect("sh postinst 1", "daemon-reload")
+	m.directories()
+	m.write("/var/lib/tarn/state", "kept")
+	expect("sh postinst 2; sh prerm 1; sh postrm 1", "daemon-reload try-restart daemon-reload")
+	m.run("test", "-e", enabled)
+	expect("sh prerm 0; sh postrm 0", "stop stop daemon-reload")
+	m.run("test", "!", "-e", enabled, "-a", "-s", "/var/lib/tarn/state")
 }
