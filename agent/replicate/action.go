@@ -5,10 +5,10 @@ import (
 	"tarn/zfs"
 )
 
-// kind is what an action does.
+// kind identifies an action. Its text appears in logs and error messages.
 type kind string
 
-// Actions, each idempotent and safe to be cut anywhere.
+// The kinds of actions. Each is idempotent and may be interrupted at any point.
 const (
 	doIdle          kind = "idle"
 	doRefuse        kind = "refuse"
@@ -45,7 +45,7 @@ const (
 	doDropStaging   kind = "destroy staging"
 	doGone          kind = "gone"
 	doPrune         kind = "prune snapshots"
-	doSnapshot      kind = "take snapshot" // by the cadence
+	doSnapshot      kind = "take snapshot" // done by the cadence; used only in error reports
 	doCompare       kind = "compare with the active replica"
 	doAdoptSnaps    kind = "take over snapshots"
 	doRecord        kind = "record what the dataset is like"
@@ -67,19 +67,19 @@ const (
 // action is the next thing to do. The fields that a kind does not need are zero.
 type action struct {
 	kind kind
-	// marks to set, for doMark.
+	// marks are the marks that doMark sets.
 	marks marks
-	// readOnly says how to export.
+	// readOnly makes doExport export read-only.
 	readOnly bool
-	// want is the one snapshot to pull for a clone.
+	// want is the snapshot that doPullStaging pulls for a share created from a snapshot.
 	want zfs.GUID
 	// err and code explain doRefuse.
 	err  error
 	code tarnv1.ReplicaErrorCode
 }
 
-// rule is one condition with its action. A rule that must hold before anything
-// behind it is tried is a barrier: its failure stops the list.
+// rule pairs a condition with an action. While the action of a barrier (see must) is backing off after
+// a failure, no later rule runs. Other rules (see may) are skipped while they back off.
 type rule struct {
 	when    bool
 	barrier bool

@@ -14,12 +14,12 @@ import (
 	"tarn/zfs"
 )
 
-// comparePatience bounds a question to the source: nothing else goes on meanwhile.
+// comparePatience is the timeout of a request to the source that blocks the worker's loop.
 const comparePatience = 15 * time.Second
 
-// compareFormer asks the source if it could go on from what the dataset has, before
-// anything of it is touched: sending everything again is not what was asked for. The
-// stream that the source begins is not read.
+// compareFormer asks the source whether it can send increments on top of the dataset that is to be
+// adopted. It runs before the dataset is changed, because the user adopts a copy to avoid a full send.
+// The stream that the source starts is closed unread.
 func (w *Worker) compareFormer(ctx context.Context) error {
 	versions, err := w.cfg.Engine.Versions(ctx, w.s.f.former.ds.Name)
 	if err != nil {
@@ -43,7 +43,7 @@ func (w *Worker) compareFormer(ctx context.Context) error {
 	switch {
 	case errors.Is(err, stream.ErrNoCommon):
 		w.s.unrelated = true
-	case err == nil, errors.As(err, &d): // what it has beyond that is put aside later
+	case err == nil, errors.As(err, &d): // snapshots after the common one are put aside later
 		w.s.compared, w.s.unrelated = true, false
 	case asked.Err() != nil && ctx.Err() == nil:
 		return fmt.Errorf("no answer within %s: %w", comparePatience, stream.ErrUnreachable)
@@ -53,8 +53,8 @@ func (w *Worker) compareFormer(ctx context.Context) error {
 	return nil
 }
 
-// record notes on the dataset whose it is to become and what it was like. Nothing
-// else of it has been changed before.
+// record stores the dataset's name and properties in its marks, and then marks it with this share and
+// replica. It is the first change that an adoption makes.
 func (w *Worker) record(ctx context.Context) error {
 	d := w.s.f.former.ds
 	before, err := before(ctx, w.cfg.Engine, d)
@@ -62,7 +62,7 @@ func (w *Worker) record(ctx context.Context) error {
 		return err
 	}
 	if w.s.takesOrphan() && before.props[zfs.PropMountpoint] == "" {
-		before.path = "" // it is named after a replica that is none
+		before.path = "" // an orphan's default path is named after a replica that no longer exists
 	}
 	err = w.cfg.Engine.Set(ctx, d.Name, map[string]string{markFrom: d.Name, markWas: before.String()})
 	if err != nil {
@@ -71,7 +71,8 @@ func (w *Worker) record(ctx context.Context) error {
 	return w.cfg.Engine.Set(ctx, d.Name, map[string]string{markShare: w.cfg.ShareID, markReplica: w.cfg.ReplicaID})
 }
 
-// before reads what a dataset is like now.
+// before reads the properties and the mount state of a dataset, as they must be restored when it is
+// given back.
 func before(ctx context.Context, e Properties, d zfs.Dataset) (was, error) {
 	out := was{props: map[string]string{}, mounted: d.Mounted, path: d.Mountpoint}
 	native, err := e.Get(ctx, d.Name, managedProps()...)
@@ -101,7 +102,7 @@ func before(ctx context.Context, e Properties, d zfs.Dataset) (was, error) {
 // assignments are NAME=VALUE pairs that restore its properties; "inherit" is the value of setuid and
 // devices if they were inherited.
 func Former(d zfs.Dataset) (name string, assignments []string) {
-	before, _ := parseWas(local(d, markWas)) // a damaged mark is told when it is given back
+	before, _ := parseWas(local(d, markWas)) // restoreProps reports a damaged mark
 	for prop, value := range before.props {
 		if prop != zfs.PropMountpoint || value == d.Mountpoint || !strings.HasPrefix(value, "/") {
 			assignments = append(assignments, prop+"="+value)
@@ -113,8 +114,9 @@ func Former(d zfs.Dataset) (name string, assignments []string) {
 	return local(d, markFrom), append(assignments, zfs.PropCanMount+"="+on)
 }
 
-// takeOver marks the dataset as this replica's and gives it its name. It is out of
-// everybody's reach, and stays so until the ordinary steps of its role follow.
+// takeOver completes an adoption: it gives the unmounted dataset this replica's marks and renames it
+// to the replica's name. The dataset stays unmounted and read-only until the normal rules of its role
+// change that.
 func (w *Worker) takeOver(ctx context.Context) error {
 	d, role := w.s.f.former.ds, rolePrimary
 	if w.s.following() {
@@ -131,7 +133,7 @@ func (w *Worker) takeOver(ctx context.Context) error {
 	if err := w.cfg.Engine.Set(ctx, d.Name, props); err != nil {
 		return fmt.Errorf("mark dataset: %w", err)
 	}
-	if _, err = w.cfg.Engine.Dataset(ctx, w.l.root()); errors.Is(err, zfs.ErrNotExist) { // a helper refuses the attempt
+	if _, err = w.cfg.Engine.Dataset(ctx, w.l.root()); errors.Is(err, zfs.ErrNotExist) { // checked first, because the root helper refuses to create an existing one
 		err = w.parent(ctx, w.l.root())
 	}
 	if err != nil {
@@ -143,13 +145,13 @@ func (w *Worker) takeOver(ctx context.Context) error {
 	if err := w.cfg.Engine.Rename(ctx, d.Name, w.l.dataset()); err != nil {
 		return err
 	}
-	w.s.released = true // it was unmounted, and nobody had it open
+	w.s.released = true // doFree has unmounted it, so no file is open
 	w.log.Info("dataset taken over", "from", d.Name, "dataset", w.l.dataset())
 	return nil
 }
 
-// adoptSnapshots gives snapshots that were there the names of users' ones; their GUIDs
-// stay.
+// adoptSnapshots renames existing snapshots of the dataset to the names of users' snapshots, as the
+// assignment requests. Their GUIDs do not change.
 func (w *Worker) adoptSnapshots(ctx context.Context) error {
 	var errs []error
 	for _, x := range w.s.a.GetSnapshots() {
@@ -168,9 +170,10 @@ func (w *Worker) adoptSnapshots(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// untie takes away what tarn holds on the dataset's history, and its replication
-// snapshots. The history that its policy keeps stays. So do the newest snapshot and those that
-// replicas acknowledged last, without holds: the next tool can go on from there.
+// untie removes tarn's holds, bookmarks and replication snapshots from a dataset that is being given
+// back. It keeps the snapshots that the retention policy keeps. It also keeps, without holds, the
+// newest snapshot and those that replicas acknowledged last, so that another replication tool can use
+// them as a base.
 func (w *Worker) untie(ctx context.Context) error {
 	if err := w.listVersions(ctx); err != nil {
 		return err
@@ -220,9 +223,10 @@ func (w *Worker) untieSnapshot(ctx context.Context, v zfs.Version, stays bool) e
 	return ignore(err, zfs.ErrNotExist)
 }
 
-// restore makes a dataset what it was before, and takes the marks away. From the
-// moment that it is, the mark by which it is found says so, and that one goes last: a
-// process that dies in between never puts back what it no longer knows.
+// restore gives a dataset its former properties back and removes its marks. Once the properties are
+// back, it prefixes tarn:replica with releasedPrefix, and it removes that mark last. A retry after a
+// crash therefore still finds the dataset, and does not restore properties from a record that is
+// already deleted.
 func (w *Worker) restore(ctx context.Context, d zfs.Dataset) error {
 	released := releasedPrefix + w.cfg.ReplicaID
 	if local(d, markReplica) != released {
@@ -248,8 +252,9 @@ func (w *Worker) restore(ctx context.Context, d zfs.Dataset) error {
 	return nil
 }
 
-// restoreProps puts back what was recorded, and that it was mounted. A dataset that
-// tarn made keeps whatever else its operator set.
+// restoreProps restores the recorded properties, and mounts the dataset if it was mounted before. A
+// dataset that tarn created has no record; it keeps its mountpoint and the properties that tarn does
+// not manage.
 func (w *Worker) restoreProps(ctx context.Context, d zfs.Dataset) error {
 	text := local(d, markWas)
 	before, err := parseWas(text)
@@ -266,7 +271,7 @@ func (w *Worker) restoreProps(ctx context.Context, d zfs.Dataset) error {
 		switch {
 		case own, prop == zfs.PropMountpoint && text == "":
 			continue
-		case prop == zfs.PropQuota, prop == zfs.PropRefQuota: // this and the next are never inherited, and have defaults
+		case prop == zfs.PropQuota, prop == zfs.PropRefQuota: // quotas and canmount cannot be inherited, so set their defaults
 			err = w.cfg.Engine.Set(ctx, d.Name, map[string]string{prop: none})
 		case prop == zfs.PropCanMount:
 			err = w.cfg.Engine.Set(ctx, d.Name, map[string]string{prop: on})

@@ -11,11 +11,12 @@ import (
 	"tarn/zfs"
 )
 
-// sealHead turns what was written outside the lineage into a snapshot.
+// sealHead snapshots and holds data that was written outside the share's lineage, so that the next
+// pull detects the divergence by GUID.
 func (w *Worker) sealHead(ctx context.Context) error {
 	full := w.l.dataset() + "@" + w.unused(naming.DivergentPrefix+strconv.FormatUint(w.s.wroteUnder(w.s.f.marks), 10))
 	err := w.cfg.Engine.Snapshot(ctx, full)
-	if errors.Is(err, zfs.ErrQuota) { // what is put aside has no limits
+	if errors.Is(err, zfs.ErrQuota) { // a dataset that is being put aside needs no quota
 		if err = w.cfg.Engine.Set(ctx, w.l.dataset(), unlimited()); err == nil {
 			err = w.cfg.Engine.Snapshot(ctx, full)
 		}
@@ -27,8 +28,8 @@ func (w *Worker) sealHead(ctx context.Context) error {
 	return w.cfg.Engine.Hold(ctx, naming.HoldDivergent, full)
 }
 
-// putAside moves the dataset out of the way, whole. From here its own mark says
-// which snapshot the replica goes on from.
+// putAside moves the diverged dataset, with all its snapshots, below .divergent. Its tarn:op mark
+// already names the snapshot from which rebase recreates the replica.
 func (w *Worker) putAside(ctx context.Context) error {
 	e, f := w.cfg.Engine, &w.s.f
 	if f.ds.ResumeToken != "" {
@@ -56,15 +57,15 @@ func (w *Worker) putAside(ctx context.Context) error {
 	w.view.clock.reset()
 	w.mu.Unlock()
 	w.log.Warn("diverged data put aside", "dataset", name, "epoch", w.s.wroteUnder(f.marks))
-	if !w.s.reverting() { // which somebody wanted
+	if !w.s.reverting() { // a revert is intentional, so it does not count as divergence
 		w.hooks.Diverged(w.cfg.ShareID)
 	}
 	return nil
 }
 
-// wroteUnder is the epoch in which the data came to be: the last one that this
-// replica owned. By the time that they turn out to have diverged, their mark may
-// have been raised to the epoch of whom the replica follows now.
+// wroteUnder returns the epoch in which a dataset's data was written: the last one that this replica
+// owned. The epoch mark is not enough, because it may have been raised to the new owner's epoch before
+// the divergence was found.
 func (s *state) wroteUnder(m marks) uint64 {
 	epoch := uint64(0)
 	for _, e := range s.a.GetLineage() {
@@ -73,7 +74,7 @@ func (s *state) wroteUnder(m marks) uint64 {
 		}
 	}
 	if epoch == 0 {
-		return m.epoch // never an owner
+		return m.epoch // this replica was never the owner
 	}
 	return epoch
 }
@@ -88,7 +89,8 @@ func (w *Worker) unusedAside(ctx context.Context) (string, error) {
 	}
 }
 
-// rebase makes the replica anew from the common snapshot, without copying.
+// rebase recreates the replica's dataset as a clone of the common snapshot of the dataset that was put
+// aside. No data is copied.
 func (w *Worker) rebase(ctx context.Context) error {
 	moved := w.s.f.moved.Name
 	versions, err := w.cfg.Engine.Versions(ctx, moved)
@@ -97,14 +99,15 @@ func (w *Worker) rebase(ctx context.Context) error {
 	}
 	v, ok := zfs.History(versions).Find(w.s.f.common())
 	if !ok {
-		// The base is gone: what is aside stays aside and everything is pulled.
+		// The common snapshot is gone. Record that there is none, which leads to a full pull.
 		return w.cfg.Engine.Set(ctx, moved, map[string]string{markOp: rebasePrefix + "0"})
 	}
 	m := w.newMarks(roleReplica)
 	m.epoch = max(m.epoch, marksOf(*w.s.f.moved).epoch)
 	props := resting(m)
-	// The holds of noted peers come along with the snapshots, the clone's blocks are those of
-	// the copy, and what was taken over once keeps its path and can be given back.
+	// Copy the marks that still apply: the peers' holds move with the snapshots, the clone shares the
+	// blocks that the stream flags describe, and an adopted dataset must keep its path and the record
+	// for giving it back.
 	for _, mark := range []string{markPeers, markFlags, markFrom, markWas, markReceived} {
 		if value := local(*w.s.f.moved, mark); value != "" {
 			props[mark] = value
@@ -115,10 +118,10 @@ func (w *Worker) rebase(ctx context.Context) error {
 	})
 }
 
-// finishAside records data put aside as a divergent copy: kept until somebody
-// purges it by name.
+// finishAside marks the dataset that was put aside as a divergent copy, which is kept until an
+// operator purges it.
 func (w *Worker) finishAside(ctx context.Context) error {
-	if moved := *w.s.f.moved; local(moved, markWas) != "" { // mounted at its clients' path, it would hide the replica
+	if moved := *w.s.f.moved; local(moved, markWas) != "" { // mounted at the adopted path, it would hide the replica
 		if err := ignore(w.cfg.Engine.Inherit(ctx, moved.Name, zfs.PropMountpoint), zfs.ErrUnsupported); err != nil {
 			return fmt.Errorf("give up the replica's path: %w", err)
 		}

@@ -20,8 +20,9 @@ func allProperties(ctx context.Context, e Properties, name string) (zfs.Properti
 	return all[name], nil
 }
 
-// carrying runs a command that makes a dataset in the place of from, or as its clone. It adds the
-// properties that are set on from to props.
+// carrying calls run with props plus the properties that are set locally on the dataset from. It is
+// used when a new dataset replaces from or is cloned from it. Rejected properties are handled as in
+// withShareProps.
 func (w *Worker) carrying(ctx context.Context, from string, props map[string]string, run func(props map[string]string) error) error {
 	own, err := allProperties(ctx, w.cfg.Engine, from)
 	if err != nil {
@@ -30,8 +31,9 @@ func (w *Worker) carrying(ctx context.Context, from string, props map[string]str
 	return w.with(properties.Local(own), props, run)
 }
 
-// with runs a command with the share's properties beside props. If they are refused, it does with
-// those that decide who may use the files, and logs the others.
+// with calls run with props plus the share's properties. If ZFS rejects those, it logs a warning and
+// calls run again with props plus only the share's access properties, which decide who may use the
+// files.
 func (w *Worker) with(share properties.Values, props map[string]string, run func(props map[string]string) error) error {
 	all, access := maps.Clone(share), maps.Clone(share)
 	maps.DeleteFunc(access, func(name, _ string) bool { return zfs.ClassOf(name) != zfs.ClassAccess })
@@ -45,13 +47,15 @@ func (w *Worker) with(share properties.Values, props map[string]string, run func
 	return run(access)
 }
 
-// refusedValue reports an error that may be about one property or value, and not about the dataset.
+// refusedValue reports whether err may mean that a property or its value was rejected, rather than
+// that something is wrong with the dataset.
 func refusedValue(err error) bool {
 	return errors.Is(err, zfs.ErrInvalid) || errors.Is(err, zfs.ErrUnsupported) || errors.Is(err, zfs.ErrPermission) || errors.Is(err, zfs.ErrUnclassified)
 }
 
-// pinInherited sets on a dataset the properties that it would stop inheriting below the base, such as
-// acltype. The way in which data are stored follows the base, unless the dataset had another.
+// pinInherited sets locally the inherited or default properties, such as acltype, whose values would
+// change when the dataset is renamed below the base dataset. A storage property that is at its default
+// is not pinned, and follows the base.
 func (w *Worker) pinInherited(ctx context.Context, name string) error {
 	now, err := allProperties(ctx, w.cfg.Engine, name)
 	base, unread := allProperties(ctx, w.cfg.Engine, w.l.root())

@@ -22,15 +22,15 @@ func (w *Worker) create(ctx context.Context) error {
 		return err
 	}
 	maps.Copy(props, secret)
-	w.s.released = true // nobody can have it open yet
+	w.s.released = true // a new dataset has no open files
 	if err := w.cfg.Engine.Create(ctx, w.l.dataset(), props, true); err != nil {
 		return err
 	}
-	w.s.export = &exportState{} // its path is new
+	w.s.export = &exportState{} // a new path is not exported
 	return nil
 }
 
-// cloneLocal starts a share from a snapshot of another one on this pool.
+// cloneLocal creates the share's dataset as a clone of another share's snapshot on the same pool.
 func (w *Worker) cloneLocal(ctx context.Context) error {
 	src := w.s.a.GetCloneSource()
 	from := layout{pool: w.l.pool, base: w.l.base, replica: src.GetSource().GetReplicaId()}.dataset()
@@ -47,9 +47,9 @@ func (w *Worker) cloneLocal(ctx context.Context) error {
 	})
 }
 
-// adoptStaging gives a completely received dataset its marks and its name. The
-// marks come first: a dataset of that name is never without them. One that takes the place
-// of what was taken over once keeps that one's path, and can be given back like it.
+// adoptStaging marks a completely received staging dataset and renames it to the replica's name. The
+// marks come first, so that a dataset of that name always has them. If it replaces an adopted dataset,
+// it inherits that dataset's path and the record for giving it back.
 func (w *Worker) adoptStaging(ctx context.Context) error {
 	props := resting(w.newMarks(roleReplica))
 	maps.Copy(props, w.s.f.managed())
@@ -76,7 +76,8 @@ func (w *Worker) adoptStaging(ctx context.Context) error {
 	return w.cfg.Engine.Rename(ctx, w.l.staging(), w.l.dataset())
 }
 
-// withOriginsProperties runs a command with the properties of the share that this one is made from.
+// withOriginsProperties calls run with props plus the properties of the share from whose snapshot this
+// share is created. It requests them from that share's host.
 func (w *Worker) withOriginsProperties(ctx context.Context, props map[string]string, run func(props map[string]string) error) error {
 	asked, cancel := context.WithTimeout(ctx, comparePatience)
 	defer cancel()
@@ -91,8 +92,8 @@ func (w *Worker) withOriginsProperties(ctx context.Context, props map[string]str
 	return w.with(properties.Initial(origin.Values, base), props, run)
 }
 
-// renameCloned takes the snapshot that a new share started from out of the names
-// of users' snapshots: it is the other share's, not this one's.
+// renameCloned renames the snapshot from which a new share was created to a replication snapshot. As a
+// user's snapshot it belongs to the other share only.
 func (w *Worker) renameCloned(ctx context.Context) error {
 	versions, err := w.cfg.Engine.Versions(ctx, w.l.staging())
 	if err != nil {

@@ -8,9 +8,9 @@ import (
 	"tarn/agent/naming"
 )
 
-// finalSnapshot ends an owner's epoch: it holds everything that was ever written
-// under it. The dataset is unmounted and read-only here, and clients wait: receipts of
-// before are let go of afterwards, by retention.
+// finalSnapshot takes and holds the snapshot that ends an owner's epoch and contains everything
+// written in it. The dataset is already unmounted and read-only. Because clients are waiting,
+// releasing the older tarn.last holds is left to retention.
 func (w *Worker) finalSnapshot(ctx context.Context) error {
 	if err := w.readLog(ctx); err != nil {
 		return err
@@ -35,11 +35,11 @@ func (w *Worker) finalSnapshot(ctx context.Context) error {
 	return nil
 }
 
-// readLog brings into a dataset what was promised to be on disk when its host crashed, and
-// is in the intent log only: no snapshot has that, and nothing tells of it. ZFS reads the
-// log when it mounts the dataset, read-only too; old versions refuse to take a snapshot
-// before that. One that was mounted since this process began needs no look, nor one that a
-// life before has ended; one whose key is missing, or that has no mountpoint, allows none.
+// readLog makes ZFS replay the intent log, by mounting and unmounting the dataset. After a crash,
+// acknowledged writes may exist only in that log; a snapshot would silently miss them, and old ZFS
+// versions refuse the snapshot. A read-only mount replays the log too. readLog skips a dataset that
+// was mounted since this process started, or whose demotion is already complete. Without a key or a
+// mountpoint it can only log a warning.
 func (w *Worker) readLog(ctx context.Context) error {
 	name := w.l.dataset()
 	if !w.s.unread() {

@@ -17,8 +17,8 @@ import (
 	"tarn/zfs"
 )
 
-// CopyOf describes a dataset that holds a divergent copy, whole and at rest. It returns nil
-// for every other dataset. Only local marks count.
+// CopyOf describes a dataset that is a finished divergent copy, and returns nil for any other dataset.
+// It uses only locally set marks.
 func CopyOf(d zfs.Dataset) *tarnv1.DivergentCopy {
 	m := marksOf(d)
 	if m.role != roleDivergent || m.replica == "" || path.Base(path.Dir(d.Name)) != divergentDir {
@@ -36,8 +36,7 @@ func CopyOf(d zfs.Dataset) *tarnv1.DivergentCopy {
 	return c
 }
 
-// UnknownOf describes the dataset of a replica that is not assigned to this host, by its
-// own marks.
+// UnknownOf describes, from its marks, the dataset of a replica that is not assigned to this host.
 func UnknownOf(d zfs.Dataset) *tarnv1.UnknownReplica {
 	m := marksOf(d)
 	pool, _, _ := strings.Cut(d.Name, "/")
@@ -46,27 +45,27 @@ func UnknownOf(d zfs.Dataset) *tarnv1.UnknownReplica {
 	}
 }
 
-// Why a divergent copy cannot be shown or purged.
+// Errors of showing or purging a divergent copy.
 var (
 	errNoCopy   = errors.New("no divergent copy of this GUID is on this host")
 	errNotACopy = errors.New("the dataset of this GUID is not a divergent copy, or of another replica: tarn does not touch it")
 	errRootGone = errors.New("the dataset above all replicas is missing: is the pool imported?")
 )
 
-// maxCopySnapshots bounds how many snapshots of a copy are told.
+// maxCopySnapshots limits the snapshots that Detail lists.
 const maxCopySnapshots = 2048
 
-// Copies handles the divergent copies of one pool, whose replicas may be gone. It is
-// safe for concurrent use, and beside the workers of the replicas.
+// Copies inspects and purges the divergent copies of one pool, including those whose replica is gone.
+// It is safe for concurrent use, also while the replicas' workers run.
 type Copies struct {
 	engine Engine
 	root   string // dataset above all replicas
 }
 
-// NewCopies looks after the copies below root, pool/base.
+// NewCopies returns the Copies for the datasets below root, which has the form pool/base.
 func NewCopies(engine Engine, root string) Copies { return Copies{engine: engine, root: root} }
 
-// find looks a dataset up by its GUID, wherever below the root it is.
+// find returns the dataset with the given GUID, or nil, and all datasets below the root.
 func (c Copies) find(ctx context.Context, guid zfs.GUID) (found *zfs.Dataset, all []zfs.Dataset, err error) {
 	all, err = c.engine.Datasets(ctx, c.root)
 	if errors.Is(err, zfs.ErrNotExist) {
@@ -83,8 +82,8 @@ func (c Copies) find(ctx context.Context, guid zfs.GUID) (found *zfs.Dataset, al
 	return found, all, nil
 }
 
-// Detail returns all that there is to tell of one copy. The error is zfs.ErrNotExist if no
-// dataset has the GUID.
+// Detail returns a divergent copy with its snapshots, their holds and their clones. The error is
+// zfs.ErrNotExist if no dataset has the GUID.
 func (c Copies) Detail(ctx context.Context, guid zfs.GUID) (*tarnv1.DivergentDetail, error) {
 	d, all, err := c.find(ctx, guid)
 	if err != nil {
@@ -136,9 +135,9 @@ func (c Copies) snapshot(ctx context.Context, v zfs.Version, all []zfs.Dataset) 
 	return s, nil
 }
 
-// Purge destroys one divergent copy as an operator ordered it, and nothing else. After nil
-// nothing of it is left, which is also the answer for a copy that is not here. A call that
-// was cut is continued by the next one.
+// Purge destroys the divergent copy that the order names, and nothing else. It returns nil when the
+// copy no longer exists, including when it never did. An interrupted purge is continued by the next
+// call.
 func (c Copies) Purge(ctx context.Context, o *tarnv1.PurgeOrder) error {
 	for {
 		d, all, err := c.find(ctx, zfs.GUID(o.GetGuid()))
@@ -156,12 +155,12 @@ func (c Copies) Purge(ctx context.Context, o *tarnv1.PurgeOrder) error {
 		if !yielded {
 			return c.destroy(ctx, *d)
 		}
-		// Snapshots have changed hands: look again.
+		// A clone was promoted and has taken snapshots with it, so list the datasets again.
 	}
 }
 
-// yield hands snapshots that a replica or another copy stands on to that one; what
-// else was made of the copy stands in the way.
+// yield promotes one clone of d that is a replica or another divergent copy, and reports whether it
+// did. A clone that is not tarn's is an error, because it blocks the purge.
 func (c Copies) yield(ctx context.Context, d zfs.Dataset, all []zfs.Dataset) (bool, error) {
 	for _, clone := range all {
 		if !strings.HasPrefix(clone.Origin, d.Name+"@") {
@@ -175,8 +174,9 @@ func (c Copies) yield(ctx context.Context, d zfs.Dataset, all []zfs.Dataset) (bo
 	return false, nil
 }
 
-// yieldTo makes a clone the owner of its origin. In another share that one is no
-// user's snapshot, and is renamed before.
+// yieldTo promotes a clone, which moves its origin snapshot to it. Unless the clone is a divergent
+// copy, an origin with the name of a user's snapshot is renamed first, because it is not a user's
+// snapshot of the clone's share.
 func (c Copies) yieldTo(ctx context.Context, clone zfs.Dataset, dataset string) error {
 	name := clone.Origin[strings.LastIndexByte(clone.Origin, '@')+1:]
 	if id, users := strings.CutPrefix(name, naming.UserPrefix); users && marksOf(clone).role != roleDivergent {
@@ -201,7 +201,8 @@ func (c Copies) destroy(ctx context.Context, d zfs.Dataset) error {
 			return fmt.Errorf("abort half a receive: %w", err)
 		}
 	}
-	// Read anew, by GUID: what is destroyed by name has to be what was looked at.
+	// List the snapshots now, so that the ones destroyed by name are the ones whose holds were
+	// checked.
 	versions, err := c.engine.Versions(ctx, d.Name)
 	if err != nil {
 		return fmt.Errorf("list snapshots: %w", err)
@@ -220,9 +221,8 @@ func (c Copies) destroy(ctx context.Context, d zfs.Dataset) error {
 	return ignore(c.engine.Destroy(ctx, d.Name), zfs.ErrNotExist)
 }
 
-// unpin lets go of all that tarn holds for the copy's sake, its origin included, which
-// retention may remove once the copy is gone. Somebody else's hold stops it before
-// anything is destroyed.
+// unpin releases tarn's holds on the copy's snapshots and on its origin, which retention may remove
+// once the copy is gone. If a snapshot has a foreign hold, unpin fails before it releases anything.
 func (c Copies) unpin(ctx context.Context, d zfs.Dataset, versions []zfs.Version) error {
 	tags := map[string][]string{}
 	for _, v := range versions {
@@ -245,7 +245,8 @@ func (c Copies) unpin(ctx context.Context, d zfs.Dataset, versions []zfs.Version
 	return nil
 }
 
-// tagsOf are tarn's holds on one snapshot; an error if there are others.
+// tagsOf returns the tags of tarn's holds on a snapshot, or an error if it has a foreign hold. If the
+// engine cannot list holds, it returns every tag that tarn may have used.
 func (c Copies) tagsOf(ctx context.Context, d zfs.Dataset, v zfs.Version) (tags []string, err error) {
 	if v.UserRefs == 0 {
 		return nil, nil

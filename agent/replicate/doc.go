@@ -1,19 +1,13 @@
-// Package replicate lives one replica's life on a storage host.
+// Package replicate brings one replica's dataset into the state that its assignment asks for. It
+// creates, adopts, receives, demotes and removes datasets, and puts diverged data aside.
 //
-// It hides how a dataset gets from what it is to what an assignment wants:
-// creation, receiving, demotion, rejoining with other history put aside, and
-// removal. Step is a pure function from observed facts to the next action; a
-// Worker observes, executes, reports.
+// A Worker reads facts from the storage, picks an action with the pure function step, executes it
+// and reports. Marks are a dataset's local tarn:* properties; a head is its newest snapshot.
+// Read from the top down, as references between the files go: round.go is the loop, step.go and
+// roles.go decide, execute.go dispatches the actions, read.go reads the facts, and worker.go and
+// state.go hold the state. DESIGN.md explains the decisions.
 //
-// Read from the top down: round.go is the loop, step.go and roles.go decide,
-// execute.go hands each action to the file that does it, read.go reads the
-// facts, worker.go and state.go have what is remembered. References between the
-// files go in that direction.
-//
-// It may import zfs, the protocol messages, and of the agent cadence, naming, retention and
-// stream. Storage, exports, lease and transport are small interfaces.
-//
-// It promises that any crash at any step ends in the same place, that no data
-// are thrown away (no forced receive, no recursive destroy, no rollback), and
-// that nothing without this replica's own local marks is ever touched.
+// Storage, exports, lease and transport are small interfaces. A crash at any point leads to the
+// same final state. No data is discarded (no forced receive, recursive destroy or rollback), and
+// a dataset without this replica's marks is never touched, unless the replica is to adopt it.
 package replicate

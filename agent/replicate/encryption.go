@@ -10,7 +10,7 @@ import (
 	"tarn/zfs"
 )
 
-// Why an encrypted share, or one that should not be, is not served.
+// Errors that keep a share out of service because of its encryption.
 var (
 	errNoKeys       = errors.New("the share is encrypted and this host has no key directory: set encryption.key_dir in its agent.toml")
 	errKeyedClone   = errors.New("a share of an encrypted type cannot be made from a snapshot: a clone has no key of its own")
@@ -19,23 +19,23 @@ var (
 	errEncrypted    = errors.New("the dataset has an encryption key of its own, and the share's type does not say tarn:encryption=on: its streams would lay the data open")
 )
 
-// Properties of an encrypted dataset. The cipher is named so that it does not depend
-// on the version that created the share.
+// Properties of an encrypted dataset. The cipher is explicit, so that it does not depend on the ZFS
+// version that created the share.
 const (
 	cipher    = "aes-256-gcm"
 	keyFormat = "raw"
 )
 
-// keyEvery is how often a key file that is missing is looked for, and keyCheck how
-// often the storage is asked, which costs a process, whether a key is loaded.
+// keyEvery is the interval between checks for a missing key file. keyCheck is the interval between
+// checks whether the key is loaded; it is long because each one starts a process.
 const (
 	keyEvery = 5 * time.Second
 	keyCheck = 10 * time.Minute
 )
 
-// misfit says why the dataset must not be used for the share as its type is. Raw and
-// plain streams cannot be mixed in one history, and a key that is inherited does not
-// survive streams that return to their origin.
+// misfit returns an error if the dataset's encryption does not match the share's type. Raw and plain
+// streams cannot be mixed in one history, and an inherited key is damaged by streams that return to
+// their origin.
 func (s *state) misfit() error {
 	ds := s.f.ds
 	if ds == nil {
@@ -53,8 +53,8 @@ func (s *state) misfit() error {
 	return errNotEncrypted
 }
 
-// unlocking are the rules that get an active dataset its key. Nothing behind them can
-// succeed without it.
+// unlocking returns the rules that load the key of an active replica. They are barriers, because no
+// later rule can succeed without the key.
 func unlocking(s *state) []rule {
 	return []rule{
 		must(s.locked() && s.keyless == nil, do(doLoadKey)),
@@ -62,14 +62,15 @@ func unlocking(s *state) []rule {
 	}
 }
 
-// fitting is the rule that keeps a dataset of the wrong kind out of service.
+// fitting returns the rule that refuses a dataset whose encryption does not match the share's type.
 func fitting(s *state) rule {
 	err := s.misfit()
 	return must(err != nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED, err))
 }
 
-// encryption gives the properties of a new encrypted dataset, whose key is durable
-// before the first block is written under it.
+// encryption creates the key file of an encrypted share and returns the properties for creating its
+// dataset. The key is thus durable before any block is encrypted with it. For an unencrypted share it
+// returns nil.
 func (w *Worker) encryption() (map[string]string, error) {
 	if !w.s.a.GetEncrypted() {
 		return nil, nil

@@ -8,7 +8,7 @@ import (
 	"tarn/zfs"
 )
 
-// Datasets is the storage's handling of filesystems.
+// Datasets is the part of the storage engine that manages filesystems.
 type Datasets interface {
 	Dataset(ctx context.Context, name string) (zfs.Dataset, error)
 	Datasets(ctx context.Context, root string) ([]zfs.Dataset, error)
@@ -27,14 +27,14 @@ type Properties interface {
 	AllProperties(ctx context.Context, root string, below bool) (map[string]zfs.Properties, error)
 }
 
-// Mounter makes a filesystem reachable, or certain that it is not.
+// Mounter mounts and unmounts filesystems, and sets the owner and mode of their root directories.
 type Mounter interface {
 	Mount(ctx context.Context, name string) error
 	Unmount(ctx context.Context, name string, force bool) error
 	SetRoot(ctx context.Context, name string, want zfs.RootDir) error
 }
 
-// Snapshots is the storage's handling of snapshots.
+// Snapshots is the part of the storage engine that manages snapshots.
 type Snapshots interface {
 	Snapshot(ctx context.Context, names ...string) error
 	RenameSnapshot(ctx context.Context, dataset, from, to string) error
@@ -53,28 +53,28 @@ type Holds interface {
 	Holds(ctx context.Context, snapshot string) ([]zfs.Hold, error)
 }
 
-// Bookmarks are bases for increments that keep no data.
+// Bookmarks manages bookmarks, which serve as bases for incremental streams without keeping data.
 type Bookmarks interface {
 	Bookmark(ctx context.Context, snapshot, bookmark string) error
 	DestroyBookmark(ctx context.Context, bookmark string) error
 }
 
-// Receiver takes streams in.
+// Receiver receives ZFS streams.
 type Receiver interface {
 	Receive(ctx context.Context, req zfs.ReceiveRequest, stream io.Reader) error
 	AbortReceive(ctx context.Context, dataset string) error
 	DecodeToken(ctx context.Context, token string) (zfs.TokenInfo, error)
 }
 
-// KeyLoader gives the storage the key of a dataset: the 32 bytes in file. A key that is
-// loaded already is no error. The error is zfs.ErrKey if the key does not fit.
+// KeyLoader loads the key of a dataset from a file of 32 bytes. A key that is already loaded is not an
+// error. The error is zfs.ErrKey if the key is wrong.
 type KeyLoader interface {
 	LoadKey(ctx context.Context, dataset, file string) error
-	// CheckKey tries the file, also while a key is loaded, and loads nothing.
+	// CheckKey verifies the key in file without loading it. It also works while a key is loaded.
 	CheckKey(ctx context.Context, dataset, file string) error
 }
 
-// Engine is the storage of one host; every method as zfstest.Host describes it.
+// Engine is the storage of one host. zfstest.Host specifies the behavior of every method.
 type Engine interface {
 	Datasets
 	Properties
@@ -88,10 +88,10 @@ type Engine interface {
 
 // Exporter makes a mountpoint reachable for clients.
 type Exporter interface {
-	// Apply puts the whole rule set in force, in the place of an earlier one. It returns the
-	// paths that clients mount, and an error for each rule that cannot be applied.
+	// Apply enforces the complete rule set, replacing any earlier one. It returns the paths that
+	// clients mount, and an error for each rule that cannot be applied.
 	Apply(ctx context.Context, mountpoint string, want *tarnv1.Exports, readOnly bool) ([]*tarnv1.ReportedExport, []*tarnv1.RuleError, error)
-	// Remove takes the mountpoint away from all clients. None reaches it after nil.
+	// Remove removes the export. When it returns nil, no client can reach the mountpoint.
 	Remove(ctx context.Context, mountpoint string) error
 }
 
@@ -99,8 +99,8 @@ type Exporter interface {
 type Lease interface {
 	// Held reports whether the host has the right for a replica and epoch at this moment.
 	Held(shareID, replicaID string, epoch uint64) bool
-	// Changed returns a channel that closes when an answer of Held may have changed. Each
-	// channel closes once.
+	// Changed returns a channel that is closed when the result of Held may have changed. After that,
+	// call Changed again for a new channel.
 	Changed() <-chan struct{}
 }
 
@@ -108,8 +108,8 @@ type Lease interface {
 type Keys interface {
 	// Path returns the name of a share's key file, which may be missing.
 	Path(share string) string
-	// Check returns why a share's key file cannot be used, or nil.
+	// Check returns an error if a share's key file cannot be used.
 	Check(share string) error
-	// Make makes a share's key file unless there is one. After nil it survives a crash.
+	// Make creates a share's key file unless it exists. When Make returns nil, the file is durable.
 	Make(share string) error
 }

@@ -10,11 +10,12 @@ import (
 	"tarn/zfs"
 )
 
-// forceAfter is how many times an expired lease asks politely for an unmount.
+// forceAfter is the number of failed unmounts after which a replica without the right to write uses
+// force.
 const forceAfter = 2
 
-// execute does one action. What it changes is read again before the next one,
-// except where the outcome is certain.
+// execute performs one action. Unless the action's effect is known exactly, it marks the facts as
+// stale, so that they are read again before the next action.
 func (w *Worker) execute(ctx context.Context, a action) error {
 	switch a.kind {
 	case doPull, doPullStaging:
@@ -36,7 +37,7 @@ func (w *Worker) execute(ctx context.Context, a action) error {
 	return w.transform(ctx, a)
 }
 
-// transform does the actions after which everything is looked at again.
+// transform performs the actions after which all facts are read again.
 func (w *Worker) transform(ctx context.Context, a action) error {
 	e := w.cfg.Engine
 	switch a.kind {
@@ -84,7 +85,7 @@ func (w *Worker) transform(ctx context.Context, a action) error {
 		return w.dropSnapshots(ctx, w.l.dataset())
 	case doDestroy:
 		err := e.Destroy(ctx, w.l.dataset())
-		w.seek = w.seek && err != nil // it is gone, and under no other name
+		w.seek = w.seek && err != nil // after a destroy there is no renamed dataset to search for
 		return err
 	case doDropStaging:
 		return w.dropStaging(ctx)
@@ -95,7 +96,7 @@ func (w *Worker) transform(ctx context.Context, a action) error {
 	return w.manage(ctx, a)
 }
 
-// manage does the actions of a takeover and of its reverse.
+// manage performs the actions that adopt a dataset or give it back.
 func (w *Worker) manage(ctx context.Context, a action) error {
 	switch a.kind {
 	case doCompare:
@@ -128,7 +129,7 @@ func (w *Worker) manage(ctx context.Context, a action) error {
 	return fmt.Errorf("action %q: %w", a.kind, zfs.ErrUnsupported)
 }
 
-// change does the actions on the dataset whose outcome needs no second look.
+// change performs the simple actions on the dataset, most of which update the cached facts directly.
 func (w *Worker) change(ctx context.Context, a action) error {
 	ds, name := w.s.f.ds, w.l.dataset()
 	switch a.kind {
@@ -144,7 +145,7 @@ func (w *Worker) change(ctx context.Context, a action) error {
 		}
 		ds.Mounted, w.s.released = false, true
 		w.mountSeen()
-		w.stale = true // written bytes are final only now
+		w.stale = true // the count of written bytes is final only after the unmount
 	case doWritable, doReadOnly:
 		value := off
 		if a.kind == doReadOnly {
@@ -167,7 +168,8 @@ func (w *Worker) change(ctx context.Context, a action) error {
 	return nil
 }
 
-// mark sets the dataset's marks. A period in which it follows another replica begins and ends with them.
+// mark sets the dataset's marks. In the same call it opens or closes the period in tarn:received, if
+// the dataset starts to follow another replica or becomes the owner.
 func (w *Worker) mark(ctx context.Context, m marks) error {
 	f, props := &w.s.f, m.properties()
 	received := f.received
@@ -187,9 +189,9 @@ func (w *Worker) mark(ctx context.Context, m marks) error {
 	return nil
 }
 
-// unmount is polite, except when the right to write is over, by the lease or by
-// another owner's epoch: then nobody may go on writing. A demotion waits for its
-// writers, because what they write must not be lost.
+// unmount unmounts the dataset. It uses force after forceAfter failures, but only if the right to
+// write has ended, because the lease expired or another replica became the owner. A demotion never
+// forces: it waits for its writers, whose data must not be lost.
 func (w *Worker) unmount(ctx context.Context, name string) error {
 	f, role := w.failures[doUnmount], w.s.a.GetRole()
 	over := role == tarnv1.Role_ROLE_ACTIVE || role == tarnv1.Role_ROLE_SECONDARY && w.s.f.marks.role != roleReplica
@@ -197,8 +199,8 @@ func (w *Worker) unmount(ctx context.Context, name string) error {
 	return w.cfg.Engine.Unmount(ctx, name, force)
 }
 
-// quota limits an active replica to the share's size. A secondary has none: what
-// fitted at the source must not be refused here for the sake of older snapshots.
+// quota sets the refquota of an active replica to the share's size. It removes the quotas of a
+// secondary, whose older snapshots could otherwise make it reject data that fitted at the source.
 func (w *Worker) quota(ctx context.Context, name string) error {
 	if w.s.a.GetRole() != tarnv1.Role_ROLE_ACTIVE || w.s.a.GetNoQuota() {
 		if err := w.cfg.Engine.Set(ctx, name, unlimited()); err != nil {
@@ -219,7 +221,7 @@ func (w *Worker) quota(ctx context.Context, name string) error {
 	return err
 }
 
-// whyAborted is the reason for which the present role drops half a receive.
+// whyAborted returns the reason for aborting a partial receive, as passed to Hooks.Discarded.
 func (w *Worker) whyAborted() string {
 	switch {
 	case w.s.deadToken, w.s.following() && w.s.dead():

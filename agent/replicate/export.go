@@ -7,12 +7,13 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// HasEndpoint reports that a replica is served at a service address or by a share server.
+// HasEndpoint reports whether a replica is served at a service address or by a share server.
 func HasEndpoint(e *tarnv1.Exports) bool { return e.GetService() != nil || e.GetShareServer() != nil }
 
-// expose changes what clients reach. Until the exporter has answered, it is unknown.
+// expose performs doExport and doUnexport. The export's state counts as unknown until the exporter has
+// returned successfully.
 func (w *Worker) expose(ctx context.Context, a action) error {
-	mountpoint := w.shown // of a dataset that is not there any more
+	mountpoint := w.shown // used if the dataset no longer exists
 	if w.s.f.ds != nil {
 		mountpoint = w.s.f.ds.Mountpoint
 	}
@@ -40,8 +41,8 @@ func (w *Worker) expose(ctx context.Context, a action) error {
 	return nil
 }
 
-// unexport takes away what clients reach, and where they reached it last if the mountpoint
-// was changed since. What has no mountpoint (none, legacy) nobody can reach.
+// unexport removes the export at mountpoint, and the last export too if the mountpoint has changed
+// since. An empty mountpoint (none or legacy in ZFS) has no export.
 func (w *Worker) unexport(ctx context.Context, mountpoint string) error {
 	if w.shown != "" && w.shown != mountpoint {
 		if err := w.cfg.Exports.Remove(ctx, w.shown); err != nil {

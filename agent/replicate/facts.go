@@ -11,29 +11,29 @@ import (
 	"tarn/zfs"
 )
 
-// facts are what the storage says about one replica.
+// facts is the state of one replica as read from the storage.
 type facts struct {
-	ds       *zfs.Dataset // nil: there is none
-	away     string       // the name that it has now, if somebody renamed it
+	ds       *zfs.Dataset // the replica's dataset; nil if it does not exist
+	away     string       // the dataset's current name, if it was renamed outside tarn
 	marks    marks
 	received retention.Periods // in which ds followed another replica
 	versions zfs.History       // of ds, as the catalog had them when the step began
 	staging  *zfs.Dataset
-	// base is the snapshot that half an increment of ds stands on; 0 when there is none.
+	// base is the snapshot on which a partial incremental receive into ds is based, or 0.
 	base zfs.GUID
-	// arrived is the snapshot that a full stream left in staging, complete.
+	// arrived is the snapshot of a completely received full stream in staging, or 0.
 	arrived zfs.GUID
 	// asides are finished divergent copies.
 	asides []zfs.Dataset
-	// moved is a dataset put aside by a rebase that has not ended.
+	// moved is the dataset that an unfinished rebase has put aside.
 	moved *zfs.Dataset
-	// former is what is under the dataset's former name, nil for nothing; orphan: that
-	// name has no parent any more.
+	// former is the dataset that has the assignment's ManagedFrom name, or nil. orphan means that the
+	// parent of that name no longer exists.
 	former *former
 	orphan bool
 }
 
-// flags of the streams by which the dataset came to be; "" when that is not known.
+// flags returns the flags of the streams by which the dataset was received, or "" if unknown.
 func (f *facts) flags() string {
 	if f.ds == nil {
 		return ""
@@ -41,9 +41,9 @@ func (f *facts) flags() string {
 	return local(*f.ds, markFlags)
 }
 
-// lighter is what is left of flags without those that ask a feature of the target's pool for
-// each way in which blocks of the source's can be compressed. They may change between
-// streams, as -L may not: only the bytes on their way differ. "" when there were none.
+// lighter returns flags without -c and -e, which require the target's pool to support every
+// compression method of the source's blocks. Unlike -L, these flags may change between streams,
+// because they affect only the bytes in transit. It returns "" if flags has neither, or is raw.
 func lighter(flags string) string {
 	f, err := zfs.ParseStreamFlags(flags)
 	if err != nil || f.Raw || !f.Compressed && !f.Embedded {
@@ -53,7 +53,7 @@ func lighter(flags string) string {
 	return f.String()
 }
 
-// moved returns the common GUID of an unfinished rebase.
+// common returns the GUID of the common snapshot of an unfinished rebase, or 0.
 func (f *facts) common() zfs.GUID {
 	if f.moved == nil {
 		return 0
@@ -62,7 +62,7 @@ func (f *facts) common() zfs.GUID {
 	return g
 }
 
-// lastAside is the copy of a kind that was put aside last; without a name if there is none.
+// lastAside returns the newest divergent copy for which kind returns true, or a zero Dataset.
 func (f *facts) lastAside(kind func(zfs.Dataset) bool) (last zfs.Dataset) {
 	for _, d := range f.asides {
 		if kind(d) && (last.Name == "" || local(d, markSince) > local(last, markSince)) {
@@ -72,12 +72,14 @@ func (f *facts) lastAside(kind func(zfs.Dataset) bool) (last zfs.Dataset) {
 	return last
 }
 
-// replaced is the dataset in whose place everything is sent again; "" if there is none.
+// replaced returns the name of the divergent copy that a full stream replaces because it had no common
+// snapshot, or "" if there is none.
 func (f *facts) replaced() string {
 	return f.lastAside(func(d zfs.Dataset) bool { return local(d, markBase) == zfs.GUID(0).String() }).Name
 }
 
-// managed are the marks of what was taken over and is put aside by now; none if nothing was.
+// managed returns the adoption marks of the newest divergent copy that was an adopted dataset. The map
+// is empty if there is no such copy.
 func (f *facts) managed() map[string]string {
 	last := f.lastAside(func(d zfs.Dataset) bool { return local(d, markWas) != "" })
 	kept := map[string]string{}
@@ -89,33 +91,35 @@ func (f *facts) managed() map[string]string {
 	return kept
 }
 
-// former is a dataset as it is under the name that it had before tarn.
+// former describes a dataset under the name that it has outside tarn: before its adoption, or after it
+// is given back.
 type former struct {
 	ds    zfs.Dataset
 	marks marks
-	// below is the name of one dataset below it, "" for none.
+	// below is the name of one child dataset, or "".
 	below string
-	// volume: it is no file system.
+	// volume means that the dataset is not a filesystem.
 	volume bool
-	// keyRoot is the dataset whose key it is encrypted with, "" for none; locked: that
-	// key is not loaded.
+	// keyRoot is the encryption root, or "" if the dataset is not encrypted. locked means that its key
+	// is not loaded.
 	keyRoot string
 	locked  bool
 }
 
-// was is how a dataset was before it was taken over: what is to be put back.
+// was is the state of a dataset before its adoption, which is restored when it is given back.
 type was struct {
-	// props are values of its own, by property; those not in it were inherited.
+	// props holds the local and received property values. Missing properties were inherited.
 	props   map[string]string
 	mounted bool
-	// path is where it was or would have been mounted; "" for none.
+	// path is the effective mountpoint, or "" if there was none.
 	path string
-	// rights says that props has setuid and devices unless they were inherited. Released builds did
-	// not record them.
+	// rights means that setuid and devices were recorded, so their absence from props means that they
+	// were inherited. Released builds did not record them.
 	rights bool
 }
 
-// exports are the exports of ZFS's own that have to be switched off.
+// exports returns those of sharenfs and sharesmb that were switched on, and that adoption must switch
+// off.
 func (w was) exports() []string {
 	var list []string
 	for _, name := range []string{propShareNFS, propShareSMB} {
@@ -126,12 +130,12 @@ func (w was) exports() []string {
 	return list
 }
 
-// inheritedRights are those of setuid and devices that the dataset is known to have inherited.
+// inheritedRights returns those of setuid and devices that the dataset is known to have inherited.
 func (w was) inheritedRights() []string {
 	return slices.DeleteFunc([]string{zfs.PropSetuid, zfs.PropDevices}, func(name string) bool { return !w.rights || w.props[name] != "" })
 }
 
-// String is the value of markWas.
+// String encodes w as the value of markWas.
 func (w was) String() string {
 	v := url.Values{}
 	for name, value := range w.props {
@@ -147,8 +151,8 @@ func (w was) String() string {
 	return v.Encode()
 }
 
-// parseWas reads the value of markWas. Marks can be edited by anybody with the right
-// to do so: unknown keys and properties that tarn does not manage are an error.
+// parseWas decodes the value of markWas. Anyone who may set user properties can edit that mark, so
+// unknown keys and properties that tarn does not manage are errors.
 func parseWas(text string) (was, error) {
 	v, err := url.ParseQuery(text)
 	if err != nil {

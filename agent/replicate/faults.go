@@ -11,18 +11,19 @@ import (
 	"tarn/zfs"
 )
 
-// Bounds of the pause after a failure; doubled each time, half of it by chance.
+// Bounds of the backoff after a failure. It doubles with each failure, and half of it is random
+// jitter.
 const (
 	firstPause = 100 * time.Millisecond
 	longPause  = 30 * time.Second
-	// shortPause bounds it where the cure comes from a peer that is just behind.
+	// shortPause is the limit for errors that usually clear quickly; see soon.
 	shortPause = time.Second
-	// feedPatience is how long a new copy waits to hear of its source's first snapshot. Thousands of
-	// copies that ask again and again would keep the source from taking it.
+	// feedPatience is how long a new secondary waits for the feed to announce the source's first
+	// snapshot. Thousands of secondaries that kept retrying would prevent the source from taking it.
 	feedPatience = quietFor / 2
 )
 
-// failure is how often one kind of action failed in a row.
+// failure records the consecutive failures of one kind of action, and its backoff.
 type failure struct {
 	count int
 	until time.Time
@@ -45,33 +46,33 @@ func (f *failure) add(err error, now time.Time) {
 	f.until = now.Add(d/2 + rand.N(d/2+1))
 }
 
-// soon reports errors that end when somebody else has caught up.
+// soon reports whether err usually clears within moments, as when a peer has yet to catch up.
 func soon(err error) bool {
 	return errors.Is(err, stream.ErrNothing) || errors.Is(err, stream.ErrEpoch) || errors.Is(err, stream.ErrDenied) ||
 		errors.Is(err, zfs.ErrBusy) || errors.Is(err, zfs.ErrNotExist)
 }
 
-// quiet reports errors that are part of normal life: another host has not yet
-// heard what this one was told.
+// quiet reports whether err is expected in normal operation, for example because the source has not
+// yet received the assignment that this host has.
 func quiet(err error) bool {
 	return errors.Is(err, stream.ErrNothing) || errors.Is(err, stream.ErrEpoch) || errors.Is(err, stream.ErrDenied) ||
 		errors.Is(err, context.Canceled) || errors.Is(err, errOvertaken)
 }
 
-// quietFor is how long such errors are nobody's business.
+// quietFor is how long such errors may persist before they are reported.
 const quietFor = 10 * time.Second
 
-// normal reports a failure that is still part of normal life.
+// normal reports whether the failure is an expected error that has lasted less than quietFor.
 func (f *failure) normal() bool { return quiet(f.err) && time.Since(f.since) < quietFor }
 
 type coded struct {
 	err  error
 	code tarnv1.ReplicaErrorCode
-	// hint says what to do, for people.
+	// hint is advice for the operator.
 	hint string
 }
 
-// codes map classes to what the control plane and people hear; the first wins.
+// codes maps error classes to the codes and hints in reports. The first match wins.
 func codes() []coded {
 	return []coded{
 		{zfs.ErrNoSpace, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_OUT_OF_SPACE, "free space in the pool"},
@@ -103,11 +104,12 @@ func codes() []coded {
 	}
 }
 
-// explain turns an error into its code and one sentence.
+// explain returns the code and the message with which the error of an action is reported.
 func explain(doing kind, err error) (code tarnv1.ReplicaErrorCode, sentence string) {
 	sentence = string(doing) + ": " + err.Error()
 	if errors.Is(err, zfs.ErrQuota) && (doing == doPull || doing == doPullStaging) {
-		// A copy has no size: the limit is this host's, and extending the share does not help.
+		// A secondary has no quota, so the limit is on a parent dataset; extending the share would not
+		// help.
 		return tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_OUT_OF_SPACE, sentence + " (a copy has no quota of its own: look above it on its host)"
 	}
 	if _, refused := errors.AsType[propertiesRefused](err); refused {

@@ -15,12 +15,12 @@ import (
 	"tarn/zfs"
 )
 
-// maxForeseen bounds the GUIDs in an answer, as a request for a stream is bounded.
+// maxForeseen limits the GUIDs in a finding, like those in a request for a stream.
 const maxForeseen = 4096
 
-// Foresee returns what a Worker would find if it were to take a dataset over. It changes
-// nothing. root is the dataset above all replicas of the pool. unprivileged says that the agent has
-// a root helper, which turns setuid and devices off on every dataset that it takes over.
+// Foresee is a dry run of an adoption: it describes the dataset and any obstacle that a Worker would
+// meet, and changes nothing. root is the parent of all replicas of the pool. unprivileged means that
+// the agent uses the root helper, which turns setuid and devices off on every adopted dataset.
 func Foresee(ctx context.Context, e Engine, root string, unprivileged bool, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	name := q.GetDataset()
 	if err := zfs.ValidateDataset(name); err != nil {
@@ -78,7 +78,8 @@ func tellSnapshots(out *tarnv1.ManageFinding, versions zfs.History) {
 	}
 }
 
-// tellBookmarks adds what a copy may stand on when the snapshot is gone here, as zrepl leaves it.
+// tellBookmarks adds the GUIDs of bookmarks to out. A copy may be based on a snapshot of which only a
+// bookmark remains here, as is usual after zrepl.
 func tellBookmarks(out *tarnv1.ManageFinding, versions zfs.History) {
 	for _, v := range slices.Backward(versions) {
 		if v.Kind != zfs.KindSnapshot && len(out.Guids) < maxForeseen && !slices.Contains(out.Guids, uint64(v.GUID)) {
@@ -87,7 +88,8 @@ func tellBookmarks(out *tarnv1.ManageFinding, versions zfs.History) {
 	}
 }
 
-// tellAccess adds what decides who may use the files, also where it is inherited.
+// tellAccess adds to out the properties that control access to the files (sharenfs, acltype, setuid
+// and devices), including inherited ones.
 func tellAccess(ctx context.Context, e Properties, name string, unprivileged bool, out *tarnv1.ManageFinding) error {
 	shared, err := getKnown(ctx, e, name, propShareNFS)
 	if v := shared[propShareNFS].Value; v != "" && v != off && v != "-" && !slices.Contains(out.SwitchedOff, propShareNFS) {

@@ -21,13 +21,14 @@ import (
 // maxStates bounds the states in one answer.
 const maxStates = 4096
 
-// isState reports whether users may go back to a snapshot. A deleted snapshot that stays as a base is none.
+// isState reports whether a snapshot is a state, one that users may restore from. A deleted snapshot
+// that remains as a replication base is not, nor is a snapshot of diverged data.
 func isState(v zfs.Version) bool {
 	return v.Kind == zfs.KindSnapshot && !strings.HasPrefix(v.Name, naming.RetiredPrefix) && !strings.HasPrefix(v.Name, naming.DivergentPrefix)
 }
 
-// statesOf returns the states among versions. The snapshots of other tools after a copy's head are none:
-// they have the head's files under a later time.
+// statesOf returns the states among versions. On a secondary it omits other tools' snapshots after
+// head, which contain the head's files under a misleading later time.
 func statesOf(versions zfs.History, head zfs.GUID, role tarnv1.Role) zfs.History {
 	states := slices.DeleteFunc(slices.Clone(versions), func(v zfs.Version) bool { return !isState(v) })
 	for role != tarnv1.Role_ROLE_ACTIVE && len(states) > 1 && states.Newest().GUID != head && naming.IsForeign(states.Newest().Name) {
@@ -36,7 +37,8 @@ func statesOf(versions zfs.History, head zfs.GUID, role tarnv1.Role) zfs.History
 	return states
 }
 
-// lastState is the head, as far as it is known to be no other tool's snapshot of a copy.
+// lastState returns the GUID of the head. If the newest snapshot may be another tool's and has not
+// been examined yet, it returns the newest snapshot known to be on the source instead.
 func (s *state) lastState() zfs.GUID {
 	if s.mayBeTail() {
 		return s.tail.shared
@@ -44,7 +46,8 @@ func (s *state) lastState() zfs.GUID {
 	return s.head().GUID
 }
 
-// History answers which states the replica has. It is safe beside Run.
+// History returns the replica's states, or only the one for the time in q. It may be called
+// concurrently with Run.
 func (w *Worker) History(ctx context.Context, q *tarnv1.HistoryQuestion) (*tarnv1.HistoryAnswer, error) {
 	versions, err := w.cfg.Engine.Versions(ctx, w.l.dataset())
 	if errors.Is(err, zfs.ErrNotExist) {
@@ -60,7 +63,8 @@ func (w *Worker) History(ctx context.Context, q *tarnv1.HistoryQuestion) (*tarnv
 	answer := &tarnv1.HistoryAnswer{Total: int32(len(states))}
 	if q.GetAt() != nil && len(states) > 0 {
 		i := len(states) - 1
-		// Another tool's empty snapshot may be of a copy that lagged. The one before it has the true time.
+		// Skip another tool's empty snapshots: taken on a lagging secondary, they hold older data than
+		// their time suggests.
 		for ; i > 0; i-- {
 			n, counted := written[states[i].GUID]
 			if empty := counted && n == 0 && naming.IsForeign(states[i].Name); !empty && !states[i].Creation.After(q.GetAt().AsTime()) {
@@ -90,7 +94,7 @@ func makerOf(name string) tarnv1.StateMaker {
 	return tarnv1.StateMaker_STATE_MAKER_TARN
 }
 
-// extent sums up the dataset's history.
+// extent summarizes the dataset's history for the report.
 func (s *state) extent(now time.Time) *tarnv1.HistoryExtent {
 	states := statesOf(s.f.versions, s.lastState(), s.a.GetRole())
 	e := &tarnv1.HistoryExtent{Bytes: s.f.ds.SnapshotsUsed, States: int32(len(states))}
@@ -110,7 +114,8 @@ func (s *state) extent(now time.Time) *tarnv1.HistoryExtent {
 	return e
 }
 
-// unkept returns the states that users keep as snapshots, and that do not have such a name yet, by that name.
+// unkept returns the states that a user has asked to keep as snapshots and that are not renamed yet,
+// keyed by their new names.
 func (s *state) unkept() map[string]zfs.Version {
 	var states map[string]zfs.Version
 	for _, x := range s.a.GetSnapshots() {
@@ -127,8 +132,8 @@ func (s *state) unkept() map[string]zfs.Version {
 	return states
 }
 
-// keepStates gives those states the names of users' snapshots, which every copy is sent and no other
-// tool removes.
+// keepStates renames the states from unkept to users' snapshots, which are sent to every secondary and
+// which no other tool removes.
 func (w *Worker) keepStates(ctx context.Context) error {
 	var errs []error
 	for name, v := range w.s.unkept() {
@@ -137,7 +142,8 @@ func (w *Worker) keepStates(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// evict takes snapshots that retention removes away from the clients that have files of them open.
+// evict makes the exporter close the clients' open files in snapshots that retention is about to
+// destroy.
 func (w *Worker) evict(ctx context.Context, names []string) {
 	a, readOnly := w.s.a, w.s.following()
 	if !w.s.exported(readOnly) || !readOnly && !w.cfg.Lease.Held(a.GetShareId(), a.GetReplicaId(), a.GetEpoch()) {

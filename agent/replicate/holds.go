@@ -12,7 +12,7 @@ import (
 	"tarn/zfs"
 )
 
-// unused gives the first of name, name.1, name.2 ... that no snapshot has.
+// unused returns the first of name, name.1, name.2, ... that no snapshot of the dataset has.
 func (w *Worker) unused(name string) string { return unusedAmong(w.s.f.versions, name) }
 
 func unusedAmong(versions zfs.History, name string) string {
@@ -24,7 +24,7 @@ func unusedAmong(versions zfs.History, name string) string {
 	}
 }
 
-// holdLast holds the newest snapshot as last received, then lets older ones go.
+// holdLast places the tarn.last hold on the head, and then releases it from older snapshots.
 func (w *Worker) holdLast(ctx context.Context) error {
 	newest, tag := w.s.head(), naming.HoldLast+w.cfg.ReplicaID
 	if err := w.cfg.Engine.Hold(ctx, tag, newest.FullName()); err != nil {
@@ -38,10 +38,10 @@ func (w *Worker) holdLast(ctx context.Context) error {
 	return nil
 }
 
-// releaseReceipts lets go of what was received, or ended an epoch, before what is held
-// as last. Not every storage lists tags: each snapshot with holds is tried.
+// releaseReceipts releases the tarn.last hold from all snapshots except heldLast. Not every engine can
+// list tags, so it tries each snapshot that has any hold.
 func (w *Worker) releaseReceipts(ctx context.Context) error {
-	w.s.heldOlder = true // until it has succeeded
+	w.s.heldOlder = true // stays set if the release fails
 	if older := w.s.heldBefore(); len(older) > 0 {
 		if err := ignore(w.cfg.Engine.Release(ctx, naming.HoldLast+w.cfg.ReplicaID, older...), zfs.ErrNotExist); err != nil {
 			return err
@@ -51,7 +51,7 @@ func (w *Worker) releaseReceipts(ctx context.Context) error {
 	return nil
 }
 
-// heldBefore are the snapshots with holds but for the one that is held as last.
+// heldBefore returns the full names of all snapshots with holds, except heldLast.
 func (s *state) heldBefore() (names []string) {
 	for _, v := range s.f.versions {
 		if v.Kind == zfs.KindSnapshot && v.UserRefs > 0 && v.GUID != s.heldLast {
@@ -61,8 +61,8 @@ func (s *state) heldBefore() (names []string) {
 	return names
 }
 
-// settleSteps has what the receivers of this replica stand on held, and says if that
-// changed anything.
+// settleSteps updates the holds on the snapshots that this replica's receivers need as bases, and
+// reports whether any hold changed.
 func (w *Worker) settleSteps(ctx context.Context) (bool, error) {
 	if w.cfg.Settle == nil {
 		return false, nil
@@ -70,22 +70,23 @@ func (w *Worker) settleSteps(ctx context.Context) (bool, error) {
 	return w.cfg.Settle(ctx, w.cfg.ReplicaID, w.s.f.versions)
 }
 
-// maxNoted bounds the mark of peers: old versions take 1 KiB of a property. The
-// oldest are forgotten; a share has far fewer replicas at once.
+// maxNoted limits the replica IDs in tarn:peers, because old ZFS versions allow 1 KiB per property.
+// The oldest IDs are dropped; a share has far fewer replicas at any one time.
 const maxNoted = 20
 
-// noted are the replicas in a dataset's mark, oldest first.
+// noted returns the replica IDs in a dataset's tarn:peers mark, oldest first.
 func noted(d zfs.Dataset) []string {
 	return strings.FieldsFunc(local(d, markPeers), func(r rune) bool { return r == ',' })
 }
 
-// unnoted are the peers that the mark lacks.
+// unnoted returns the peers that are missing from the dataset's tarn:peers mark.
 func unnoted(d zfs.Dataset, peers []string) []string {
 	known := noted(d)
 	return slices.DeleteFunc(slices.Clone(peers), func(id string) bool { return slices.Contains(known, id) })
 }
 
-// notePeers remembers with the dataset who may come to hold its snapshots.
+// notePeers adds the current peers to tarn:peers, so that their holds can be released later on an
+// engine that cannot list holds.
 func (w *Worker) notePeers(ctx context.Context) error {
 	ds := *w.s.f.ds
 	all := append(noted(ds), unnoted(ds, peerReplicas(w.s.a))...)
@@ -106,7 +107,7 @@ func (w *Worker) releaseAll(ctx context.Context, v zfs.Version) error {
 	}
 	for _, h := range holds {
 		if !strings.HasPrefix(h.Tag, "tarn.") && h.Tag != naming.HoldDivergent {
-			continue // an operator's: the destroy will say so
+			continue // an operator's hold; the destroy will fail and name it
 		}
 		if err := w.cfg.Engine.Release(ctx, h.Tag, v.FullName()); err != nil {
 			return err
@@ -115,8 +116,8 @@ func (w *Worker) releaseAll(ctx context.Context, v zfs.Version) error {
 	return nil
 }
 
-// releaseKnown lets go of every hold that tarn may have set, where the engine cannot
-// tell which there are: releasing one that is not there changes nothing.
+// releaseKnown releases every hold that tarn may have placed on v, for engines that cannot list holds.
+// Releasing a hold that does not exist has no effect.
 func (w *Worker) releaseKnown(ctx context.Context, v zfs.Version) error {
 	d, err := w.cfg.Engine.Dataset(ctx, v.Dataset)
 	if err != nil {
@@ -134,11 +135,12 @@ func (w *Worker) releaseKnown(ctx context.Context, v zfs.Version) error {
 	return nil
 }
 
-// nameHolders adds to a refusal whose holds are left on the snapshot, where they can be listed.
+// nameHolders adds the tags of a snapshot's remaining holds to the error of a failed destroy, if the
+// engine can list them.
 func (w *Worker) nameHolders(ctx context.Context, v zfs.Version, err error) error {
 	var tags []string
 	if errors.Is(err, zfs.ErrHeld) {
-		holds, _ := w.cfg.Engine.Holds(ctx, v.FullName()) // err says enough without
+		holds, _ := w.cfg.Engine.Holds(ctx, v.FullName()) // on failure, err is returned as it is
 		for _, h := range holds {
 			tags = append(tags, h.Tag)
 		}
@@ -146,8 +148,8 @@ func (w *Worker) nameHolders(ctx context.Context, v zfs.Version, err error) erro
 	return blocked(err, v.FullName(), tags)
 }
 
-// blocked adds to the failure of a deletion who is behind it: a hold or a clone of
-// somebody's, which tarn neither releases nor destroys.
+// blocked turns a zfs.ErrHeld into an error that names the hold tags and the command to release one.
+// tarn never releases foreign holds itself. Other errors are returned unchanged.
 func blocked(err error, snapshot string, tags []string) error {
 	if !errors.Is(err, zfs.ErrHeld) || len(tags) == 0 {
 		return err
@@ -158,7 +160,7 @@ func blocked(err error, snapshot string, tags []string) error {
 	}
 }
 
-// word is a name as a shell takes it for one.
+// word quotes a name for a shell command if it contains a space.
 func word(name string) string {
 	if strings.Contains(name, " ") {
 		return "'" + name + "'"

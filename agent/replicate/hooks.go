@@ -8,38 +8,40 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Hooks hear of work done, for metrics. Every field is optional and must not block.
+// Hooks are callbacks for metrics. Every field is optional and must not block.
 type Hooks struct {
-	// Step is a finished pull: kind and result as tarn_steps_total has them.
+	// Step is called after a pull, with the kind and result labels of tarn_steps_total.
 	Step func(shareID, replicaID, kind, result string)
-	// Phase is how long a phase took: plan, receive, verify, prune.
+	// Phase is called with the duration of a phase: plan, receive, verify or prune.
 	Phase func(phase string, d time.Duration)
-	// Bytes arrived from a source; called while a stream runs.
+	// Bytes is called while a stream runs, with the number of newly received bytes.
 	Bytes func(shareID, replicaID string, n int64)
-	// Discarded are bytes of half a receive that were thrown away, by reason:
-	// dead_token, role, diverged or removed.
+	// Discarded is called with the size of an aborted partial receive and the reason: dead_token,
+	// role, diverged or removed.
 	Discarded func(reason string, n int64)
-	// Error is a failed action by class.
+	// Error is called with the error code of each failed action.
 	Error func(code tarnv1.ReplicaErrorCode)
-	// Fence is an action that ended the right to write, or failed to: suspend,
-	// demote or seal.
+	// Fence is called when an action has ended the right to write, or has failed to. action is
+	// suspend, demote or seal.
 	Fence func(action string, err error)
-	// Holds on the replica's snapshots by kind (step, last, divergent, foreign), as
-	// retention last counted them.
+	// Holds is called with retention's count of the holds on the replica's snapshots, by kind: step,
+	// last, divergent or foreign.
 	Holds func(replicaID string, byKind map[string]int)
-	// StaleHolds were released: nobody has known their replicas for an hour.
+	// StaleHolds is called with the number of holds released because their replicas were unknown for
+	// an hour.
 	StaleHolds func(n int)
-	// Pruned counts snapshots that retention removed, by side: source or target.
+	// Pruned is called with the number of snapshots that retention removed. side is source or target.
 	Pruned func(side string, n int)
-	// PruneFailed is one that it could not: held, clones, busy or error.
+	// PruneFailed is called for each snapshot that retention could not remove. reason is held, clones,
+	// busy or error.
 	PruneFailed func(side, reason string)
-	// Retained is what the replica's retention left when it last ran.
+	// Retained is called after retention has run, with a summary of the remaining snapshots.
 	Retained func(replicaID string, r retention.Retained)
-	// Diverged is a copy put aside.
+	// Diverged is called when diverged data has been put aside.
 	Diverged func(shareID string)
 }
 
-// withDefaults replaces what is unset by functions that do nothing.
+// withDefaults returns h with every nil hook replaced by a no-op.
 func (h Hooks) withDefaults() Hooks {
 	unset(&h.Step, func(string, string, string, string) {})
 	unset(&h.Phase, func(string, time.Duration) {})
@@ -56,7 +58,7 @@ func (h Hooks) withDefaults() Hooks {
 	return h
 }
 
-// unset gives a hook that is nil something harmless.
+// unset sets *field to nothing if it is nil.
 func unset[F any](field *F, nothing F) {
 	if reflect.ValueOf(*field).IsNil() {
 		*field = nothing

@@ -10,19 +10,19 @@ import (
 )
 
 const (
-	// useEvery is how often it is looked who has a share open that is to move.
+	// useEvery is the interval between checks for open files on a share that is about to move.
 	useEvery = time.Second
-	// stopPatience is how long files may stay open after nobody reaches the share any more.
-	// What is said then comes early enough for the promotion to be taken back before the
-	// lease of the share ends, and with it the mount.
+	// stopPatience is how long files may stay open after a demotion has unexported the share, before
+	// their users are reported. It is short enough for the promotion to be canceled before the share's
+	// lease ends, and with it the mount.
 	stopPatience = 2 * time.Second
 )
 
-// unseen user of a dataset that is busy, and of which no process has anything open.
+// unseenUser is reported as the user of a busy dataset on which no process with open files is found.
 const unseenUser = "somebody whom its host does not show, perhaps in a container"
 
-// lookForUsers finds who keeps the dataset from being unmounted, while a promotion is
-// prepared that will want that, and when a demotion does not end for it.
+// lookForUsers updates w.use with the processes and clients that block an unmount of the dataset. It
+// does so only while a promotion is being prepared, or while open files block a demotion.
 func (w *Worker) lookForUsers(ctx context.Context) {
 	op, stopping := w.s.a.GetPreparingOpId(), w.stuckOpen()
 	if stopping {
@@ -48,15 +48,16 @@ func (w *Worker) lookForUsers(ctx context.Context) {
 	w.use, w.used = use, time.Now()
 }
 
-// stuckOpen reports a demotion that somebody with open files keeps from ending.
+// stuckOpen reports whether open files have blocked the unmount of a demotion for stopPatience.
 func (w *Worker) stuckOpen() bool {
 	f := w.failures[doUnmount]
 	return w.s.a.GetRole() == tarnv1.Role_ROLE_FENCED && !w.s.a.GetSeal() && f != nil &&
 		errors.Is(f.err, zfs.ErrBusy) && f.last.Sub(f.since) >= stopPatience
 }
 
-// idleSincePreparing reports that the cadence has looked since a promotion is prepared, and found
-// nothing written after the snapshot head. The promotion waits for that, so it is told at once.
+// idleSincePreparing reports whether the cadence has checked the dataset since a promotion began to be
+// prepared, and found no writes after the snapshot head. The promotion waits for this, so it is part
+// of the report that is published at once.
 func (w *Worker) idleSincePreparing(head zfs.GUID) bool {
 	if w.s.a.GetPreparingOpId() == "" {
 		return false

@@ -11,21 +11,22 @@ import (
 	"tarn/zfs"
 )
 
-// A loaded key stays loaded after `zfs change-key`, and streams carry the change to the copies. So the
-// key file is tried again and again: it has to fit at the next start of the host.
+// A loaded key stays loaded after `zfs change-key`, and streams carry the change to the secondaries.
+// The key file is therefore verified periodically, because it must be correct at the host's next
+// start.
 
-// keyRetryEvery is how often a key file that fits is tried while nothing arrives.
+// keyRetryEvery is the interval between checks of a correct key file while no stream arrives.
 const keyRetryEvery = time.Minute
 
-// keyFile is the outcome of the last try.
+// keyFile is the result of the last check of the key file.
 type keyFile struct {
 	tried    time.Time
-	head     zfs.GUID  // the newest snapshot then
+	head     zfs.GUID  // the newest snapshot at that time
 	modified time.Time // of the file
 	misfit   error
 }
 
-// untilKeyTry is how long the key file need not be tried.
+// untilKeyTry returns the time until the key file must be checked again.
 func (w *Worker) untilKeyTry(now time.Time) time.Duration {
 	if w.s.a == nil || !w.s.a.GetEncrypted() || w.s.f.ds == nil || w.s.locked() || w.cfg.Keys == nil {
 		return keyRetryEvery
@@ -37,8 +38,9 @@ func (w *Worker) untilKeyTry(now time.Time) time.Duration {
 	return max(0, every-now.Sub(w.key.tried))
 }
 
-// tryKeyFile checks the file of a loaded key. A missing file is no misfit: a person loads that key. When
-// the file or its fit changes on the active replica, a snapshot carries the new key to the copies.
+// tryKeyFile verifies the key file of a dataset whose key is loaded, if a check is due. A missing file
+// is not an error, because an operator may load that key by hand. If the file or the result changes on
+// the active replica, it requests a snapshot, which carries the new key to the secondaries.
 func (w *Worker) tryKeyFile(ctx context.Context) {
 	if w.s.locked() {
 		w.key = keyFile{}
@@ -56,7 +58,7 @@ func (w *Worker) tryKeyFile(ctx context.Context) {
 	if err := w.cfg.Engine.CheckKey(ctx, w.l.dataset(), file); errors.Is(err, zfs.ErrKey) {
 		w.key.misfit = err
 	} else if err != nil {
-		w.key.misfit = before.misfit // nothing is known
+		w.key.misfit = before.misfit // the check was inconclusive, so keep the last result
 	}
 	replaced := !w.key.modified.Equal(before.modified) && (!before.modified.IsZero() || w.key.modified.After(newest.Creation.Add(time.Second)))
 	if w.s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE && newest.GUID != 0 && (replaced || (w.key.misfit == nil) != (before.misfit == nil)) {
@@ -64,7 +66,7 @@ func (w *Worker) tryKeyFile(ctx context.Context) {
 	}
 }
 
-// keyReport is the error of a replica whose key file does not fit.
+// keyReport returns the error report for a key file that does not unlock the dataset.
 func (w *Worker) keyReport() *tarnv1.ReplicaError {
 	consequence := "the replica cannot be promoted"
 	if !w.s.following() {

@@ -17,16 +17,18 @@ import (
 // Leaving is a replica's dataset on a host that leaves tarn, with its future name and mode.
 type Leaving struct {
 	Dataset zfs.Dataset
-	// Name is the one that it had before tarn, if that is free. Otherwise it keeps the present one.
+	// Name is the dataset's name from before its adoption if that is available, and otherwise its
+	// current name.
 	Name string
-	// Active replicas become writable, and all others read-only.
+	// Active means that the dataset becomes writable. All others become read-only.
 	Active bool
-	// AsBefore is for a dataset that was only half taken over: it gets its former properties back.
+	// AsBefore means that the dataset's adoption was not completed, so it gets exactly its former
+	// properties back.
 	AsBefore bool
 }
 
-// PlanLeave lists the replicas on a pool by their marks, also those that are half given back. It needs
-// no control plane. aside are the divergent copies, which stay as they are.
+// PlanLeave finds the replicas on a pool by their marks, including those that are partly given back.
+// It needs no control plane. aside lists the divergent copies, which stay unchanged.
 func PlanLeave(ctx context.Context, e Engine, pool string) (all []Leaving, aside []string, err error) {
 	list, err := e.Datasets(ctx, pool)
 	if err != nil {
@@ -36,7 +38,7 @@ func PlanLeave(ctx context.Context, e Engine, pool string) (all []Leaving, aside
 	for _, d := range list {
 		taken[d.Name] = true
 	}
-	// Parents come before their children. Of two datasets that had one name, that of the later epoch gets it.
+	// Sort parents before their children. If two datasets had the same name, the later epoch gets it.
 	slices.SortStableFunc(list, func(a, b zfs.Dataset) int {
 		return cmp.Or(strings.Compare(local(a, markFrom), local(b, markFrom)), cmp.Compare(marksOf(b).epoch, marksOf(a).epoch))
 	})
@@ -57,8 +59,8 @@ func PlanLeave(ctx context.Context, e Engine, pool string) (all []Leaving, aside
 	return all, aside, nil
 }
 
-// GiveBack makes the dataset a plain one, with all its snapshots. No agent may run. It can be repeated
-// with a new plan.
+// GiveBack turns the replica into a plain dataset and keeps all its snapshots. The agent must not be
+// running. After an interruption, call PlanLeave and GiveBack again.
 func (l Leaving) GiveBack(ctx context.Context, e Engine) error {
 	d, m := l.Dataset, marksOf(l.Dataset)
 	id, released := strings.CutPrefix(m.replica, releasedPrefix)
@@ -68,7 +70,7 @@ func (l Leaving) GiveBack(ctx context.Context, e Engine) error {
 			return err
 		}
 	}
-	if !released && !l.AsBefore || l.Name != d.Name { // it is mounted anew, with its new properties
+	if !released && !l.AsBefore || l.Name != d.Name { // restore mounts it again with its new properties
 		if err := e.Unmount(ctx, d.Name, false); err != nil {
 			return err
 		}
@@ -85,7 +87,7 @@ func (l Leaving) GiveBack(ctx context.Context, e Engine) error {
 	return w.restore(ctx, d)
 }
 
-// loosen drops a half-received stream, and tarn's holds and bookmarks.
+// loosen aborts a partial receive and removes tarn's holds and bookmarks.
 func (w *Worker) loosen(ctx context.Context, d zfs.Dataset) error {
 	if d.ResumeToken != "" {
 		if err := w.cfg.Engine.AbortReceive(ctx, d.Name); err != nil {
@@ -104,19 +106,20 @@ func (w *Worker) loosen(ctx context.Context, d zfs.Dataset) error {
 	return err
 }
 
-// settle replaces the dataset's record of its former properties with those that it is to get.
+// settle overwrites the dataset's record of its former properties with those that it is to have after
+// leaving, so that restore applies them.
 func (l Leaving) settle(ctx context.Context, e Engine) error {
 	d := l.Dataset
 	to, err := parseWas(local(d, markWas))
 	if err != nil {
 		return err
 	}
-	if l.Name != local(d, markFrom) { // it stays where it is mounted now
+	if l.Name != local(d, markFrom) { // it is not renamed back, so it keeps its current mountpoint
 		now, err := before(ctx, e, d)
 		if err != nil {
 			return err
 		}
-		to = was{props: map[string]string{zfs.PropReadOnly: off}, path: d.Mountpoint, mounted: true} // the dataset above is read-only
+		to = was{props: map[string]string{zfs.PropReadOnly: off}, path: d.Mountpoint, mounted: true} // it would inherit readonly=on from its parent
 		if own := now.props[zfs.PropMountpoint]; own != "" {
 			to.props[zfs.PropMountpoint] = own
 		}

@@ -13,15 +13,15 @@ import (
 	"tarn/zfs"
 )
 
-// maintainEvery is how often retention runs on a replica at rest; more often when
-// snapshots pile up.
+// maintainEvery is the base interval between runs of retention on an idle replica. Retention runs
+// earlier when snapshots accumulate.
 const maintainEvery = time.Minute
 
-// pruneAfter is how many new versions call for retention at once.
+// pruneAfter is the number of new versions that triggers retention at once.
 const pruneAfter = 8
 
-// maintain runs retention when it is due, and says if it did. It is never in the
-// way of a step.
+// maintain runs retention if it is due, and reports whether it ran. It is called only when the worker
+// has no other action to perform.
 func (w *Worker) maintain(ctx context.Context) bool {
 	f, now := &w.s.f, time.Now()
 	if !w.retains() || w.backingOff(doPrune) {
@@ -33,7 +33,7 @@ func (w *Worker) maintain(ctx context.Context) bool {
 	}
 	if err := w.keepUp(ctx, pile); err != nil {
 		w.failed(doPrune, err)
-		w.stale = w.stale || errors.Is(err, zfs.ErrNotExist) // somebody destroyed or renamed it
+		w.stale = w.stale || errors.Is(err, zfs.ErrNotExist) // the dataset was destroyed or renamed outside tarn
 		return true
 	}
 	delete(w.failures, doPrune)
@@ -42,7 +42,8 @@ func (w *Worker) maintain(ctx context.Context) bool {
 	return true
 }
 
-// leisure is retention.Leisure, until the policy changes.
+// leisure returns the factor by which retention may run less often; see retention.Leisure. It is 1 if
+// the policy has changed since the last run.
 func (w *Worker) leisure() int {
 	if !proto.Equal(w.s.a.GetKeep(), w.pruned.keep) {
 		return 1
@@ -59,19 +60,19 @@ func (w *Worker) retains() bool {
 		(role == tarnv1.Role_ROLE_ACTIVE || role == tarnv1.Role_ROLE_SECONDARY)
 }
 
-// measureHistory takes the space of the snapshots from the survey that retention has just used.
+// measureHistory updates the space used by snapshots from the survey that retention has just used.
 func (w *Worker) measureHistory(ctx context.Context) {
 	if w.cfg.Survey == nil {
 		return
 	}
-	seen, _ := w.cfg.Survey.Since(ctx, time.Now().Add(-w.maintainPause())) // retention has reported its failure
+	seen, _ := w.cfg.Survey.Since(ctx, time.Now().Add(-w.maintainPause())) // retention has already reported a failure
 	if d, listed := seen.Datasets[w.l.dataset()]; listed {
 		w.s.f.ds.SnapshotsUsed = d.SnapshotsUsed
 	}
 }
 
-// keepUp looks first at what the pool's survey says, which all replicas share, and
-// at this dataset alone only when there is something to do.
+// keepUp runs retention. Unless snapshots have piled up, it first checks the pool's survey, which all
+// replicas share, and lists this dataset separately only if there is something to remove.
 func (w *Worker) keepUp(ctx context.Context, pile bool) error {
 	if w.cfg.Survey == nil || pile {
 		return w.prune(ctx)
@@ -82,7 +83,7 @@ func (w *Worker) keepUp(ctx context.Context, pile bool) error {
 	}
 	versions, listed := seen.Versions[w.l.dataset()]
 	if !listed && len(w.s.f.versions) > 0 {
-		w.Look() // somebody destroyed or renamed it
+		w.Look() // the dataset was destroyed or renamed outside tarn
 		return nil
 	}
 	w.s.below = seen.Below[w.l.dataset()]
@@ -100,21 +101,21 @@ func (w *Worker) keepUp(ctx context.Context, pile bool) error {
 	return w.prune(ctx)
 }
 
-// remounted reports that somebody mounted or unmounted the dataset, by a listing that was
-// begun at a moment.
+// remounted reports whether a listing that started at begun shows that the dataset was mounted or
+// unmounted outside tarn.
 func (w *Worker) remounted(mounted bool, begun time.Time) bool {
 	return w.s.f.ds != nil && w.s.f.ds.Mounted != mounted && begun.After(w.s.mountedAt)
 }
 
-// surveyed puts a listing into the catalog. It reports that somebody else has taken or destroyed
-// the newest snapshot.
+// surveyed stores a listing in the catalog, and reports whether the newest snapshot differs from the
+// one in the worker's facts although no pull is running.
 func (w *Worker) surveyed(asked catalog.Moment, versions zfs.History) bool {
 	w.catalog.Put(asked, versions)
 	return !w.s.pulling && w.catalog.Versions().Newest().GUID != w.s.f.versions.Newest().GUID
 }
 
-// differs reports that somebody else changed the dataset, or put another one in its place, by a
-// listing that was begun at a moment.
+// differs reports whether a listing that started at begun shows that the dataset was changed or
+// replaced outside tarn.
 func (w *Worker) differs(d zfs.Dataset, begun time.Time) bool {
 	ds := w.s.f.ds
 	if ds == nil || w.s.pulling || !begun.After(w.s.changedAt) {
@@ -124,7 +125,7 @@ func (w *Worker) differs(d zfs.Dataset, begun time.Time) bool {
 		marksOf(d) != w.s.f.marks
 }
 
-// prune removes the snapshots that need not stay.
+// prune updates the holds and destroys the snapshots that retention does not keep.
 func (w *Worker) prune(ctx context.Context) error {
 	begun := time.Now()
 	if err := w.settle(ctx); err != nil {
@@ -139,7 +140,7 @@ func (w *Worker) prune(ctx context.Context) error {
 	return err
 }
 
-// tell passes on what retention did.
+// tell passes the outcome of retention to the hooks.
 func (w *Worker) tell(o retention.Outcome) {
 	if !o.Retained.At.IsZero() {
 		w.hooks.Holds(w.cfg.ReplicaID, o.Holds)
@@ -158,8 +159,8 @@ func (w *Worker) tell(o retention.Outcome) {
 	}
 }
 
-// settle lists the versions, with the holds brought up to date that stand for what was
-// received here and pulled from here since retention ran last.
+// settle updates the holds for the snapshots that were received or sent since retention last ran, and
+// lists the versions again.
 func (w *Worker) settle(ctx context.Context) error {
 	if err := w.listVersions(ctx); err != nil {
 		return err
@@ -176,8 +177,8 @@ func (w *Worker) settle(ctx context.Context) error {
 	return w.listVersions(ctx)
 }
 
-// settleReceipts holds what was received last, and nothing before it, and says if it
-// had anything to do.
+// settleReceipts moves the tarn.last hold to the newest received snapshot and releases older ones. It
+// reports whether there was anything to do.
 func (w *Worker) settleReceipts(ctx context.Context) (bool, error) {
 	switch {
 	case w.s.a.GetRole() == tarnv1.Role_ROLE_SECONDARY && w.s.unheld() && !w.s.mayBeTail():

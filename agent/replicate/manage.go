@@ -9,8 +9,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// unmanageable is why a dataset cannot be taken over or given back, with what to do:
-// nothing that the agent gets over by itself. Equal sentences are equal errors.
+// unmanageable is an error that keeps a dataset from being adopted or given back until an operator
+// acts. Its text includes the remedy. Two values with the same text are equal errors.
 type unmanageable string
 
 // Error implements error.
@@ -24,28 +24,28 @@ func refuseManaging(u unmanageable) action {
 	return refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_NOT_MANAGEABLE, u)
 }
 
-// takesOver reports that the replica's data are to come from a dataset that is there.
-// Once the replica has been available, a missing dataset is missing; and what was
-// taken over and put aside since is replaced like any other.
+// takesOver reports whether the replica must still adopt an existing dataset. Adoption happens only
+// once: if the replica has been available, a missing dataset is an error, and an adopted dataset that
+// was put aside is replaced like any other.
 func (s *state) takesOver() bool {
 	return s.a.GetManagedFrom() != "" && !s.a.GetEstablished() && s.f.ds == nil && len(s.f.asides) == 0
 }
 
-// marked reports marks of this replica, also where they are being removed.
+// marked reports whether m belongs to this replica, including marks that restore is removing.
 func (s *state) marked(m marks) bool {
 	id := s.a.GetReplicaId()
 	return m.replica == id || m.replica == releasedPrefix+id
 }
 
-// recorded reports that what the dataset was like is noted on itself.
+// recorded reports whether record has completed on the dataset that is to be adopted.
 func (s *state) recorded() bool {
 	f := s.f.former
 	return f.marks.share == s.a.GetShareId() && f.marks.replica == s.a.GetReplicaId() && local(f.ds, markWas) != ""
 }
 
-// takeover makes a dataset that is there the replica's own: compared, recorded, out of
-// reach, and only then marked and renamed. Until the rename nothing was changed that
-// is not recorded.
+// takeover returns the rules that adopt an existing dataset: compare it with the source, record its
+// properties, unmount it, and only then mark and rename it. Every change before the rename can be
+// undone from the record.
 func takeover(s *state) []rule {
 	f := s.f.former
 	if f == nil {
@@ -66,7 +66,7 @@ func nothingThere(name string) unmanageable {
 	return unfitf("dataset %s does not exist on this host: name one that does, or unmanage this", name)
 }
 
-// unfit is why the dataset cannot be taken over as it is; "" if it can.
+// unfit returns the reason why the dataset cannot be adopted, or "" if it can.
 func (s *state) unfit() unmanageable {
 	f, root := s.f.former, s.l.root()
 	d := &f.ds
@@ -99,15 +99,16 @@ func (s *state) unfit() unmanageable {
 	return s.tooSmall()
 }
 
-// takesOrphan reports that the dataset to take over is that of a replica which the cluster does
-// not know, as after a restore.
+// takesOrphan reports whether the dataset to adopt belongs to a replica that the cluster does not
+// know, as after a restore of the control plane.
 func (s *state) takesOrphan() bool {
 	f := s.f.former
 	return s.a.GetTakesOrphan() && path.Dir(f.ds.Name) == s.l.root() && f.marks.replica != "" && (f.marks.replica == path.Base(f.ds.Name) || s.marked(f.marks))
 }
 
-// unfitKey: an encrypted dataset is a root of its own, since a key that is inherited
-// would keep it where it is, and its share is of a type that says so.
+// unfitKey returns the reason why the dataset's encryption prevents its adoption, or "". The
+// encryption must match the share's type, and an encrypted dataset must be its own encryption root,
+// because one that inherits its key cannot be renamed out of that root.
 func (s *state) unfitKey() unmanageable {
 	f, encrypted := s.f.former, s.a.GetEncrypted()
 	switch {
@@ -132,8 +133,8 @@ func (s *state) tooSmall() unmanageable {
 		d.Name, ceilGiB(d.Used), size)
 }
 
-// releasing holds for a replica that is given back: out of reach, untied, under its
-// former name, and what it was.
+// releasing returns the rules that give a replica's dataset back: unexport and unmount it, remove
+// tarn's holds, rename it to its former name, and restore its properties.
 func releasing(s *state) []rule {
 	f, from := &s.f, s.a.GetManagedFrom()
 	mine := f.ds != nil && s.marked(f.marks)
@@ -155,8 +156,7 @@ func releasing(s *state) []rule {
 	}
 }
 
-// unadopted reports a snapshot of the dataset that is to become a user's, and is not
-// known to be missing.
+// unadopted reports whether an existing snapshot has yet to be renamed to a user's snapshot.
 func (s *state) unadopted() bool {
 	for _, x := range s.a.GetSnapshots() {
 		if _, taken := s.f.versions.Named(naming.UserPrefix + x.GetSnapshotId()); s.adopts(x) && !taken {

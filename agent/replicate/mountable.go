@@ -7,10 +7,10 @@ import (
 	"tarn/zfs"
 )
 
-// What must hold on a dataset to be mounted, on copies too: a failover is no time to find
-// out that somebody has changed it.
+// This file repairs the properties that a dataset needs to be mounted. That is done on secondaries
+// too, so that a changed property is not first discovered during a failover.
 
-// formerPath is where clients found the data before they were tarn's; "" for nowhere.
+// formerPath returns the dataset's mountpoint from before its adoption, or "" if there is none.
 func (s *state) formerPath() string {
 	before, err := parseWas(local(*s.f.ds, markWas))
 	if err != nil {
@@ -19,8 +19,8 @@ func (s *state) formerPath() string {
 	return before.path
 }
 
-// misplaced reports that the dataset has no mountpoint, or that clients would not find the
-// data where they were. A path that was refused stays refused for this life.
+// misplaced reports whether an unmounted dataset has no mountpoint, or a different one than before its
+// adoption. A path that the engine rejected is not tried again in this episode.
 func (s *state) misplaced() bool {
 	d := s.f.ds
 	if d == nil || d.Mounted || d.Mountpoint == "" {
@@ -30,12 +30,13 @@ func (s *state) misplaced() bool {
 	return !s.pathTried && want != "" && want != d.Mountpoint
 }
 
-// keepPath lets clients find the data where they were. What had no path gets one.
+// keepPath gives an adopted dataset its former mountpoint, so that clients find the data at the same
+// path. A dataset without any mountpoint gets a default one.
 func (w *Worker) keepPath(ctx context.Context) error {
 	e, name := w.cfg.Engine, w.l.dataset()
 	if want := w.s.formerPath(); want != "" {
 		err := e.Set(ctx, name, map[string]string{zfs.PropMountpoint: want})
-		unsupported := errors.Is(err, zfs.ErrUnsupported) // then it has the path of its name
+		unsupported := errors.Is(err, zfs.ErrUnsupported) // the dataset then keeps the path derived from its name
 		w.s.pathTried = err == nil || unsupported
 		if !unsupported || w.s.f.ds.Mountpoint != "" {
 			return ignore(err, zfs.ErrUnsupported)
@@ -48,12 +49,12 @@ func (w *Worker) keepPath(ctx context.Context) error {
 	if err != nil || d.Mountpoint != "" {
 		return err
 	}
-	// There is none to inherit: many pools are made with mountpoint=none.
+	// There is no mountpoint to inherit: many pools are created with mountpoint=none.
 	return e.Set(ctx, name, map[string]string{zfs.PropMountpoint: "/" + name})
 }
 
-// barred reports that a mount would be refused for a property, or done by others: with
-// canmount=on a host that boots mounts the dataset before anybody may write to it.
+// barred reports whether a property would make a mount fail, or would let ZFS mount the dataset by
+// itself: with canmount=on, a booting host mounts it before the agent has a lease.
 func (s *state) barred() bool {
 	does := s.f.ds.CanMount
 	return does == on || does == off || len(s.f.ds.Bars) > 0

@@ -9,8 +9,8 @@ import (
 	"tarn/zfs"
 )
 
-// User properties that mark a dataset as tarn's. Only local values count: what a
-// stream or a parent brings along is other people's word.
+// Marks are the ZFS user properties that identify a dataset as tarn's. Only local values count; values
+// that were received or inherited describe another dataset.
 const (
 	markShare   = "tarn:share"
 	markReplica = "tarn:replica"
@@ -18,35 +18,35 @@ const (
 	markEpoch   = "tarn:epoch"
 	// markOp is the promotion that fenced the dataset, or the rebase that is under way.
 	markOp = "tarn:op"
-	// markPeers are the replicas that may have asked here for a step, where the engine
-	// cannot say whose holds there are.
+	// markPeers lists the replicas that may have pulled from this dataset. It is used to find their
+	// holds on engines that cannot list holds.
 	markPeers = "tarn:peers"
-	// markBase is the GUID of the snapshot from which a divergent copy parted, 0 for none.
+	// markBase is the GUID of the snapshot at which a divergent copy forked, or 0 for none.
 	markBase = "tarn:base"
-	// markFlags are the flags of the streams that the replica received: kept for life,
-	// because streams of other flags do not fit its blocks.
+	// markFlags holds the flags of the streams that the replica received. They are kept for the
+	// replica's lifetime, because streams with other flags would not match its blocks.
 	markFlags = "tarn:flags"
 	// markSince is when a divergent copy was put aside, RFC 3339.
 	markSince = "tarn:since"
-	// markRoot is the last wish for the root directory that was put in force: a later agent
-	// does not undo what clients have done to it since.
+	// markRoot is the revision of the root directory's owner and mode that was last applied. It keeps
+	// a restarted agent from undoing later changes by clients.
 	markRoot = "tarn:root"
-	// markReceived are the periods in which the dataset followed another replica, as the text of
+	// markReceived holds the periods in which the dataset followed another replica, as the text of
 	// retention.Periods.
 	markReceived = "tarn:received"
 )
 
-// Marks of a dataset that was there before tarn.
+// Marks of an adopted dataset.
 const (
-	// markFrom is its former full name, markWas what it was like, as a form of was.
+	// markFrom is its former full name, and markWas its former state, encoded by was.String.
 	markFrom = "tarn:managed-from"
 	markWas  = "tarn:managed-was"
-	tarnMark = "tarn:" // starts every mark
-	// releasedPrefix and the replica's id are the mark of what is what it was again.
+	tarnMark = "tarn:" // prefix of every mark
+	// releasedPrefix precedes the replica's ID in markReplica once the former properties are restored.
 	releasedPrefix = "released."
 )
 
-// Marks are the user properties that this package reads.
+// Marks returns the names of the user properties that this package reads.
 func Marks() []string {
 	return []string{markShare, markReplica, markRole, markEpoch, markOp, markPeers, markSince, markFrom, markWas, markBase, markFlags, markRoot,
 		markReceived, properties.Mark}
@@ -60,18 +60,18 @@ const (
 	roleDivergent = "divergent"
 )
 
-// noOp is the value of tarn:op when nothing is under way: old versions of ZFS set no
-// empty value.
+// noOp is the value of tarn:op when no operation is in progress. Old ZFS versions cannot set an empty
+// value.
 const noOp = "none"
 
-// Names of what is not a replica.
+// Names for staged and diverged data.
 const (
-	stagingDir   = ".staging"   // full streams arrive below it
-	divergentDir = ".divergent" // data put aside live below it
-	rebasePrefix = "rebase:"    // + GUID of the common snapshot, 0 for none: value of tarn:op
+	stagingDir   = ".staging"   // parent of datasets that are receiving a full stream
+	divergentDir = ".divergent" // parent of datasets that were put aside
+	rebasePrefix = "rebase:"    // in tarn:op, followed by the common snapshot's GUID or 0
 )
 
-// layout names everything that one replica may touch.
+// layout provides the names of all datasets that one replica may touch.
 type layout struct {
 	pool, base, share, replica string
 }
@@ -84,7 +84,7 @@ func (l layout) staging() string { return path.Join(l.root(), stagingDir, l.repl
 
 func (l layout) divergents() string { return path.Join(l.root(), divergentDir) }
 
-// aside is the n-th name for data put aside in an epoch.
+// aside returns the n-th candidate name for a divergent copy of the given epoch.
 func (l layout) aside(epoch uint64, n int) string {
 	name := l.replica + "-" + strconv.FormatUint(epoch, 10)
 	if n > 0 {
@@ -128,7 +128,7 @@ func (m marks) properties() map[string]string {
 	}
 }
 
-// rebase reads the common GUID from a recorded rebase.
+// rebase returns the GUID of the common snapshot if tarn:op records a rebase.
 func (m marks) rebase() (common zfs.GUID, ok bool) {
 	rest, ok := strings.CutPrefix(m.op, rebasePrefix)
 	if !ok {

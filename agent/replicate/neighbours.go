@@ -12,8 +12,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// tracked says what the cadence has to do for this replica; ok is false while it
-// may not snapshot it: not active, or not yet marked so.
+// tracked returns the replica's entry for the snapshot cadence. ok is false while the replica must not
+// be snapshotted, because it is not active or its marks do not say so yet.
 func (w *Worker) tracked() (t cadence.Tracked, ok bool) {
 	a, f := w.s.a, &w.s.f
 	if a.GetRole() != tarnv1.Role_ROLE_ACTIVE || f.ds == nil || !w.s.own() || f.marks.role != rolePrimary || f.marks.epoch != a.GetEpoch() {
@@ -41,7 +41,7 @@ func peerHosts(a *tarnv1.Assignment) []string {
 	return slices.Compact(hosts)
 }
 
-// peerResyncs are the resyncs that the replicas which follow this one were asked for.
+// peerResyncs returns the resync generations requested for this replica's secondaries, by replica.
 func peerResyncs(a *tarnv1.Assignment) map[string]uint64 {
 	var all map[string]uint64
 	for _, p := range a.GetPeers() {
@@ -56,7 +56,7 @@ func peerResyncs(a *tarnv1.Assignment) map[string]uint64 {
 	return all
 }
 
-// noticeTracking acts on a dataset that the cadence has found unmounted.
+// noticeTracking marks the facts as stale if the cadence has found the dataset unexpectedly unmounted.
 func (w *Worker) noticeTracking() {
 	t, ok := w.cfg.Cadence.Tracking(w.cfg.ReplicaID)
 	if !ok || t.Listed.IsZero() {
@@ -69,15 +69,16 @@ func (w *Worker) noticeTracking() {
 	}
 }
 
-// lastsFor is how long a mount has to last for its end to be somebody's doing, which is
-// mended at once.
+// lastsFor is how long a mount must have lasted for its loss to count as a one-time event, which is
+// repaired without backoff.
 const lastsFor = time.Minute
 
-// errMountLost: zfs-fuse serves a thousand filesystems, and lets go of the next one a
-// moment after its mount has succeeded.
+// errMountLost reports repeated short-lived mounts. zfs-fuse serves at most a thousand filesystems,
+// and drops any further one just after its mount has succeeded.
 var errMountLost = errors.New("the dataset does not stay mounted: look who unmounts it, and whether there are more filesystems than zfs-fuse can serve (1,000)")
 
-// lostMount holds up the next mount the longer the more often the last ones were short.
+// lostMount records the loss of a mount, and backs off the next mount if several in a row were
+// short-lived.
 func (w *Worker) lostMount(lasted time.Duration) {
 	if lasted > lastsFor {
 		w.brief = 0
@@ -90,8 +91,8 @@ func (w *Worker) lostMount(lasted time.Duration) {
 	}
 }
 
-// postFrozen lets the followers of a demoted owner see its final snapshot; others
-// post nothing.
+// postFrozen publishes the final snapshot of a demoted owner on the board, so that its secondaries
+// pull it. For any other replica it withdraws the board's entry.
 func (w *Worker) postFrozen() {
 	a, n := w.s.a, w.s.head()
 	if !w.s.acked() || n.GUID == 0 {
@@ -104,7 +105,7 @@ func (w *Worker) postFrozen() {
 	})
 }
 
-// followSource watches the source's heads and wants to pull when they change.
+// followSource subscribes to the source's heads, and sets wantPull when the head changes.
 func (w *Worker) followSource() {
 	src := w.s.a.GetSource()
 	key := fmt.Sprintf("%s %s %s %d", src.GetHostId(), src.GetAddress(), src.GetReplicaId(), w.s.a.GetEpoch())
@@ -128,12 +129,12 @@ func (w *Worker) followSource() {
 		if f := w.failures[doPullStaging]; f != nil && quiet(f.err) {
 			f.until = time.Time{}
 		}
-		// Also for an older one: the source may have been rolled back.
+		// Pull for an older head too, because the source may have been rolled back.
 		w.s.wantPull = w.s.wantPull || seen.GUID != w.s.head().GUID
 	}
 }
 
-// finishResync ends an open resync when all that it was for is here.
+// finishResync completes an open resync once the comparison is done and the required data has arrived.
 func (w *Worker) finishResync() {
 	r := &w.resync
 	if w.s.a.GetRole() != tarnv1.Role_ROLE_SECONDARY || !r.open() || r.compared != r.wanted {
@@ -144,9 +145,9 @@ func (w *Worker) finishResync() {
 	}
 }
 
-// holdsEnough goes by the source's word, or by the clock: a source of an older build does
-// not say which snapshot is enough. What was equal to the live data after the resync was
-// asked for has everything.
+// holdsEnough reports whether the replica has all data written before the resync was requested.
+// Normally the source names a snapshot that is sufficient. A source of an older build does not, so it
+// is also enough that the head equaled the live data at some time after the request.
 func (w *Worker) holdsEnough() bool {
 	for _, guid := range w.resync.enough {
 		if _, here := w.s.f.versions.Find(guid); here {

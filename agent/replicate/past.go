@@ -11,24 +11,28 @@ import (
 	"tarn/zfs"
 )
 
-// freshForeign is the age up to which another tool's snapshot is sent whatever the copy's policy says.
+// freshForeign is the age up to which another tool's snapshot is sent regardless of the secondary's
+// policy.
 const freshForeign = time.Hour
 
-// losingSteps is after how many steps in a row that did not shorten a copy's backlog it skips states.
+// losingSteps is the number of consecutive pulls without a shrinking backlog after which a secondary
+// skips states.
 const losingSteps = 3
 
-// follower is what the source knows of a copy from its requests.
+// follower is the source's record of one secondary, taken from its pull requests.
 type follower struct {
 	have []zfs.GUID // newest first
-	base zfs.GUID   // the newest of them that is here, too
-	// backlog is how many states it lacked at its last step, losing for how many steps that did not shrink.
+	base zfs.GUID   // the newest of them that the source also has
+	// backlog is the number of states that it lacked at its last pull. losing counts the consecutive
+	// pulls in which that number did not shrink.
 	backlog, losing int
 }
 
-// past returns the snapshots that a copy is sent beside users' and the newest: the states that its policy
-// keeps, and the latest of other tools. A rule that keeps every snapshot gives way to the RPO and to a
-// promotion: it is ignored while the copy cannot keep up, and for the snapshots that a promotion takes.
-// It is safe beside Run.
+// past returns the snapshots that a secondary is sent in addition to users' snapshots and the newest
+// one: the states that its policy keeps, and recent snapshots of other tools. The RPO and promotions
+// have priority over a rule that keeps every snapshot, so such a rule is ignored while the secondary
+// cannot keep up, and for snapshots taken during a promotion. past may be called concurrently with
+// Run.
 func (w *Worker) past(receiver string, have []zfs.GUID, versions zfs.History) map[zfs.GUID]bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -56,7 +60,7 @@ func (w *Worker) past(receiver string, have []zfs.GUID, versions zfs.History) ma
 	return past
 }
 
-// newestOf returns the snapshot or bookmark of the first GUID that has one.
+// newestOf returns the snapshot or bookmark for the first of guids that is in versions.
 func newestOf(guids []zfs.GUID, versions zfs.History) zfs.Version {
 	for _, guid := range guids {
 		if i := slices.IndexFunc(versions, func(v zfs.Version) bool { return v.GUID == guid }); i >= 0 {
@@ -66,8 +70,8 @@ func newestOf(guids []zfs.GUID, versions zfs.History) zfs.Version {
 	return zfs.Version{}
 }
 
-// pastOf picks from the lacking snapshots. Those from sparseFrom on are not picked by a rule that keeps
-// every snapshot; the zero time means none.
+// pastOf selects those of the lacking snapshots that peer should receive. For snapshots created at or
+// after sparseFrom it ignores rules that keep every snapshot; the zero time disables that.
 func pastOf(peer *tarnv1.Peer, versions, lacking zfs.History, sparseFrom time.Time) map[zfs.GUID]bool {
 	now, past := time.Now(), map[zfs.GUID]bool{}
 	all, sparse := retention.Kept(peer.GetKeep(), versions, now, false), retention.Kept(peer.GetKeep(), versions, now, true)
@@ -81,7 +85,8 @@ func pastOf(peer *tarnv1.Peer, versions, lacking zfs.History, sparseFrom time.Ti
 	return past
 }
 
-// noteAssignment forgets followers that are gone, and notes when a promotion began. The caller has the lock.
+// noteAssignment drops the records of removed secondaries, and records when a promotion began. The
+// caller holds w.mu.
 func (w *Worker) noteAssignment(a *tarnv1.Assignment) {
 	maps.DeleteFunc(w.followers, func(id string, _ follower) bool { return !slices.Contains(peerReplicas(a), id) })
 	if a.GetPreparingOpId() == "" && a.GetOpId() == "" {
@@ -91,7 +96,8 @@ func (w *Worker) noteAssignment(a *tarnv1.Assignment) {
 	}
 }
 
-// copied returns the snapshots that a copy had at its last request, and that its policy still keeps.
+// copied returns the snapshots that some secondary had at its last request and that its policy still
+// keeps.
 func (w *Worker) copied() map[zfs.GUID]bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -11,10 +11,11 @@ import (
 	"tarn/zfs"
 )
 
-// pausePatience is how long the worker of a clone may be busy with something else.
+// pausePatience is how long Pause waits for the worker to finish its current round.
 const pausePatience = 30 * time.Second
 
-// between runs a job in the worker's goroutine, between two rounds. It does not wait for its end.
+// between hands job to the worker's goroutine, which runs it between two rounds. It does not wait for
+// the job to finish.
 func (w *Worker) between(ctx context.Context, job func(run context.Context)) error {
 	select {
 	case w.jobs <- job:
@@ -24,7 +25,7 @@ func (w *Worker) between(ctx context.Context, job func(run context.Context)) err
 	}
 }
 
-// Pause unexports and unmounts the replica, and keeps it so until ctx ends.
+// Pause unexports and unmounts the replica, and keeps it that way until ctx ends.
 func (w *Worker) Pause(ctx context.Context) error {
 	done := make(chan error, 1)
 	waiting, cancel := context.WithTimeout(ctx, pausePatience)
@@ -49,8 +50,8 @@ func (w *Worker) Pause(ctx context.Context) error {
 	return <-done
 }
 
-// rename gives the replica's dataset another name. zfs-fuse cannot do that while a clone of one of
-// its snapshots is in use, so the shares that are such clones pause.
+// rename renames the replica's dataset. zfs-fuse cannot do that while a clone of one of its snapshots
+// is in use, so there the shares that are such clones are paused meanwhile.
 func (w *Worker) rename(ctx context.Context, to string) error {
 	if w.cfg.Lacks.RenameBesideClones && w.cfg.Pause != nil {
 		paused, resume := context.WithCancel(ctx)

@@ -17,25 +17,25 @@ const (
 	none   = "none"
 )
 
-// propShareNFS and propShareSMB let ZFS itself export what it mounts, past the
-// share's access rules. Not every engine has them.
+// propShareNFS and propShareSMB make ZFS itself export a mounted dataset, bypassing the share's access
+// rules. Not every engine has them.
 const (
 	propShareNFS = "sharenfs"
 	propShareSMB = "sharesmb"
-	// propChildren is the space of all below, volumes included.
+	// propChildren is the space used by all child datasets, including volumes.
 	propChildren  = "usedbychildren"
 	propKeyRoot   = "encryptionroot"
 	propKeyStatus = "keystatus"
 )
 
-// managedProps are the properties that tarn changes for good.
+// managedProps returns the properties that tarn controls on a replica's dataset.
 func managedProps() []string {
 	return []string{zfs.PropReadOnly, zfs.PropCanMount, zfs.PropMountpoint, zfs.PropQuota, zfs.PropRefQuota}
 }
 
-// unlimited are the properties of a dataset without limits, limited those of a share of
-// a size. It is what the users see that counts, as df shows it: snapshots are kept for
-// the sake of copies, by tarn's choice, and must not use up a share.
+// unlimited returns the properties that remove all quotas. Its counterpart limited sets only refquota,
+// the size that df shows: tarn keeps snapshots for replication, and they must not use up the user's
+// space.
 func unlimited() map[string]string {
 	return map[string]string{zfs.PropQuota: none, zfs.PropRefQuota: none}
 }
@@ -44,8 +44,8 @@ func limited(size int64) map[string]string {
 	return map[string]string{zfs.PropQuota: none, zfs.PropRefQuota: strconv.FormatInt(size, 10)}
 }
 
-// resting are the properties of every dataset at rest: a host always boots
-// non-writable.
+// resting returns the marks m together with readonly=on and canmount=noauto. Every dataset starts with
+// these, so that a booting host serves no writes.
 func resting(m marks) map[string]string {
 	props := m.properties()
 	props[zfs.PropReadOnly], props[zfs.PropCanMount] = on, noauto
@@ -57,11 +57,11 @@ const gib = int64(1) << 30
 
 func ceilGiB(bytes int64) int64 { return (bytes + gib - 1) / gib }
 
-// foundSize is what a share counts with whose size nobody named: the dataset's quota,
-// else what it uses; 1 GiB at least.
+// foundSize returns the size in GiB for an adopted share without a requested size: the largest of the
+// dataset's quota, refquota and used space, and at least 1.
 func foundSize(d *zfs.Dataset) int64 { return max(1, ceilGiB(max(d.Quota, d.RefQuota, d.Used))) }
 
-// getKnown reads properties that some engines and versions do not have.
+// getKnown is like Properties.Get, but it is not an error if the engine does not know a property.
 func getKnown(ctx context.Context, e Properties, name string, props ...string) (map[string]zfs.Property, error) {
 	found, err := e.Get(ctx, name, props...)
 	if err != nil && !errors.Is(err, zfs.ErrInvalid) && !errors.Is(err, zfs.ErrUnsupported) {
@@ -70,7 +70,7 @@ func getKnown(ctx context.Context, e Properties, name string, props ...string) (
 	return found, nil
 }
 
-// ignore drops an error of a class that says: already so.
+// ignore returns nil if err is of the given class, and err otherwise. It makes operations idempotent.
 func ignore(err, class error) error {
 	if errors.Is(err, class) {
 		return nil

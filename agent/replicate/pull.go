@@ -15,8 +15,8 @@ import (
 	"tarn/zfs"
 )
 
-// startPull asks the source for the next step in the background, so that exports
-// and reports go on during a long stream.
+// startPull starts a pull of the next stream from the source in a goroutine, so that exports and
+// reports continue during a long transfer.
 func (w *Worker) startPull(ctx context.Context, a action) error {
 	staging := a.kind == doPullStaging
 	target := w.l.dataset()
@@ -41,15 +41,15 @@ func (w *Worker) startPull(ctx context.Context, a action) error {
 	return nil
 }
 
-// pullJob is all that a pull in the background knows of the worker's state.
+// pullJob is the copy of the worker's state that the pull goroutine uses.
 type pullJob struct {
 	req    stream.Request
 	target string
 	raw    bool
-	// known are the versions that the target had when it was looked at last.
+	// known holds the target's versions as last listed.
 	known zfs.History
-	// askProperties has the source asked for the share's properties first. A full stream sets them
-	// with setProperties.
+	// askProperties makes the pull request the share's properties first. setProperties makes the
+	// receive of a full stream set them.
 	askProperties, setProperties bool
 }
 
@@ -88,7 +88,8 @@ func (w *Worker) request(a action) stream.Request {
 	return req
 }
 
-// transfer does one step: ask, receive, verify that the GUID arrived.
+// transfer performs one pull: it requests a stream, receives it, and verifies that the snapshot
+// arrived.
 func (w *Worker) transfer(ctx context.Context, job pullJob) (r pullResult) {
 	r.begun, r.source = time.Now(), job.req.Source.GetReplicaId()
 	receive := zfs.ReceiveRequest{Raw: job.raw, Resumable: true, Properties: map[string]string{}}
@@ -105,7 +106,8 @@ func (w *Worker) transfer(ctx context.Context, job pullJob) (r pullResult) {
 	if p.Step.UpToDate() {
 		return r
 	}
-	// The promotion may end as soon as the final snapshot is here.
+	// Fetch the properties first, because the promotion may complete as soon as the final snapshot
+	// arrives.
 	if naming.IsFinal(p.Step.ToName, job.req.Epoch) && r.properties == nil {
 		r.askedAgain = time.Now()
 		if r.properties, r.err = w.askProperties(ctx, job.req); r.err != nil {
@@ -113,14 +115,14 @@ func (w *Worker) transfer(ctx context.Context, job pullJob) (r pullResult) {
 			return r
 		}
 	}
-	// Another tool may have given a snapshot here the same name.
+	// Another tool may have created a local snapshot with the same name.
 	r.step.ToName = unusedAmong(job.known, p.Step.ToName)
 	receive.Target, receive.Expect, receive.Properties[markFlags] = job.target+"@"+r.step.ToName, p.Step.To, p.Step.Flags
 	return w.receive(ctx, job, r, p, receive)
 }
 
-// beforePull does the work for which the source's sender would otherwise wait, and completes receive. It
-// returns the share's properties if the job asks for them.
+// beforePull fills in receive before the stream is requested, so that the source's zfs send does not
+// wait for this work. It returns the share's properties if the job asks for them.
 func (w *Worker) beforePull(ctx context.Context, job pullJob, receive *zfs.ReceiveRequest) (share *stream.Properties, err error) {
 	if w.cfg.Lacks.ReceiveChecks && len(job.req.Have) > 0 {
 		if receive.Have, err = w.present(ctx, job.target, job.known); err != nil {
@@ -143,7 +145,7 @@ func (w *Worker) receive(ctx context.Context, job pullJob, r pullResult, p *stre
 	w.view.pull = p
 	p.SetRate(w.assigned.GetOptions().GetRateLimit()) // it may have changed since the request
 	w.mu.Unlock()
-	// The rate of a stream that takes hours is of interest before its end.
+	// Count bytes as they arrive, so that the rate of a long stream is visible while it runs.
 	p.Moved = func(n int) { w.hooks.Bytes(w.cfg.ShareID, w.cfg.ReplicaID, int64(n)) }
 	received := time.Now()
 	err := w.cfg.Engine.Receive(ctx, req, p)
@@ -156,8 +158,8 @@ func (w *Worker) receive(ctx context.Context, job pullJob, r pullResult, p *stre
 	return w.verify(ctx, job.target, r, job.known, err, sent)
 }
 
-// finish ends a pull and gives the sender's own result, if that matters: what stopped the
-// receive by itself is told at once, whatever the source does.
+// finish ends a pull and returns the sender's error. If the receive failed for a local reason, finish
+// closes the stream and returns nil, so that the failure is reported without waiting for the source.
 func finish(p *stream.Pull, received error) error {
 	if received != nil && !broken(received) {
 		p.Close()
@@ -166,8 +168,8 @@ func finish(p *stream.Pull, received error) error {
 	return p.Finish()
 }
 
-// present are the versions of target: those known, if the newest is still there. A newer
-// one that somebody else made is seen by zfs receive itself.
+// present returns the versions of target. It avoids a listing by returning known if the newest of
+// those still exists; zfs receive itself detects a newer snapshot made by another tool.
 func (w *Worker) present(ctx context.Context, target string, known []zfs.Version) ([]zfs.Version, error) {
 	if newest := zfs.History(known).Newest(); newest.GUID != 0 {
 		found, err := w.cfg.Engine.Named(ctx, target+"@"+newest.Name)
@@ -182,9 +184,9 @@ func (w *Worker) present(ctx context.Context, target string, known []zfs.Version
 	return have, nil
 }
 
-// verify decides by the only thing that counts: the target has the snapshot.
-// Of an increment that is asked by name, which costs the same however many snapshots
-// there are.
+// verify completes r. A pull succeeded if the target has the expected snapshot, regardless of the
+// errors of the receive and the sender. After an incremental stream it looks the snapshot up by name,
+// whose cost does not depend on the number of snapshots.
 func (w *Worker) verify(ctx context.Context, target string, r pullResult, known []zfs.Version, received, sent error) pullResult {
 	begun := time.Now()
 	defer func() { w.phase("verify", begun) }()
@@ -209,7 +211,7 @@ func (w *Worker) verify(ctx context.Context, target string, r pullResult, known 
 	case received == nil && sent == nil:
 		r.err = fmt.Errorf("read received snapshot back: %w", err)
 	case sent != nil && (received == nil || broken(received)):
-		// Why the sender stopped says more than that the stream was short.
+		// The sender's error explains more than the receiver's truncated stream.
 		r.err = sent
 	default:
 		r.err = fmt.Errorf("receive %s: %w", r.step.ToName, w.noRoom(ctx, target, received))
@@ -217,14 +219,14 @@ func (w *Worker) verify(ctx context.Context, target string, r pullResult, known 
 	return r
 }
 
-// broken reports that a receive failed only because its stream did.
+// broken reports whether a receive failed only because its stream was interrupted.
 func broken(err error) bool {
 	return errors.Is(err, zfs.ErrStreamTruncated) || errors.Is(err, stream.ErrUnreachable) ||
 		errors.Is(err, stream.ErrStalled) || errors.Is(err, context.Canceled)
 }
 
-// noRoom adds to the failure of a receive which quota may be behind it: ZFS says that there
-// is no space where a dataset above the target has none left, and the pool may have plenty.
+// noRoom adds the name of a parent dataset with a quota to a receive's out-of-space error. ZFS reports
+// only that there is no space when such a quota is reached, although the pool may have plenty.
 func (w *Worker) noRoom(ctx context.Context, target string, err error) error {
 	if !errors.Is(err, zfs.ErrNoSpace) && !errors.Is(err, zfs.ErrQuota) {
 		return err
@@ -239,7 +241,7 @@ func (w *Worker) noRoom(ctx context.Context, target string, err error) error {
 	return err
 }
 
-// pullDone is the result of the running pull; nil blocks when none runs.
+// pullDone returns the channel for the result of the running pull, or nil, which blocks forever.
 func (w *Worker) pullDone() <-chan pullResult {
 	if w.pull == nil {
 		return nil
@@ -247,7 +249,7 @@ func (w *Worker) pullDone() <-chan pullResult {
 	return w.pull.done
 }
 
-// stopPull ends a running pull and waits for it. What arrived stays resumable.
+// stopPull cancels a running pull and waits for it. The partial receive stays resumable.
 func (w *Worker) stopPull() {
 	if w.pull == nil {
 		return
@@ -268,7 +270,7 @@ func (w *Worker) unfollow() {
 	w.mu.Unlock()
 }
 
-// abort drops half a receive and tells how much that was.
+// abort discards a partial receive and passes its size to Hooks.Discarded.
 func (w *Worker) abort(ctx context.Context, d *zfs.Dataset, reason string) error {
 	info, known := w.cfg.Engine.DecodeToken(ctx, d.ResumeToken)
 	if err := ignore(w.cfg.Engine.AbortReceive(ctx, d.Name), zfs.ErrNotResumable); err != nil {

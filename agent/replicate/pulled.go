@@ -10,7 +10,7 @@ import (
 	"tarn/zfs"
 )
 
-// pulled takes a result in.
+// pulled updates the worker's state with the result of a finished pull.
 func (w *Worker) pulled(r pullResult) {
 	w.pull.cancel()
 	w.pull, w.s.pulling, w.s.changedAt = nil, false, time.Now()
@@ -43,9 +43,9 @@ func (w *Worker) pulled(r pullResult) {
 	}
 }
 
-// took brings what is known of the dataset up to date after a receive.
+// took updates the catalog and the facts with the snapshot that a pull has received.
 func (w *Worker) took(r pullResult) {
-	if w.s.f.ds == nil { // it was renamed away when it was looked at last, and has come back
+	if w.s.f.ds == nil { // the last refresh found it renamed, and it has been renamed back
 		w.stale = true
 		return
 	}
@@ -60,7 +60,7 @@ func (w *Worker) took(r pullResult) {
 	w.s.f.versions, w.s.f.ds.ResumeToken = w.catalog.Versions(), ""
 }
 
-// arrived lets the lag follow a pull.
+// arrived updates the lag after a successful pull.
 func (w *Worker) arrived(r pullResult) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -80,7 +80,8 @@ func (w *Worker) count(r pullResult) {
 	w.hooks.Step(w.cfg.ShareID, w.cfg.ReplicaID, kind, result)
 }
 
-// pullFailed cures what can be cured at once and leaves the rest to a later try.
+// pullFailed records a failed pull. The first retry is immediate if cure expects it to succeed;
+// otherwise the pull backs off.
 func (w *Worker) pullFailed(r pullResult) {
 	w.s.wantPull, w.stale = true, true
 	k := doPull
@@ -88,12 +89,12 @@ func (w *Worker) pullFailed(r pullResult) {
 		k, w.s.bareStream = doPullStaging, w.s.bareStream || r.step.To != 0 && refusedValue(r.err)
 	}
 	cured := w.cure(r)
-	if _, forked := commonOf(r); forked && w.s.diverged == nil { // no failure: a tail is in the way, or the copy waits
+	if _, forked := commonOf(r); forked && w.s.diverged == nil { // not a failure: a tail must be removed, or the source was rolled back
 		delete(w.failures, k)
 		return
 	}
 	if cured && r.bytes > 0 {
-		delete(w.failures, k) // it went on from where it was: a first failure again
+		delete(w.failures, k) // the pull made progress, so restart the backoff
 	}
 	w.failed(k, r.err)
 	if cured && w.failures[k].count == 1 {
@@ -101,8 +102,8 @@ func (w *Worker) pullFailed(r pullResult) {
 	}
 }
 
-// cure notes what has to be done before the next try; true when that makes an
-// immediate one worthwhile.
+// cure updates the state so that the next actions remove the cause of a failed pull. It reports
+// whether an immediate retry is worthwhile.
 func (w *Worker) cure(r pullResult) bool {
 	switch common, forked := commonOf(r); {
 	case forked:
@@ -125,18 +126,19 @@ func (w *Worker) cure(r pullResult) bool {
 		w.s.otherFlags = largeBlocks(r.step.Flags)
 		return w.s.otherFlags != ""
 	case errors.Is(r.err, zfs.ErrStreamFlags) && !r.staging:
-		w.s.otherFlags = "" // neither fits now; what is in the way may be mended, at either end
+		w.s.otherFlags = "" // both variants failed; start over, as either host may be repaired
 		return false
 	case errors.Is(r.err, zfs.ErrModified) && !r.staging && w.s.a.GetRole() == tarnv1.Role_ROLE_SECONDARY:
 		w.s.modified = true
 		return true
 	case errors.Is(r.err, zfs.ErrResumable), errors.Is(r.err, zfs.ErrStreamTruncated), errors.Is(r.err, stream.ErrUnreachable):
-		return r.bytes > 0 && !w.cfg.Lacks.Resume // what arrived is a token now
+		return r.bytes > 0 && !w.cfg.Lacks.Resume // the received part can be resumed
 	}
 	return false
 }
 
-// commonOf returns the newest common snapshot, 0 for none, if the source answered that histories have forked.
+// commonOf reports whether the source answered that the histories have forked, and returns the newest
+// common snapshot, or 0 if there is none.
 func commonOf(r pullResult) (common zfs.GUID, forked bool) {
 	if d, ok := errors.AsType[*stream.DivergedError](r.err); ok {
 		return d.Common, !r.staging
@@ -144,8 +146,8 @@ func commonOf(r pullResult) (common zfs.GUID, forked bool) {
 	return 0, errors.Is(r.err, stream.ErrNoCommon) && !r.staging
 }
 
-// largeBlocks turns -L over in flags that were a guess: what tool made a copy that was
-// taken over, and how, nobody knows. "" when they were none.
+// largeBlocks returns flags with -L inverted, or "" if they are raw or invalid. It provides the second
+// guess for an adopted copy, for which the flags of earlier streams are unknown.
 func largeBlocks(flags string) string {
 	f, err := zfs.ParseStreamFlags(flags)
 	if err != nil || f.Raw {

@@ -13,7 +13,7 @@ import (
 	"tarn/zfs"
 )
 
-// readFacts reads everything anew.
+// readFacts reads all facts about the replica from the storage.
 func (w *Worker) readFacts(ctx context.Context, l layout) (facts, error) {
 	var f facts
 	var err error
@@ -50,8 +50,9 @@ func (w *Worker) listVersions(ctx context.Context) error {
 	return err
 }
 
-// askCatalog takes in what the cadence and retention have seen. If the newest snapshot is gone,
-// everything is read anew instead: the dataset or its pool may be gone, too.
+// askCatalog updates the facts' versions from the catalog, which the cadence and retention also fill.
+// If the newest snapshot has vanished, it marks the facts as stale instead, because the dataset or its
+// pool may be gone too.
 func (w *Worker) askCatalog() {
 	if w.s.f.ds == nil || w.stale {
 		return
@@ -64,8 +65,8 @@ func (w *Worker) askCatalog() {
 	w.s.f.versions = list
 }
 
-// baseOfHalf reads from a token what the increment begins at. Of one that cannot be read
-// the source says so.
+// baseOfHalf returns the base snapshot of the partial receive that a resume token describes. It
+// returns 0 for an undecodable token, which the source will reject.
 func (w *Worker) baseOfHalf(ctx context.Context, token string) zfs.GUID {
 	if token == "" {
 		return 0
@@ -77,11 +78,11 @@ func (w *Worker) baseOfHalf(ctx context.Context, token string) zfs.GUID {
 	return info.FromGUID
 }
 
-// surelyMissing looks again at a dataset that was not found: with an exported pool
-// all of its datasets seem to be gone, and neither may they be made anew then, nor
-// reported as removed. Away is the name that it has if somebody renamed it.
+// surelyMissing double-checks a dataset that was not found. It fails if the pool is not imported,
+// because the dataset must then be neither recreated nor reported as removed. away is the dataset's
+// new name if it was renamed outside tarn.
 func (w *Worker) surelyMissing(ctx context.Context, l layout) (ds *zfs.Dataset, away string, err error) {
-	// What the pool's own dataset uses would be counted over all others.
+	// Probe with Versions, because Dataset would add up the space of the whole pool.
 	_, err = w.cfg.Engine.Versions(ctx, l.pool)
 	if errors.Is(err, zfs.ErrNotExist) {
 		err = &zfs.Error{Op: "get", Object: l.pool, Class: zfs.ErrPoolUnavailable, Text: "the pool is not imported"}
@@ -92,13 +93,13 @@ func (w *Worker) surelyMissing(ctx context.Context, l layout) (ds *zfs.Dataset, 
 	if err != nil || away != "" {
 		return nil, away, err
 	}
-	// The pool may have come back in between, or the dataset to its name.
+	// Meanwhile the pool may have been imported, or the dataset renamed back.
 	ds, err = w.dataset(ctx, l.dataset())
 	return ds, "", err
 }
 
-// renamedAway is why a replica without its dataset neither starts anew nor goes on: the
-// dataset has another name.
+// renamedAway is the error of a replica whose dataset was renamed outside tarn. The replica is neither
+// recreated nor continued until an operator acts.
 type renamedAway struct{ now, name string }
 
 // Error implements error.
@@ -107,9 +108,9 @@ func (r renamedAway) Error() string {
 		"or, to go on without it, take tarn's mark off with `zfs inherit %s %s`", r.now, r.now, r.name, markReplica, r.now)
 }
 
-// whereabouts is the name in the same pool of a dataset that is not under its own, by its
-// marks; "" if there is none. A pool is looked through when the dataset was there before:
-// once, and again for as long as it is found.
+// whereabouts searches the pool for a dataset with this replica's marks under another name, and
+// returns that name or "". It searches only if the dataset existed before: once, and then again as
+// long as the search succeeds.
 func (w *Worker) whereabouts(ctx context.Context, l layout) (string, error) {
 	if !w.seek || w.s.a.GetRole() == tarnv1.Role_ROLE_DELETING {
 		return "", nil
@@ -128,8 +129,8 @@ func (w *Worker) whereabouts(ctx context.Context, l layout) (string, error) {
 	return "", nil
 }
 
-// strayed tells a replica's own dataset under another name from what else carries its
-// marks: what is on its way, and what was put aside.
+// strayed reports whether d is the replica's dataset under another name. Staging datasets and
+// divergent copies have the same marks, but do not count.
 func strayed(d zfs.Dataset, l layout) bool {
 	m := marksOf(d)
 	dir := path.Dir(d.Name)
@@ -148,10 +149,10 @@ func (w *Worker) dataset(ctx context.Context, name string) (*zfs.Dataset, error)
 	return &d, nil
 }
 
-// unmeasured looks at a dataset whose files could not be measured, as where there is no
-// space to bring them, in roles in which it does not matter what was written: the copy's
-// own retention, or its removal, may be what makes room, and an owner goes on serving. It
-// gives why it cannot where it cannot.
+// unmeasured is the fallback when reading the dataset failed with the error why, for example because a
+// full pool kept the engine from measuring the bytes written. If the role does not depend on that
+// number, it returns the dataset without it: an owner must keep serving, and a secondary's retention
+// or removal may free the space. Otherwise it returns why.
 func (w *Worker) unmeasured(ctx context.Context, l layout, why error) (*zfs.Dataset, error) {
 	list, err := w.cfg.Engine.Datasets(ctx, l.dataset())
 	if err != nil {
@@ -166,7 +167,8 @@ func (w *Worker) unmeasured(ctx context.Context, l layout, why error) (*zfs.Data
 	return nil, why
 }
 
-// ignoresWrites reports that nothing is decided by what was written to a dataset of a role.
+// ignoresWrites reports whether no decision depends on the bytes written, for a replica that is
+// assigned the role as and whose dataset is marked with role.
 func ignoresWrites(as tarnv1.Role, role string) bool {
 	switch as {
 	case tarnv1.Role_ROLE_ACTIVE:
@@ -216,7 +218,8 @@ func (w *Worker) readAsides(ctx context.Context, l layout, f *facts) error {
 	return nil
 }
 
-// needsFormer reports that the dataset's former name has to be looked at.
+// needsFormer reports whether the facts must include the dataset under the ManagedFrom name, because
+// an adoption is pending or the dataset is being given back.
 func (s *state) needsFormer(ds *zfs.Dataset) bool {
 	if s.a.GetManagedFrom() == "" {
 		return false
@@ -224,8 +227,8 @@ func (s *state) needsFormer(ds *zfs.Dataset) bool {
 	return ds == nil && !s.a.GetEstablished() || s.a.GetRole() == tarnv1.Role_ROLE_RELEASING
 }
 
-// readFormer looks at the dataset that is to be taken over, or the name that this
-// one is to be given back under.
+// readFormer reads the dataset under the ManagedFrom name into f: the one to adopt, or the one that
+// occupies the name to which this replica is given back.
 func (w *Worker) readFormer(ctx context.Context, f *facts) error {
 	from := w.s.a.GetManagedFrom()
 	if !w.s.needsFormer(f.ds) || zfs.ValidateDataset(from) != nil {
@@ -240,14 +243,14 @@ func (w *Worker) readFormer(ctx context.Context, f *facts) error {
 	return err
 }
 
-// lookFormer looks at a dataset that may not be tarn's; nil if there is none.
+// lookFormer reads a dataset that need not be tarn's. It returns nil if there is none.
 func lookFormer(ctx context.Context, e Engine, from string) (*former, error) {
 	list, err := e.Datasets(ctx, from)
-	f := &former{ds: zfs.Dataset{Name: from}, volume: true} // file systems alone are listed
+	f := &former{ds: zfs.Dataset{Name: from}, volume: true} // a volume is missing from the listing
 	switch {
 	case errors.Is(err, zfs.ErrNotExist):
 		return nil, nil
-	case errors.Is(err, zfs.ErrInvalid): // so says the kernel's of what is none
+	case errors.Is(err, zfs.ErrInvalid): // the kernel's ZFS returns this for a volume
 		return f, nil
 	case err != nil:
 		return nil, fmt.Errorf("look at %s: %w", from, err)
@@ -263,7 +266,8 @@ func lookFormer(ctx context.Context, e Engine, from string) (*former, error) {
 	return f, f.lookDeeper(ctx, e)
 }
 
-// lookDeeper finds what listings of file systems do not show: volumes below, and keys.
+// lookDeeper adds the facts that a listing of filesystems lacks: child volumes and the encryption
+// root.
 func (f *former) lookDeeper(ctx context.Context, e Properties) error {
 	children, err := getKnown(ctx, e, f.ds.Name, propChildren)
 	if err != nil {

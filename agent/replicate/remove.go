@@ -12,8 +12,8 @@ import (
 	"tarn/zfs"
 )
 
-// retire removes users' snapshots. One that replicas may still need as a base
-// keeps its GUID under a replication snapshot's name; retention removes it later.
+// retire removes the users' snapshots that the assignment lists as removed. A snapshot that replicas
+// may still need as a base is renamed instead, which keeps its GUID; retention destroys it later.
 func (w *Worker) retire(ctx context.Context) error {
 	if err := w.listVersions(ctx); err != nil {
 		return err
@@ -40,7 +40,7 @@ func (w *Worker) retireOne(ctx context.Context, v zfs.Version, id string, base b
 	if !base {
 		err = ignore(w.cfg.Engine.DestroySnapshots(ctx, v.Dataset, v.Name), zfs.ErrNotExist)
 	}
-	// Whatever keeps it, a clone or a hold: its user has no more to do with it.
+	// If a clone or a hold keeps the snapshot, rename it: for its user it is then deleted.
 	if err != nil {
 		err = w.cfg.Engine.RenameSnapshot(ctx, v.Dataset, v.Name, naming.RetiredPrefix+id)
 	}
@@ -52,7 +52,7 @@ func (w *Worker) retireOne(ctx context.Context, v zfs.Version, id string, base b
 	return nil
 }
 
-// releaseSnapshot gives a user's snapshot the name back that it had, if it had one.
+// releaseSnapshot renames a user's snapshot back to the name that it had before its adoption.
 func (w *Worker) releaseSnapshot(ctx context.Context, v zfs.Version, x *tarnv1.WantedSnapshot) error {
 	id := x.GetSnapshotId()
 	if err := w.cfg.Engine.RenameSnapshot(ctx, v.Dataset, v.Name, x.GetManagedFrom()); err != nil {
@@ -92,8 +92,9 @@ func (w *Worker) dropSnapshots(ctx context.Context, dataset string) error {
 	return nil
 }
 
-// yield hands snapshots that others are clones of to the newest such clone: a share
-// made from this one's snapshot, or data put aside, outlive this dataset.
+// yield promotes a tarn dataset that is a clone of one of dataset's snapshots, because shares created
+// from a snapshot and divergent copies must outlive dataset. If only foreign clones exist, it returns
+// an error that names one.
 func (w *Worker) yield(ctx context.Context, dataset string) error {
 	list, err := w.cfg.Engine.Datasets(ctx, w.l.pool)
 	if err != nil {
@@ -113,8 +114,9 @@ func (w *Worker) yield(ctx context.Context, dataset string) error {
 	return e
 }
 
-// yieldTo makes a clone the owner of its origin, and with it of all that is left before
-// that. In another share those are no user's snapshots, and are renamed before.
+// yieldTo promotes a clone, which moves its origin and all older snapshots to it. Unless the clone is
+// a divergent copy, users' snapshots are renamed first, because they do not belong to the clone's
+// share.
 func (w *Worker) yieldTo(ctx context.Context, clone zfs.Dataset, dataset string) error {
 	if marksOf(clone).role != roleDivergent {
 		left, err := w.cfg.Engine.Versions(ctx, dataset)

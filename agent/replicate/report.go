@@ -16,7 +16,7 @@ import (
 	"tarn/zfs"
 )
 
-// report builds what is observed and publishes it when it changed.
+// report builds the replica's report, and publishes it if it has changed.
 func (w *Worker) report() {
 	r := w.observation()
 	w.mu.Lock()
@@ -49,7 +49,7 @@ func (w *Worker) observation() *tarnv1.ReplicaReport {
 	return r
 }
 
-// describe adds what only a dataset has.
+// describe adds the fields that require an existing dataset to the report.
 func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 	f, n := &w.s.f, w.s.head()
 	r.Writable = r.GetReady() && r.GetObservedRole() == tarnv1.Role_ROLE_ACTIVE && w.s.lease && f.ds.Mounted &&
@@ -75,12 +75,12 @@ func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 		}
 		r.SizeBelowUsed = w.s.sizeRefused != 0 && w.s.sizeRefused == w.s.a.GetSizeGib()*gib
 	} else {
-		// Nothing limits a secondary, so that every size is in force.
+		// A secondary has no quota, so every size counts as applied.
 		r.AppliedSizeGib = w.s.a.GetSizeGib()
 	}
 }
 
-// describeKey tells the control plane whether this host could serve the share.
+// describeKey adds to the report whether this host has the key to serve an encrypted share.
 func (w *Worker) describeKey(r *tarnv1.ReplicaReport) {
 	if !w.s.a.GetEncrypted() || w.s.f.ds == nil {
 		return
@@ -107,7 +107,7 @@ func (w *Worker) acknowledge(r *tarnv1.ReplicaReport) {
 	}
 }
 
-// role is what the replica is, which may not yet be what it is to become.
+// role returns the replica's observed role, which lags behind the assigned one during a change.
 func (w *Worker) role() tarnv1.Role {
 	if w.s.f.ds == nil || w.s.conforms() {
 		return w.s.a.GetRole()
@@ -130,7 +130,7 @@ func (w *Worker) epoch() uint64 {
 	return w.s.f.marks.epoch
 }
 
-// ready reports that the dataset is what the assignment says, apart from lag.
+// ready reports whether the dataset conforms to the assignment, apart from lag.
 func (w *Worker) ready() bool {
 	f := &w.s.f
 	if f.ds == nil || !w.s.own() || f.moved != nil || w.refusal != nil || !w.s.conforms() {
@@ -147,8 +147,9 @@ func (w *Worker) ready() bool {
 	return false
 }
 
-// accessRevision is up to which revision the rules are in force here. Where
-// nothing may be reached, every revision is, as soon as nothing is.
+// accessRevision returns the revision of the access rules that is in force, or 0 if unknown. On a
+// secondary that must not be exported, the assigned revision counts as applied once the export is
+// removed.
 func (w *Worker) accessRevision() uint64 {
 	e := w.s.export
 	switch {
@@ -189,8 +190,8 @@ func (w *Worker) snapshots() []*tarnv1.SnapshotReport {
 	return list
 }
 
-// settled reports that a snapshot which is not here will not come: a secondary
-// that has not caught up may still receive it.
+// settled reports whether a snapshot that is absent now will stay absent. A secondary that has not
+// caught up may still receive it.
 func (w *Worker) settled() bool {
 	return w.s.a.GetRole() != tarnv1.Role_ROLE_SECONDARY || w.s.caughtUp
 }
@@ -205,7 +206,7 @@ func copies(asides []zfs.Dataset) []*tarnv1.DivergentCopy {
 	return list
 }
 
-// problem is the error that the control plane hears: what stands in the way now.
+// problem returns the most important current error for the replica's report, or nil.
 func (w *Worker) problem() *tarnv1.ReplicaError {
 	if w.refusal != nil {
 		return w.refusalReport()
@@ -224,7 +225,7 @@ func (w *Worker) problem() *tarnv1.ReplicaError {
 		}
 	}
 	if t, ok := w.cfg.Cadence.Tracking(w.cfg.ReplicaID); worst == nil && ok && t.Err != nil {
-		// Followers fall behind, and this replica alone knows why.
+		// The secondaries are falling behind, and only this replica can report the cause.
 		worst, of = &failure{since: t.Failing, err: t.Err}, doSnapshot
 	}
 	switch {
@@ -245,10 +246,10 @@ func (w *Worker) problem() *tarnv1.ReplicaError {
 
 func (w *Worker) refusalReport() *tarnv1.ReplicaError {
 	r := w.refusal
-	// A newer assignment is on its way, normally.
+	// These errors normally end with the next assignment.
 	waits := errors.Is(r.err, errEpochAhead) || errors.Is(r.err, errNoSource)
 	_, renamed := errors.AsType[renamedAway](r.err)
-	// Looked for again and again, and mended by somebody else.
+	// These are checked periodically, and end when an operator repairs the cause.
 	mendable := renamed || w.code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_KEY_UNAVAILABLE || w.code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED
 	if waits && time.Since(r.since) < quietFor {
 		return nil
@@ -256,13 +257,12 @@ func (w *Worker) refusalReport() *tarnv1.ReplicaError {
 	return &tarnv1.ReplicaError{Code: w.code, Message: r.err.Error(), Since: timestamppb.New(r.since), Retrying: waits || mendable}
 }
 
-// damageReport is said of a replica that serves or follows in spite of what its pool
-// cannot read.
+// damageReport returns the error report for a dataset with data that its pool cannot read.
 func (w *Worker) damageReport() *tarnv1.ReplicaError {
 	return &tarnv1.ReplicaError{Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED, Message: w.s.damage.Error(), Retrying: true}
 }
 
-// child is a dataset that somebody made below this one, as far as was seen; "" for none.
+// child returns the name of a dataset that was seen below the replica's, or "" if there is none.
 func (w *Worker) child() string {
 	if t, ok := w.cfg.Cadence.Tracking(w.cfg.ReplicaID); ok && !t.Listed.IsZero() {
 		return t.Below
@@ -270,7 +270,8 @@ func (w *Worker) child() string {
 	return w.s.below
 }
 
-// childReport is said of a replica that serves or follows in spite of a dataset below it.
+// childReport returns the error report for a child dataset, which is not replicated, or nil if there
+// is none.
 func (w *Worker) childReport() *tarnv1.ReplicaError {
 	below := w.child()
 	if below == "" {
@@ -284,8 +285,8 @@ func (w *Worker) childReport() *tarnv1.ReplicaError {
 	}
 }
 
-// Harmless reports whether a replica is certainly unmounted or read-only, so that a dead-man
-// need not guard it: its demotion was finished, it follows another, or nothing is left.
+// Harmless reports whether a replica is certainly unmounted or read-only, so that the dead-man need
+// not guard it: its demotion is complete, it is a ready secondary, or it is gone.
 func Harmless(r *tarnv1.ReplicaReport) bool {
 	if r.GetWritable() {
 		return false

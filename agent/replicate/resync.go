@@ -7,18 +7,18 @@ import (
 	"tarn/zfs"
 )
 
-// resync is how far a replica is with "compare everything, and bring what is written now".
-// It is done when everything was compared, and a snapshot is here that has all that had
-// been written when it was asked for.
+// resync tracks the progress of a requested resync. It is done when the replica has compared its
+// snapshots with the source's, and has received a snapshot with all data written before the request.
 type resync struct {
 	wanted, compared, done uint64 // generations
-	// asked is when the wanted one was heard of here.
+	// asked is when this worker first saw the generation wanted.
 	asked time.Time
-	// enough are snapshots that have everything, by the source's word.
+	// enough lists snapshots that, according to the source, contain all data written before the
+	// request.
 	enough []zfs.GUID
 }
 
-// ask takes in what the assignment wants, and says if that is new.
+// ask records the generation that the assignment requests, and reports whether it is new.
 func (r *resync) ask(generation uint64, now time.Time) bool {
 	if generation == r.wanted {
 		return false
@@ -29,8 +29,8 @@ func (r *resync) ask(generation uint64, now time.Time) bool {
 
 func (r *resync) open() bool { return r.done != r.wanted }
 
-// servedBy learns that a snapshot has everything. The first of them are enough: what comes
-// after one has it, too.
+// servedBy records a snapshot that satisfies the open resync. It keeps only the first knownHeads of
+// them, since every later snapshot contains the same data.
 func (r *resync) servedBy(head zfs.GUID) {
 	if r.open() && len(r.enough) < knownHeads && !slices.Contains(r.enough, head) {
 		r.enough = append(r.enough, head)

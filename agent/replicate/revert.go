@@ -8,12 +8,12 @@ import (
 	"tarn/zfs"
 )
 
-// A revert is an epoch that begins at a snapshot although the share has newer data.
-// Each replica that has the snapshot puts aside what is newer and goes on from there, so that
-// nothing is copied and nothing is thrown away. Until the active replica has done so, nobody
-// pulls from it: its dataset is still the old one, or none.
+// A revert is an epoch that begins at an older snapshot although the share has newer data. Each
+// replica that has the snapshot puts the newer data aside and continues from a clone, so nothing is
+// copied or destroyed. Until the active replica has done that, no secondary may pull from it, because
+// its dataset is still the old one, or missing.
 
-// reverts is the snapshot that an assignment's epoch went back to; 0 if it did not.
+// reverts returns the snapshot to which the assignment's epoch reverts, or 0 if it is not a revert.
 func reverts(a *tarnv1.Assignment) zfs.GUID {
 	if l := a.GetLineage(); len(l) > 0 && l[len(l)-1].GetReverted() && l[len(l)-1].GetEpoch() == a.GetEpoch() {
 		return zfs.GUID(l[len(l)-1].GetBaseGuid())
@@ -21,11 +21,11 @@ func reverts(a *tarnv1.Assignment) zfs.GUID {
 	return 0
 }
 
-// reverting reports that the dataset has not come under an epoch that began with a revert.
+// reverting reports whether the epoch began with a revert that the dataset has not completed yet.
 func (s *state) reverting() bool { return reverts(s.a) != 0 && s.f.marks.epoch < s.a.GetEpoch() }
 
-// forked is the newest snapshot that the dataset has in common with the share's history; nil
-// if it has nothing newer, as far as is known.
+// forked returns the newest snapshot that the dataset has in common with the share's history, if the
+// dataset is known to have diverged after it. Otherwise it returns nil.
 func (s *state) forked() *zfs.GUID {
 	base := reverts(s.a)
 	if _, here := s.f.versions.Find(base); s.reverting() && here && s.head().GUID != base {
@@ -34,17 +34,19 @@ func (s *state) forked() *zfs.GUID {
 	return s.diverged
 }
 
-// parting takes data that are outside of the share's history out of reach, and aside.
+// parting returns the rules that bring a dataset back into the share's history. They unexport and
+// unmount a former owner or a diverged dataset, snapshot any unreplicated writes, and put diverged
+// data aside.
 func parting(s *state) []rule {
 	f, forked := &s.f, s.forked()
 	former := f.marks.role != roleReplica
 	_, rebasing := f.marks.rebase()
 	leave := former || rebasing || forked != nil || s.modified
-	// What the old owner wrote after its newest snapshot becomes a snapshot of its
-	// own, so that divergence is always a matter of GUIDs.
+	// A former owner's writes after its newest snapshot are snapshotted too, so that divergence can
+	// always be detected by comparing GUIDs.
 	unknown := f.ds.Written < 0 && f.marks.role == rolePrimary && !strings.HasPrefix(f.versions.Newest().Name, naming.DivergentPrefix)
 	dirty := s.modified || former && (f.ds.Written > 0 || unknown)
-	dirty = dirty && (!s.reverting() || s.hasBase()) // an owner that cannot revert keeps its data as they are
+	dirty = dirty && (!s.reverting() || s.hasBase()) // an owner that cannot revert keeps its data unchanged
 	return []rule{
 		must(leave && s.reachable(), do(doUnexport)),
 		must(leave && s.mounted() || former && s.open(), do(doUnmount)),

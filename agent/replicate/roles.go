@@ -8,7 +8,7 @@ import (
 	"tarn/zfs"
 )
 
-// Why an assignment is not followed.
+// Errors with which an assignment is refused.
 var (
 	errRole       = errors.New("assignment without a role that this agent knows")
 	errForeign    = errors.New("a dataset of this name is not marked as this replica's: move it away, tarn does not touch it")
@@ -21,8 +21,8 @@ var (
 	errNoOrigin   = errors.New("no replica has the snapshot that the share is made from: repair one that should have it, or delete the share")
 )
 
-// active holds for the replica that may write. What ends reachability without a
-// lease comes before everything that needs one.
+// active returns the rules for the active replica. The rules that stop serving without a lease come
+// before all rules that need one.
 func active(s *state) []rule {
 	f, epoch := &s.f, s.a.GetEpoch()
 	switch {
@@ -51,18 +51,19 @@ func active(s *state) []rule {
 	return append(append(rules, unlocking(s)...), serving(s)...)
 }
 
-// serving lets the clients of an active replica in.
+// serving returns the rules that make an active replica writable, mounted and exported.
 func serving(s *state) []rule {
 	f := &s.f
 	return []rule{
 		must(s.lease && f.ds.ReadOnly, do(doWritable)),
-		// Clients would write into the directory that is below.
+		// Otherwise clients would write into the directory underneath the mountpoint.
 		must(s.reachable() && !f.ds.Mounted || s.elsewhere(), do(doUnexport)),
-		// First: what leaves mountpoint=legacy with canmount=on is mounted by ZFS itself.
+		// This precedes doPath: with canmount=on, ZFS mounts a dataset itself when it leaves
+		// mountpoint=legacy.
 		must(s.lease && s.barred(), do(doUnbar)),
 		must(s.lease && s.misplaced(), do(doPath)),
 		must(s.lease && !f.ds.Mounted, do(doMount)),
-		// Before the first client comes.
+		// Set the root directory's owner and mode before the first client connects.
 		may(s.lease && s.unrooted(), do(doRoot)),
 		may(s.lease && !s.exported(false), action{kind: doExport}),
 		may(len(s.unkept()) > 0, do(doKeepStates)),
@@ -71,7 +72,8 @@ func serving(s *state) []rule {
 	}
 }
 
-// resize reports that the quota is not what is wanted, and was not refused.
+// resize reports whether the quota differs from the assigned size, unless ZFS has already rejected
+// that size.
 func (s *state) resize() bool {
 	if s.a.GetNoQuota() {
 		return s.f.ds.RefQuota != 0 || s.f.ds.Quota != 0
@@ -80,7 +82,8 @@ func (s *state) resize() bool {
 	return want > 0 && (s.f.ds.RefQuota != want || s.f.ds.Quota != 0) && s.sizeRefused != want
 }
 
-// hasBase checks that the epoch's first snapshot is here, when the lineage says which.
+// hasBase reports whether the dataset has the snapshot at which its epoch begins. It is true if the
+// lineage names none.
 func (s *state) hasBase() bool {
 	for _, e := range s.a.GetLineage() {
 		if e.GetEpoch() == s.a.GetEpoch() && e.GetOwnerReplicaId() == s.a.GetReplicaId() && e.GetBaseGuid() != 0 {
@@ -91,8 +94,8 @@ func (s *state) hasBase() bool {
 	return true
 }
 
-// creating holds while an active replica has no dataset. An empty one is made
-// only for a replica that never was: a missing dataset is not an empty share.
+// creating returns the rules for an active replica without a dataset. They create one only for a new
+// replica, because a lost dataset must not be replaced by an empty share.
 func creating(s *state) []rule {
 	src := s.a.GetCloneSource()
 	want := zfs.GUID(src.GetGuid())
@@ -111,8 +114,8 @@ func creating(s *state) []rule {
 	}...)
 }
 
-// vanished holds where the dataset is not there: nobody reaches what is in its place by
-// now, and one that was renamed is neither made anew nor sent again.
+// vanished returns the rules for a missing dataset: remove the export of its former path, and refuse
+// to recreate or pull a dataset that was only renamed.
 func vanished(s *state) []rule {
 	return []rule{
 		must(s.exposed(), do(doUnexport)),
@@ -120,7 +123,7 @@ func vanished(s *state) []rule {
 	}
 }
 
-// secondary holds for a replica that follows another one.
+// secondary returns the rules for a replica that follows another one.
 func secondary(s *state) []rule {
 	f, epoch := &s.f, s.a.GetEpoch()
 	if s.takesOver() {
@@ -145,8 +148,8 @@ func secondary(s *state) []rule {
 	return append(append(rules, leftover(s)...), following(s)...)
 }
 
-// leftover drops a full stream on its way in the place of a dataset that is here: that one
-// was away, under another name, and has come back.
+// leftover returns the rules that discard a staging dataset although the replica has its dataset. That
+// happens when the dataset was renamed away and has been renamed back.
 func leftover(s *state) []rule {
 	return []rule{
 		may(s.stagingToken() && !s.pulling, do(doAbortStaging)),
@@ -154,8 +157,8 @@ func leftover(s *state) []rule {
 	}
 }
 
-// promised reports that a promotion counts on the newest snapshot. At other times
-// retention holds what was received last, before it removes anything.
+// promised reports whether the head is the final snapshot of a promotion, which must be held at once.
+// Otherwise retention holds the last received snapshot before it removes anything.
 func (s *state) promised() bool {
 	final := zfs.GUID(s.a.GetFinalGuid())
 	return final != 0 && s.head().GUID == final
@@ -173,14 +176,15 @@ func (s *state) rebaseTo(common *zfs.GUID) action {
 	return s.marksFor(s.f.marks.role, s.f.marks.epoch, rebasePrefix+g.String())
 }
 
-// following is the steady life of a secondary: seen by its clients, and pulling.
+// following returns the rules for the steady state of a secondary: export it read-only if it is
+// readable, copy the share's properties, and pull.
 func following(s *state) []rule {
 	differs := len(s.differing()) > 0
 	show := s.readable() && !s.locked() && !differs
 	return []rule{
 		may(s.f.ds.Quota != 0 || s.f.ds.RefQuota != 0, do(doQuota)),
 		may(s.locked() && s.keyless == nil, do(doLoadKey)),
-		// Clients would look at the directory that is below.
+		// Otherwise clients would see the directory underneath the mountpoint.
 		may(s.reachable() && !s.f.ds.Mounted || s.elsewhere(), do(doUnexport)),
 		may(!show && s.reachable(), do(doUnexport)),
 		may(!show && s.f.ds.Mounted, do(doUnmount)),
@@ -191,7 +195,7 @@ func following(s *state) []rule {
 		may(len(s.unkept()) > 0, do(doKeepStates)),
 		may(s.unwanted(), do(doRetire)),
 		may(s.a.GetSource() == nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoSource)),
-		// What cannot be read is not built on.
+		// Do not receive on top of damaged data.
 		may(s.damage != nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED, s.damage)),
 		may(!s.pulling && s.flags != "" && (s.f.flags() == "" || s.flags == lighter(s.f.flags())), do(doKeepFlags)),
 		must(s.tailInTheWay(), do(doClearTail)),
@@ -199,8 +203,9 @@ func following(s *state) []rule {
 	}
 }
 
-// fenced holds for an owner that stops serving, and for the target of a forced promotion,
-// which is sealed. Each step is verified by looking again.
+// fenced returns the rules for an owner that is being demoted, and for the target of a forced
+// promotion, which is sealed against the old epoch. The result of each action is checked before the
+// next one.
 func fenced(s *state) []rule {
 	f := &s.f
 	if f.ds == nil {
@@ -226,13 +231,13 @@ func fenced(s *state) []rule {
 	}
 }
 
-// final reports that the newest snapshot is the epoch's last and nothing was
-// written after it.
+// final reports whether the head is the epoch's final snapshot, is held, and has no writes after it.
 func (s *state) final() bool {
 	return naming.IsFinal(s.head().Name, s.a.GetEpoch()) && s.f.ds.Written <= 0 && s.heldLast == s.head().GUID
 }
 
-// acked reports that the promotion may count on this side.
+// acked reports whether this replica has completed its demotion or seal, so that the report may
+// acknowledge it.
 func (s *state) acked() bool {
 	if s.a.GetRole() != tarnv1.Role_ROLE_FENCED || s.pulling {
 		return false
@@ -243,7 +248,7 @@ func (s *state) acked() bool {
 	return s.f.ds != nil && !s.reachable() && !s.open() && s.f.ds.ReadOnly && s.final() && s.floored()
 }
 
-// deleting holds for a replica that is to leave this host. Divergent copies stay.
+// deleting returns the rules that remove a replica from this host. Divergent copies are kept.
 func deleting(s *state) []rule {
 	f := &s.f
 	mine := f.ds != nil && s.own()
@@ -262,8 +267,8 @@ func deleting(s *state) []rule {
 	}
 }
 
-// unsent reports data of a replica that was deleted by force, and that was active under an
-// earlier epoch which no demotion has ended.
+// unsent reports whether a replica that was deleted by force may have data that no other replica has,
+// because it was active in an earlier epoch and was never demoted.
 func (s *state) unsent() bool {
 	return s.a.GetKeepUnsent() && s.f.marks.role == rolePrimary && s.f.marks.epoch < s.a.GetEpoch()
 }

@@ -16,12 +16,12 @@ import (
 	"tarn/zfs"
 )
 
-// After `zfs rollback` on the active replica a copy has the newer data. It keeps them, and follows
-// nothing, until the share is written again or a person decides. The copy stores nothing about it:
-// each answer of the source is judged anew, also after a restart.
+// After `zfs rollback` on the active replica, a secondary has newer data than its source. It keeps
+// that data and stops following, until the share is written again or an operator decides. This state
+// is not stored on disk: it is derived from each answer of the source, also after a restart.
 
-// rolledBack reports whether the source has lost snapshots of the share's history that this copy has
-// after common, and was not written since.
+// rolledBack reports whether the source has lost snapshots of the share's history that this secondary
+// has after common, and has not been written since.
 func (s *state) rolledBack(common zfs.GUID, last stream.LastWrite) bool {
 	lost := slices.DeleteFunc(s.f.versions.After(common), func(v zfs.Version) bool {
 		return naming.IsForeign(v.Name) || strings.HasPrefix(v.Name, naming.DivergentPrefix)
@@ -30,11 +30,12 @@ func (s *state) rolledBack(common zfs.GUID, last stream.LastWrite) bool {
 		return false
 	}
 	_, here := s.f.versions.Find(last.GUID)
-	return here || last.Shared || last.Created.Before(lost.Newest().Creation) // both by the source's clock
+	return here || last.Shared || last.Created.Before(lost.Newest().Creation) // both times are from the source's clock
 }
 
-// followedOwner reports whether lost snapshots are of the history that the present owner continues. After a
-// forced promotion or a revert a copy may have others, which were given up on purpose.
+// followedOwner reports whether the lost snapshots belong to the history that the current owner
+// continues. After a forced promotion or a revert, a secondary may have snapshots that were abandoned
+// on purpose.
 func (s *state) followedOwner(lost zfs.History) bool {
 	first, lineage := s.a.GetEpoch(), s.a.GetLineage()
 	for i, e := range slices.Backward(lineage) {
@@ -52,17 +53,18 @@ func (s *state) followedOwner(lost zfs.History) bool {
 	})
 }
 
-// forked acts on the source's answer that it does not have this copy's newest snapshot.
+// forked handles the source's answer that it lacks this secondary's newest snapshot. The cause is
+// another tool's tail, a rollback of the source, or real divergence.
 func (w *Worker) forked(common zfs.GUID, answer error) {
 	var last stream.LastWrite
 	if fork, ok := errors.AsType[*stream.ForkError](answer); ok {
 		last = fork.LastWrite
-	} else if w.follow != nil { // a released build tells only its newest snapshot
+	} else if w.follow != nil { // a source of a released build reports only its newest snapshot
 		seen, _ := w.follow.Seen()
 		last = stream.LastWrite{GUID: seen.GUID, Created: seen.Created}
 	}
 	switch {
-	case w.s.unexamined(): // the source is asked again when it is known
+	case w.s.unexamined(): // the tail is examined first, and then the pull is repeated
 	case w.s.onlyTailAfter(common):
 		w.s.tail.above = common
 	case w.s.rolledBack(common, last):
@@ -72,7 +74,7 @@ func (w *Worker) forked(common zfs.GUID, answer error) {
 	}
 }
 
-// rollbackReport is the error of a copy that waits for that decision.
+// rollbackReport returns the error report for a secondary whose source was rolled back.
 func (w *Worker) rollbackReport() *tarnv1.ReplicaError {
 	return &tarnv1.ReplicaError{
 		Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK, Since: timestamppb.New(w.s.aheadSince), Retrying: true,

@@ -7,14 +7,15 @@ import (
 	"tarn/zfs"
 )
 
-// unrooted reports a wish for the root directory that was not put in force yet.
+// unrooted reports whether the assigned owner and mode of the root directory are not applied yet.
 func (s *state) unrooted() bool {
 	wish := s.a.GetRoot().GetRevision()
 	return wish != 0 && wish != s.rooted && local(*s.f.ds, markRoot) != strconv.FormatUint(wish, 10)
 }
 
-// setRoot puts it in force, once: the directory is its clients' from then on. The mark
-// comes last. A crash in between repeats what, for a new share, no client has seen yet.
+// setRoot applies the assigned owner and mode to the root directory, once per revision; afterwards
+// clients may change them. The mark is set last, so a crash in between repeats the change, which for a
+// new share happens before any client has access.
 func (w *Worker) setRoot(ctx context.Context) error {
 	wish := w.s.a.GetRoot()
 	if err := w.cfg.Engine.SetRoot(ctx, w.l.dataset(), zfs.RootDir{UID: wish.GetUid(), GID: wish.GetGid(), Mode: wish.GetMode()}); err != nil {

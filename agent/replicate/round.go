@@ -13,9 +13,9 @@ import (
 	"tarn/zfs"
 )
 
-// Run works until ctx ends, which is the only error it returns. A replica that is
-// exported stays so: a restart of the agent must not interrupt clients whose
-// lease is alive.
+// Run reconciles the replica with its assignment until ctx ends, and returns the context's error. It
+// leaves an export in place, because a restart of the agent must not interrupt clients while the lease
+// is valid.
 func (w *Worker) Run(ctx context.Context) error {
 	defer w.leave()
 	timer := time.NewTimer(0)
@@ -38,7 +38,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	}
 }
 
-// leave ends what the worker has running elsewhere.
+// leave stops the running pull and unregisters the worker from the feed, the cadence and the board.
 func (w *Worker) leave() {
 	w.stopPull()
 	w.unfollow()
@@ -46,7 +46,7 @@ func (w *Worker) leave() {
 	w.cfg.Board.Withdraw(w.cfg.ReplicaID)
 }
 
-// round does all that can be done now, one action after the other.
+// round performs one action after another until none applies, and then reports and runs retention.
 func (w *Worker) round(ctx context.Context) {
 	begun := time.Now()
 	w.begun = begun
@@ -74,7 +74,7 @@ func (w *Worker) round(ctx context.Context) {
 			w.lookForUsers(ctx)
 			w.forget(begun)
 			w.report()
-			// What arrived is told before anything is tidied up.
+			// Retention runs after the report, so that it does not delay news of a received snapshot.
 			if w.maintain(ctx) {
 				w.report()
 			}
@@ -84,7 +84,7 @@ func (w *Worker) round(ctx context.Context) {
 	}
 }
 
-// adopt takes the newest assignment in.
+// adopt makes the newest assignment the current one, and picks up the requests of Look and Reexport.
 func (w *Worker) adopt() {
 	w.mu.Lock()
 	a := w.assigned
@@ -114,13 +114,13 @@ func (w *Worker) adopt() {
 	}
 	if final := zfs.GUID(a.GetFinalGuid()); final != 0 && final != zfs.GUID(old.GetFinalGuid()) {
 		_, here := w.s.f.versions.Find(final)
-		w.s.wantPull = w.s.wantPull || !here // nobody can write until it is here: do not wait for the feed
+		w.s.wantPull = w.s.wantPull || !here // writes are blocked until it arrives, so do not wait for the feed
 	}
-	clear(w.failures) // what was wrong may be right now
+	clear(w.failures) // the new assignment may have removed their cause
 }
 
-// mayCome reports a snapshot that is to be removed, is not here, and was not to be removed
-// by the assignment before: what the source had of it may be on its way.
+// mayCome reports whether the assignment newly removes a snapshot that this replica does not have.
+// Such a snapshot may still be on its way from the source.
 func (s *state) mayCome(old *tarnv1.Assignment) bool {
 	for _, r := range s.a.GetRemovedSnapshots() {
 		same := func(o *tarnv1.WantedSnapshot) bool { return o.GetSnapshotId() == r.GetSnapshotId() }
@@ -131,7 +131,8 @@ func (s *state) mayCome(old *tarnv1.Assignment) bool {
 	return false
 }
 
-// begin starts a new episode: nothing of the old one runs on.
+// begin starts a new episode. It stops the previous episode's pull and subscription, and resets its
+// state.
 func (w *Worker) begin(old *tarnv1.Assignment) {
 	w.stopPull()
 	w.unfollow()
@@ -146,7 +147,7 @@ func (w *Worker) begin(old *tarnv1.Assignment) {
 	w.log.Info("assigned", "role", w.s.a.GetRole(), "epoch", w.s.a.GetEpoch(), "before", old.GetRole())
 }
 
-// refresh reads the facts again where something may have changed them.
+// refresh updates the lease status, and reads the facts again if they may have changed.
 func (w *Worker) refresh(ctx context.Context) error {
 	a := w.s.a
 	w.s.lease = a.GetRole() == tarnv1.Role_ROLE_ACTIVE && w.cfg.Lease.Held(a.GetShareId(), a.GetReplicaId(), a.GetEpoch())
@@ -158,32 +159,32 @@ func (w *Worker) refresh(ctx context.Context) error {
 	}
 	f, err := w.readFacts(ctx, w.l)
 	if err != nil {
-		w.s.opened = w.s.opened && !errors.Is(err, zfs.ErrPoolUnavailable) // it may be imported anew
+		w.s.opened = w.s.opened && !errors.Is(err, zfs.ErrPoolUnavailable) // a reimported pool may have an intent log to replay
 		return err
 	}
 	w.s.f, w.stale, w.keySeen, w.s.changedAt = f, false, time.Now(), time.Now()
 	if comparing {
-		// A full compare looks at the head, too; a receive would only refuse.
+		// A resync also checks for local writes after the head, which otherwise only a failed receive
+		// reveals.
 		w.compare = false
 		w.s.modified = w.s.modified || a.GetRole() == tarnv1.Role_ROLE_SECONDARY && f.marks.role == roleReplica && f.ds.Written > 0
 	}
 	w.s.released, w.s.opened = w.s.released && !w.s.mounted(), w.s.opened || w.s.mounted()
 	if !w.s.looked {
-		// A secondary that was one under this epoch before goes on showing what it has.
+		// A dataset that already followed under this epoch may be exported without a new confirmation.
 		w.s.looked, w.s.confirmed = true, f.marks.role == roleReplica && f.marks.epoch == a.GetEpoch()
 	}
 	delete(w.failures, doIdle)
 	return nil
 }
 
-// keyDue reports that it is time to see whether somebody has loaded or unloaded the
-// key by hand.
+// keyDue reports whether it is time to check if the key was loaded or unloaded by hand.
 func (w *Worker) keyDue(now time.Time) bool {
 	return w.s.a.GetEncrypted() && w.s.f.ds != nil && !w.s.pulling && now.Sub(w.keySeen) > keyCheck
 }
 
-// lookForKey notes whether a locked dataset's key is there to be loaded. The same
-// trouble stays the same error, so that it is told once.
+// lookForKey sets state.keyless to the reason why a locked dataset's key cannot be loaded, or to nil.
+// It keeps the old error value if the text is the same, so that the refusal is logged only once.
 func (w *Worker) lookForKey() {
 	err := w.keyTrouble()
 	if err == nil || w.s.keyless == nil || w.s.keyless.Error() != err.Error() {
@@ -204,8 +205,8 @@ func (w *Worker) keyTrouble() error {
 	return nil
 }
 
-// tellNeighbours says what this replica is now: the cadence that takes
-// its snapshots, the board that its followers read, the feed that it follows.
+// tellNeighbours updates the components that depend on the replica's role: the cadence that takes its
+// snapshots, the board that its secondaries read, and the feed of its source's heads.
 func (w *Worker) tellNeighbours() {
 	if t, ok := w.tracked(); ok {
 		w.cfg.Cadence.Set(t)
@@ -221,7 +222,7 @@ func (w *Worker) tellNeighbours() {
 	}
 }
 
-// act executes one action and remembers how it went.
+// act executes one action and records its success or failure.
 func (w *Worker) act(ctx context.Context, a action) {
 	if w.s.a.GetRole() == tarnv1.Role_ROLE_DELETING && a.kind != doUnexport && a.kind != doGone && w.cfg.PaceDeletion != nil {
 		defer w.cfg.PaceDeletion(ctx)()
@@ -238,21 +239,22 @@ func (w *Worker) act(ctx context.Context, a action) {
 		}
 		return
 	}
-	if a.kind != doPull && a.kind != doPullStaging { // begun, not done: what stood in the way may still
+	if a.kind != doPull && a.kind != doPullStaging { // a pull has only started, and may still fail
 		delete(w.failures, a.kind)
 	}
 	w.log.Debug("did", "action", string(a.kind))
 }
 
-// fenced tells the end of a right to write. Each has one action that completes
-// it; whatever fails on the way there is told, too.
+// fenced calls Hooks.Fence if an action has completed a suspension, demotion or seal, or has failed as
+// part of one.
 func (w *Worker) fenced(k kind, err error) {
 	if name := fencing(w.s.a, k, err != nil); name != "" {
 		w.hooks.Fence(name, err)
 	}
 }
 
-// fencing names what an action that ended was part of; "" for nothing to tell.
+// fencing returns the name that Hooks.Fence receives for the outcome of an action, or "" if the hook
+// is not to be called.
 func fencing(a *tarnv1.Assignment, k kind, failed bool) string {
 	part := k == doUnexport || k == doUnmount || k == doReadOnly || k == doFinal || k == doMark
 	switch {
@@ -266,14 +268,14 @@ func fencing(a *tarnv1.Assignment, k kind, failed bool) string {
 	return "demote"
 }
 
-// rest notes why nothing more can be done now, if it is for an obstacle.
+// rest ends a round's actions: it records the refusal in a, or clears the last one if a is doIdle.
 func (w *Worker) rest(a action) {
 	if a.kind == doIdle {
 		w.refusal = nil
 		return
 	}
 	w.refused(a)
-	if w.obstructed() { // perhaps it has gone when the worker looks again
+	if w.obstructed() { // read the facts again next time, as the obstacle may be gone
 		w.stale, w.s.unrelated = true, false
 	}
 }
@@ -286,11 +288,11 @@ func (w *Worker) refused(a action) {
 	w.code = a.code
 }
 
-// lookAgain is how often an obstacle to taking a dataset over or giving it back is
-// looked at: an operator removes it by hand, and nobody else tells the agent.
+// lookAgain is the polling interval for obstacles that an operator removes by hand, since the agent is
+// not notified of that.
 const lookAgain = 2 * time.Second
 
-// obstructed reports that only somebody with the dataset at hand can help.
+// obstructed reports whether the current refusal needs an operator to repair the dataset by hand.
 func (w *Worker) obstructed() bool {
 	if w.refusal == nil {
 		return false
@@ -303,18 +305,19 @@ func (w *Worker) obstructed() bool {
 	return unfit || renamed
 }
 
-// forget drops failures that could have been tried again since begun and were not
-// needed any more. A pull that runs has not yet shown if it still fails.
+// forget drops the failures whose backoff had expired when the round began and whose action was no
+// longer needed. The failure of a pull is kept while a pull is running, since its result is still
+// open.
 func (w *Worker) forget(begun time.Time) {
 	for k, f := range w.failures {
 		running := w.s.pulling && (k == doPull || k == doPullStaging)
-		if f.until.Before(begun) && !running && k != doPrune { // which comes after the others
+		if f.until.Before(begun) && !running && k != doPrune { // retention runs after this function
 			delete(w.failures, k)
 		}
 	}
 }
 
-// idle is how long nothing has to be done unless somebody calls.
+// idle returns how long the worker may sleep unless an event wakes it.
 func (w *Worker) idle(now time.Time) time.Duration {
 	wait := min(maintainEvery, w.untilKeyTry(now))
 	if w.obstructed() || w.early.untold != nil {

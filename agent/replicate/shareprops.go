@@ -17,22 +17,24 @@ import (
 	"tarn/zfs"
 )
 
-// The active replica tells the share's properties on request, and its heads carry a serial of them. A
-// copy asks before its first stream, when the serial changes, and before the final snapshot of a
-// promotion.
+// The active replica returns the share's properties on request, and its heads carry a serial number
+// that changes with them. A secondary requests them before its first stream, when the serial changes,
+// and before the final snapshot of a promotion.
 
-// shareProperties is a copy's knowledge of the share's properties and of its own.
+// shareProperties is a secondary's cache of the share's properties and of its dataset's.
 type shareProperties struct {
-	// share is the source's last answer, from the replica source. Its Values are nil while none is known.
+	// share is the last answer, and source is the replica that gave it. Values is nil before the first
+	// answer.
 	share  stream.Properties
 	source string
 	// asked is when the request for that answer began.
 	asked time.Time
-	// heard is the serial that the feed told last, and outdated says that it is a new one. ask says that the
-	// next pull has to ask.
+	// heard is the last serial from the feed, and outdated means that share does not match it yet. ask
+	// makes the next pull request the properties.
 	heard         uint64
 	outdated, ask bool
-	// own are the properties of the dataset with the GUID of, as of read; base those of the dataset above.
+	// own holds the properties of the dataset whose GUID is of, as listed at the time read. base holds
+	// those of the parent dataset.
 	own, base zfs.Properties
 	of        zfs.GUID
 	read      time.Time
@@ -44,8 +46,9 @@ func (p *shareProperties) plan() {
 	p.change = properties.Plan(p.share.Values, p.own, p.base, p.aliases)
 }
 
-// readBack learns that this ZFS shows a value under another name, when it has done so twice in a row.
-// The first time, an administrator may have changed the property after it was set.
+// readBack records the value that ZFS shows for a property that was just set. A different value is
+// accepted as an alias only the second time in a row, because the first time an administrator may have
+// changed the property in between.
 func (p *shareProperties) readBack(a properties.Alias) {
 	_, again := p.aliases[a]
 	maps.DeleteFunc(p.aliases, func(other properties.Alias, sure bool) bool { return other.Name == a.Name && !sure })
@@ -54,13 +57,13 @@ func (p *shareProperties) readBack(a properties.Alias) {
 	}
 }
 
-// hear takes in the serial of the source's head.
+// hear records the properties' serial from the source's head.
 func (p *shareProperties) hear(serial uint64) {
 	p.outdated = serial != 0 && serial != p.share.Serial && (p.outdated || serial != p.heard)
 	p.heard = serial
 }
 
-// take notes a source's answer, unless it has a later one.
+// take stores an answer of the source, unless the stored one was requested later.
 func (p *shareProperties) take(answer stream.Properties, source string, asked time.Time) {
 	if asked.After(p.asked) {
 		p.share, p.source, p.asked = answer, source, asked
@@ -69,10 +72,11 @@ func (p *shareProperties) take(answer stream.Properties, source string, asked ti
 	}
 }
 
-// askPatience bounds the wait for a source that has just told a new serial.
+// askPatience is the timeout of the request in renewProperties.
 const askPatience = 10 * time.Second
 
-// renewProperties asks the source beside its streams, one of which may take hours.
+// renewProperties requests the share's properties independently of any running stream, which may take
+// hours.
 func (w *Worker) renewProperties(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, askPatience)
 	defer cancel()
@@ -90,12 +94,12 @@ func (s *state) propertiesRead() bool {
 	return s.f.ds != nil && s.props.own != nil && s.props.of == s.f.ds.GUID
 }
 
-// propertiesDue reports that the copy's properties have to be read or changed.
+// propertiesDue reports whether the secondary's properties must be read or changed.
 func (s *state) propertiesDue() bool {
 	return !s.propertiesRead() || !s.props.change.Empty()
 }
 
-// differing are the properties that decide who may use a copy's files, and that are not the share's.
+// differing returns the access properties whose values on this secondary differ from the share's.
 func (s *state) differing() []string {
 	if !s.following() || !s.propertiesRead() {
 		return nil
@@ -103,7 +107,7 @@ func (s *state) differing() []string {
 	return s.props.change.Differing
 }
 
-// propertiesRefused says that a copy cannot be given some of the share's properties.
+// propertiesRefused is the error for share properties that cannot be set on a secondary.
 type propertiesRefused struct {
 	assignments []string
 	cause       error
@@ -114,13 +118,14 @@ func (e propertiesRefused) Error() string {
 	return fmt.Sprintf("cannot set %s: %v", strings.Join(e.assignments, ", "), e.cause)
 }
 
-// copyProperties reads the dataset's properties if they are not known, and else makes them the share's.
+// copyProperties makes the dataset's properties match the share's. If they have not been read yet, it
+// only reads them.
 func (w *Worker) copyProperties(ctx context.Context) error {
 	p := &w.s.props
 	if !w.s.propertiesRead() {
 		return w.readProperties(ctx)
 	}
-	if err := w.readProperties(ctx); err != nil || p.change.Empty() { // an unmount may have been enough
+	if err := w.readProperties(ctx); err != nil || p.change.Empty() { // an unmount may have removed the difference
 		return err
 	}
 	set, refused := p.change.Set, w.applyProperties(ctx, p.change)
@@ -152,7 +157,8 @@ func (w *Worker) readProperties(ctx context.Context) (err error) {
 	return nil
 }
 
-// applyProperties sets as many properties as the storage takes.
+// applyProperties applies a change. If ZFS rejects the new values as a group, it sets them one by one
+// and returns the rejected ones as a propertiesRefused.
 func (w *Worker) applyProperties(ctx context.Context, c properties.Change) error {
 	e, name := w.cfg.Engine, w.l.dataset()
 	for _, prop := range c.Inherit {
@@ -178,13 +184,13 @@ func (w *Worker) applyProperties(ctx context.Context, c properties.Change) error
 	return refused
 }
 
-// noteProperties writes the mark that the plan asks for.
+// noteProperties updates the tarn:properties mark if the planned change requires it.
 func (w *Worker) noteProperties(ctx context.Context) (err error) {
 	p := &w.s.props
 	switch {
 	case !p.change.Remark:
 		return nil
-	case p.change.Mark == "": // old versions of ZFS set no empty value
+	case p.change.Mark == "": // old ZFS versions cannot set an empty value
 		err = w.cfg.Engine.Inherit(ctx, w.l.dataset(), properties.Mark)
 	default:
 		err = w.cfg.Engine.Set(ctx, w.l.dataset(), map[string]string{properties.Mark: p.change.Mark})
@@ -198,7 +204,8 @@ func (w *Worker) noteProperties(ctx context.Context) (err error) {
 	return nil
 }
 
-// askProperties asks a source for the share's properties, and drops the values that may not travel.
+// askProperties requests the share's properties from a source, and drops the values that must not be
+// replicated.
 func (w *Worker) askProperties(ctx context.Context, req stream.Request) (*stream.Properties, error) {
 	answer, err := w.cfg.Source.Properties(ctx, req)
 	if err != nil {
@@ -210,14 +217,14 @@ func (w *Worker) askProperties(ctx context.Context, req stream.Request) (*stream
 	return &answer, nil
 }
 
-// propertyListing is a dataset's part of a listing of its pool, which began at a time.
+// propertyListing is one dataset's part of a pool-wide listing of properties that started at begun.
 type propertyListing struct {
 	own, base zfs.Properties
 	begun     time.Time
 }
 
-// SeeProperties gives the worker the properties of its dataset and of the one above, from a listing
-// that began at a time. Nobody changes the maps afterwards.
+// SeeProperties gives the worker the properties of its dataset and of the parent, from a listing that
+// started at begun. The caller must not modify the maps afterwards.
 func (w *Worker) SeeProperties(own, base zfs.Properties, begun time.Time) {
 	w.mu.Lock()
 	w.listing = &propertyListing{own, base, begun}
@@ -225,8 +232,8 @@ func (w *Worker) SeeProperties(own, base zfs.Properties, begun time.Time) {
 	w.poke()
 }
 
-// takeListing acts on the last listing of properties: the active replica tells its followers of a
-// change, and a copy undoes it.
+// takeListing processes the listing from SeeProperties. The active replica publishes changed
+// properties to its secondaries; a secondary plans to undo local changes.
 func (w *Worker) takeListing() {
 	w.mu.Lock()
 	seen := w.listing
@@ -246,14 +253,15 @@ func (w *Worker) takeListing() {
 	}
 }
 
-// publishProperties posts the share's properties for its followers, and counts the user properties
-// that are too many.
+// publishProperties puts the share's properties on the board. It also returns the number of user
+// properties that exceed the limit and are not replicated.
 func (w *Worker) publishProperties(own zfs.Properties) (stream.Properties, int) {
 	values, beyond := properties.Of(own)
 	return w.cfg.Board.SetProperties(w.cfg.ReplicaID, values), beyond
 }
 
-// tellProperties answers a follower. It is safe beside Run.
+// tellProperties reads the share's properties for a secondary's request. It may be called concurrently
+// with Run.
 func (w *Worker) tellProperties(ctx context.Context) (stream.Properties, error) {
 	own, err := allProperties(ctx, w.cfg.Engine, w.l.dataset())
 	if err != nil {
@@ -263,8 +271,9 @@ func (w *Worker) tellProperties(ctx context.Context) (stream.Properties, error) 
 	return answer, nil
 }
 
-// propertiesReport is the error of a copy that lacks one of the share's access properties, or of an
-// active replica with more user properties than travel; nil if there is neither.
+// propertiesReport returns the error report for a secondary whose access properties differ from the
+// share's, or for an active replica with too many user properties to replicate. Otherwise it returns
+// nil.
 func (w *Worker) propertiesReport() *tarnv1.ReplicaError {
 	e := &tarnv1.ReplicaError{Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PROPERTIES_DIFFER, Retrying: true}
 	if w.s.uncopied > 0 {

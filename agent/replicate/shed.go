@@ -12,19 +12,22 @@ import (
 	"tarn/zfs"
 )
 
-// A replica that gave up snapshots reports that for tellFor, and not again within tellEvery: each
-// report becomes a message in the log of the control plane.
+// A replica reports early pruning for the duration tellFor, and normally at most once per tellEvery,
+// because each report becomes a message in the control plane's log.
 const (
 	tellFor   = 2 * time.Minute
 	tellEvery = 10 * time.Minute
 )
 
-// earlyPruning has the snapshots that were given up: those that are being reported, and later ones.
+// earlyPruning summarizes the snapshots that were destroyed early to free space. told is the summary
+// being reported, and untold collects later ones.
 type earlyPruning struct{ told, untold *tarnv1.EarlyPruning }
 
+// Shed destroys snapshots of the given rank early, to free space in the pool, and returns their
+// number. It waits for the worker to finish its current round.
 func (w *Worker) Shed(ctx context.Context, rank retention.Rank) int {
 	done := make(chan int, 1)
-	_ = w.between(ctx, func(run context.Context) { done <- w.shed(run, rank) }) // it fails only with ctx
+	_ = w.between(ctx, func(run context.Context) { done <- w.shed(run, rank) }) // it fails only when ctx ends
 	select {
 	case n := <-done:
 		return n
@@ -75,8 +78,8 @@ func (e *earlyPruning) add(rank retention.Rank, gone []zfs.Version) {
 	}
 }
 
-// current returns the report of this moment; nil if there is none. States of the history that go after a
-// report without any are reported at once.
+// current returns the summary to report now, or nil. The first loss of copied or awaited states is
+// reported after ten seconds, without waiting for tellEvery.
 func (e *earlyPruning) current(now time.Time) *tarnv1.EarlyPruning {
 	age := now.Sub(e.told.GetAt().AsTime())
 	worse := e.told.GetCopied() == 0 && e.untold.GetCopied() > 0 || e.told.GetAwaited() == 0 && e.untold.GetAwaited() > 0
@@ -90,16 +93,19 @@ func (e *earlyPruning) current(now time.Time) *tarnv1.EarlyPruning {
 	return e.told
 }
 
-// errCrowding keeps a copy's history from taking the last space of a pool that serves other shares.
+// errCrowding keeps a secondary's history from using the last space of a pool that serves other
+// shares.
 var errCrowding = fmt.Errorf("the pool's last space is left to the shares that are written there: %w", zfs.ErrNoSpace)
 
-// crowding reports that the copy has to stop receiving for that reason. A promotion is not held up.
+// crowding reports whether the secondary must stop receiving with errCrowding. It never blocks a
+// promotion.
 func (w *Worker) crowding() bool {
 	a := w.s.a
 	return w.cfg.Crowded != nil && w.cfg.Crowded() && a.GetKeep() != nil && a.GetOpId() == "" && w.s.f.ds != nil && w.s.f.ds.SnapshotsUsed > 0
 }
 
-// historyAdvice is added to the error of a replica whose pool is full.
+// historyAdvice returns the advice that is appended to an out-of-space error if the replica's history
+// uses space, and "" otherwise.
 func (w *Worker) historyAdvice() string {
 	if w.s.a.GetKeep() == nil || w.s.f.ds == nil || w.s.f.ds.SnapshotsUsed == 0 {
 		return ""

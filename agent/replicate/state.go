@@ -9,7 +9,7 @@ import (
 	"tarn/zfs"
 )
 
-// state is all that the next action follows from.
+// state is the complete input of step: the assignment, the facts, and the worker's memory.
 type state struct {
 	a     *tarnv1.Assignment
 	l     layout
@@ -17,114 +17,118 @@ type state struct {
 	lease bool
 	episode
 
-	// export is what the exporter confirmed last; nil when that is not known.
+	// export is the state that the exporter last confirmed, or nil if it is unknown.
 	export *exportState
-	// pulling: a stream is being received in the background.
+	// pulling means that a stream is being received in the background.
 	pulling bool
-	// flags of the last stream, to be kept with the dataset. otherFlags are tried once
-	// where it keeps none and the first try did not fit.
+	// flags holds the flags of the last stream, to be stored in markFlags. otherFlags is the second
+	// guess, tried once if the dataset has no such mark and the first guess was rejected.
 	flags, otherFlags string
-	// lighter are flags for the next stream after one that the pool could not take.
+	// lighter holds reduced flags for the next stream, after the pool rejected one as unsupported.
 	lighter string
-	// heldLast is the snapshot known to be held as last received.
+	// heldLast is the snapshot that is known to have the tarn.last hold.
 	heldLast zfs.GUID
-	// heldOlder: others may be held as last received too, and retention is to let them go.
+	// heldOlder means that older snapshots may still have that hold, which retention must release.
 	heldOlder bool
-	// rooted is the wish for the root directory that was put in force last.
+	// rooted is the revision of the root directory's owner and mode that was last applied.
 	rooted uint64
-	// mountedAt is when the mount state was last looked at or changed.
+	// mountedAt is when the mount state was last observed or changed.
 	mountedAt time.Time
-	// changedAt is when the facts were last read, or changed by an action or a stream:
-	// an older listing says nothing about them.
+	// changedAt is when the facts were last read, or changed by an action or a stream. Listings that
+	// started earlier are ignored.
 	changedAt time.Time
-	// released: an unmount succeeded since the dataset was last mounted, so that no
-	// handle is open on it. That it is not mounted proves nothing: the dead-man's
-	// fence ends reachability by path and leaves open handles writing.
+	// released means that an unmount has succeeded since the last mount, so no file is open. Being
+	// unmounted does not prove that: the dead-man's fence only detaches the path, and open file
+	// descriptors can still write.
 	released bool
-	// opened: the dataset was mounted since this process began.
+	// opened means that the dataset has been mounted since this process started.
 	opened bool
-	// unlisted: the engine does not say whose holds there are.
+	// unlisted means that the engine cannot list holds.
 	unlisted bool
-	// below is a dataset that somebody made below a copy, as the survey saw it.
+	// below is the name of a child dataset that the survey has found, or "".
 	below string
-	// damage is what the pool cannot read of the dataset.
+	// damage describes data of the dataset that the pool cannot read, or is nil.
 	damage error
-	// keyed: this host keeps keys, so encrypted shares can start here.
+	// keyed means that this host has a key directory, so it can create encrypted shares.
 	keyed bool
-	// keyless is why the key of a locked dataset cannot be loaded; nil when it can be tried.
+	// keyless is the reason why a locked dataset's key cannot be loaded, or nil if loading can be
+	// tried.
 	keyless error
 	props   shareProperties
 	tail    tail
-	// backoff tells actions that failed a moment ago.
+	// backoff reports whether an action has failed recently and must not be retried yet.
 	backoff func(kind) bool
 }
 
-// episode is what a replica has learned since its role, epoch, operation or source changed.
-// Nothing of it holds after the next such change.
+// episode is the part of the state that is reset whenever the replica's role, epoch, operation or
+// source changes.
 type episode struct {
-	// looked: the dataset was looked at in this episode.
+	// looked means that the facts have been read in this episode.
 	looked bool
-	// gone: the replica was removed; nothing is to be looked at again.
+	// gone means that the replica has been removed, so its facts are not read again.
 	gone bool
 
-	// wantPull: the source has, or may have, something new.
+	// wantPull means that the source has, or may have, a new snapshot.
 	wantPull bool
-	// news is the head that the feed told last.
+	// news is the source's head as last announced by the feed.
 	news zfs.GUID
 	// asked is news as it was when the last pull began.
 	asked zfs.GUID
 	// aheadSince is when the source was found rolled back; zero if it is not.
 	aheadSince time.Time
-	// uncopied counts the active replica's user properties beyond those that travel.
+	// uncopied counts the active replica's user properties that exceed the limit for replication.
 	uncopied int
-	// bareStream: a full stream failed that set the share's properties; the next one sets none.
+	// bareStream means that a full receive with the share's properties failed, so the next one sets
+	// none.
 	bareStream bool
-	// caughtUp: a pull ended with nothing left to send.
+	// caughtUp means that a pull ended with nothing left to send.
 	caughtUp bool
-	// confirmed: what is here belongs to the source's history, as far as is known.
-	// Before, a former owner shows nothing.
+	// confirmed means that the dataset is known to belong to the source's history. Until then a former
+	// owner is not exported.
 	confirmed bool
-	// diverged: the source said that histories forked after this GUID (0: nothing in common).
+	// diverged is set if the source reported a fork. It points to the last common GUID, or to 0 if
+	// there is none.
 	diverged *zfs.GUID
-	// modified: the head of the dataset is not its newest snapshot, though nobody may write.
+	// modified means that a secondary's dataset has been written since its newest snapshot.
 	modified bool
-	// deadToken: the source cannot resume what is half received.
+	// deadToken means that the source cannot resume the partial receive.
 	deadToken bool
 
-	// sizeRefused is a size that did not fit the data, in bytes.
+	// sizeRefused is a size in bytes that ZFS rejected because the data is larger.
 	sizeRefused int64
 
-	// compared: the source can go on from the dataset that is to be taken over;
-	// unrelated: it cannot. formerFree: nobody has that one open.
+	// These fields describe the dataset to adopt. compared means that it has a common snapshot with
+	// the source, and unrelated that it has none. formerFree means that its unmount has succeeded.
 	compared, unrelated, formerFree bool
-	// pathTried: the former mountpoint was set, or refused.
+	// pathTried means that the former mountpoint has been set, or was rejected.
 	pathTried bool
-	// untied: nothing of tarn's is held on the dataset that is given back.
+	// untied means that tarn's holds have been removed from the dataset that is being given back.
 	untied bool
 }
 
-// starts reports that an assignment begins a new episode.
+// starts reports whether the assignment a, following old, begins a new episode.
 func starts(a, old *tarnv1.Assignment) bool {
 	return old == nil || old.GetRole() != a.GetRole() || old.GetEpoch() != a.GetEpoch() || old.GetOpId() != a.GetOpId() ||
 		old.GetSource().GetReplicaId() != a.GetSource().GetReplicaId() || old.GetSeal() != a.GetSeal()
 }
 
-// exportState is what clients can reach.
+// exportState is the state of the replica's export.
 type exportState struct {
 	active   bool // false: nothing is exported
 	revision uint64
 	readOnly bool
 	at       string // the mountpoint
-	lapsed   bool   // it is there at least in part, and has to be applied again
+	lapsed   bool   // the export may exist in part, and must be applied again
 }
 
-// own reports that the dataset carries this replica's local marks.
+// own reports whether the dataset has this replica's local marks.
 func (s *state) own() bool {
 	return s.f.marks.share == s.a.GetShareId() && s.f.marks.replica == s.a.GetReplicaId()
 }
 
-// ahead reports that the dataset is sealed against this assignment's epoch. The
-// promotion that raised the floor goes on acting under the epoch that it ends.
+// ahead reports whether the dataset is marked with a later epoch than the assignment's, which must
+// then be refused. The promotion that raised the mark is exempt, since it runs under the epoch that it
+// ends.
 func (s *state) ahead() bool {
 	m, epoch := s.f.marks, s.a.GetEpoch()
 	if s.a.GetRole() == tarnv1.Role_ROLE_FENCED && m.role == roleFenced && m.op == s.a.GetOpId() {
@@ -133,51 +137,52 @@ func (s *state) ahead() bool {
 	return m.epoch > epoch
 }
 
-// following reports that the replica is to follow another one.
+// following reports whether the replica is assigned as a secondary.
 func (s *state) following() bool { return s.a.GetRole() == tarnv1.Role_ROLE_SECONDARY }
 
-// reachable reports that clients may reach the dataset, or that it is not known.
+// reachable reports whether the dataset is exported, or may be because the export's state is unknown.
 func (s *state) reachable() bool { return s.export == nil || s.export.active }
 
-// exposed reports that clients may reach where the dataset was, whatever is there now.
+// exposed reports whether an export is known to exist, whether or not the dataset is still at its
+// path.
 func (s *state) exposed() bool { return s.export != nil && s.export.active }
 
 func (s *state) mounted() bool { return s.f.ds != nil && s.f.ds.Mounted }
 
-// open reports that somebody may still write: by path, or through a handle.
+// open reports whether writes may still be possible, through the mount or an open file descriptor.
 func (s *state) open() bool { return s.f.ds != nil && (s.f.ds.Mounted || !s.released) }
 
 func (s *state) token() bool { return s.f.ds != nil && s.f.ds.ResumeToken != "" }
 
-// dead reports half a receive that cannot be ended: the source does not know it, or the
-// dataset got another newest snapshot since, which ZFS finds out at its very end, each time
-// that it is resumed.
+// dead reports whether a partial receive can never complete: the source cannot resume it, or its base
+// is no longer the newest snapshot. ZFS detects the second case only at the end of the stream, on
+// every attempt.
 func (s *state) dead() bool {
 	stranded := s.f.base != 0 && s.f.versions.Newest().GUID != s.f.base && !s.pulling && !s.onlyTailAfter(s.f.base)
 	return s.token() && (s.deadToken || stranded)
 }
 
-// stagingToken reports half a full stream.
+// stagingToken reports whether the staging dataset holds a partial receive.
 func (s *state) stagingToken() bool { return s.f.staging != nil && s.f.staging.ResumeToken != "" }
 
-// junk reports a staging dataset that is neither half received nor complete.
+// junk reports whether a staging dataset exists that is neither resumable nor complete.
 func (s *state) junk() bool {
 	return s.f.staging != nil && s.f.staging.ResumeToken == "" && s.f.arrived == 0 && !s.pulling
 }
 
-// exported reports that the wanted rules are in force.
+// exported reports whether the assigned access rules are in force at the current mountpoint.
 func (s *state) exported(readOnly bool) bool {
 	e := s.export
 	return e != nil && e.active && !e.lapsed && e.readOnly == readOnly && e.revision == s.a.GetExports().GetRevision() && !s.elsewhere()
 }
 
-// elsewhere reports that clients reach the path where the dataset was mounted before
-// somebody gave it another mountpoint: what they find there is something else.
+// elsewhere reports whether the export is at an earlier mountpoint of the dataset, where clients would
+// now see other files.
 func (s *state) elsewhere() bool {
 	return s.exposed() && s.f.ds != nil && s.export.at != "" && s.export.at != s.f.ds.Mountpoint
 }
 
-// readable reports that clients of a secondary may look at it.
+// readable reports whether the share's type lets clients read a secondary.
 func (s *state) readable() bool {
 	switch s.a.GetReplicationType() {
 	case tarnv1.ReplicationType_REPLICATION_TYPE_READABLE, tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE:
@@ -189,31 +194,32 @@ func (s *state) readable() bool {
 	return len(s.a.GetExports().GetRules()) > 0
 }
 
-// locked reports that the data cannot be read: the key is not loaded.
+// locked reports whether the dataset is encrypted and its key is not loaded.
 func (s *state) locked() bool { return s.a.GetEncrypted() && s.f.ds != nil && !s.f.ds.KeyLoaded }
 
-// unread reports that the intent log may have what is in no snapshot (see readLog), and can
-// be read.
+// unread reports whether the intent log may hold writes that are in no snapshot, and readLog can
+// replay it.
 func (s *state) unread() bool { return s.unseen() && !s.locked() && s.f.ds.Mountpoint != "" }
 
-// unseen reports that the dataset was not mounted since this process began, nor was its
-// last epoch ended by a life before.
+// unseen reports whether the intent log may not have been replayed: the dataset has not been mounted
+// since this process started, and its demotion is not complete.
 func (s *state) unseen() bool { return !s.opened && !s.floored() }
 
-// unheld reports that the newest snapshot is not yet held as last received. A
-// sealed head is not: it was never received.
+// unheld reports whether the head still needs the tarn.last hold. A snapshot of diverged data never
+// does, because it was not received.
 func (s *state) unheld() bool {
 	n := s.head()
 	return n.GUID != 0 && n.GUID != s.heldLast && !strings.HasPrefix(n.Name, naming.DivergentPrefix)
 }
 
-// floored reports that the dataset refuses the epoch that ends.
+// floored reports whether the running promotion has marked the dataset as fenced with the next epoch,
+// so that it refuses the epoch that ends.
 func (s *state) floored() bool {
 	m := s.f.marks
 	return m.role == roleFenced && m.epoch == s.a.GetEpoch()+1 && m.op == s.a.GetOpId()
 }
 
-// conforms reports that the dataset's marks say what the assignment says.
+// conforms reports whether the dataset's marks match the assignment.
 func (s *state) conforms() bool {
 	m, a := s.f.marks, s.a
 	switch a.GetRole() {
@@ -227,7 +233,7 @@ func (s *state) conforms() bool {
 	return a.GetRole() == tarnv1.Role_ROLE_DELETING || a.GetRole() == tarnv1.Role_ROLE_RELEASING
 }
 
-// unwanted reports that a snapshot is here which the control plane wants removed.
+// unwanted reports whether the dataset has a user's snapshot that the assignment lists as removed.
 func (s *state) unwanted() bool {
 	for _, r := range s.a.GetRemovedSnapshots() {
 		if _, ok := s.f.versions.Named(naming.UserPrefix + r.GetSnapshotId()); ok && !keepsName(r) {
@@ -237,13 +243,13 @@ func (s *state) unwanted() bool {
 	return false
 }
 
-// adopts reports that a wanted snapshot is one that the dataset had before.
+// adopts reports whether a wanted snapshot is an existing one that has to be adopted.
 func (s *state) adopts(x *tarnv1.WantedSnapshot) bool {
 	return x.GetGuid() == 0 && x.GetManagedFrom() != ""
 }
 
-// keepsName reports a snapshot that tarn took and that stays when it is nobody's: it
-// has no other name.
+// keepsName reports whether x is released from tarn's management but keeps its name, because tarn
+// created it and it has no former name.
 func keepsName(x *tarnv1.WantedSnapshot) bool { return x.GetRelease() && x.GetManagedFrom() == "" }
 
 func peerReplicas(a *tarnv1.Assignment) []string {

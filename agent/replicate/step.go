@@ -6,7 +6,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// step decides the next action. It is pure.
+// step returns the next action for a state. It is a pure function.
 func step(s *state) action {
 	if s.gone {
 		return do(doIdle)
@@ -27,8 +27,8 @@ func step(s *state) action {
 	return refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED, errRole)
 }
 
-// guard holds for every role but removal: unfinished rebases end first, foreign
-// datasets and later epochs are left alone.
+// guard returns the rules that precede those of the active, secondary and fenced roles. They complete
+// an interrupted rebase, and refuse a dataset that has foreign marks or a later epoch.
 func guard(s *state) []rule {
 	f := &s.f
 	return append(unfinished(s),
@@ -37,7 +37,7 @@ func guard(s *state) []rule {
 	)
 }
 
-// unfinished ends a rebase that was cut.
+// unfinished returns the rules that complete a rebase after the dataset was put aside.
 func unfinished(s *state) []rule {
 	f := &s.f
 	cloneOf := f.ds != nil && f.moved != nil && strings.HasPrefix(f.ds.Origin, f.moved.Name+"@")
@@ -48,7 +48,8 @@ func unfinished(s *state) []rule {
 	}
 }
 
-// first picks the first rule that applies and is not backing off.
+// first returns the action of the first rule that applies and is not backing off. It returns doIdle if
+// there is none, or if a barrier is backing off.
 func first(s *state, rules []rule) action {
 	for _, r := range rules {
 		if !r.when {

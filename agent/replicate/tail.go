@@ -11,26 +11,27 @@ import (
 	"tarn/zfs"
 )
 
-// Another snapshot tool may run on a copy's host. Nobody writes to a copy, so the tool's snapshots hold
-// nothing that the share lacks. They are ignored, and removed when a stream has to go on below them.
+// Another snapshot tool may run on a secondary's host. A secondary is never written, so that tool's
+// snapshots contain nothing that the share lacks. They are ignored, and removed when an incremental
+// stream must be received on top of an earlier snapshot.
 
-// tail is the run of such snapshots at the end of a dataset's history.
+// tail describes the run of such empty foreign snapshots at the end of a dataset's history.
 type tail struct {
-	// newest is the snapshot that was examined, and head the newest one that is no part of the tail.
+	// newest is the newest snapshot at the last examination, and head the newest one before the tail.
 	newest zfs.GUID
 	head   zfs.GUID
 	// shared is the newest snapshot that the source is known to have. The tail begins after it.
 	shared zfs.GUID
-	// above is the snapshot after which the tail is in the way; 0 if it is not.
+	// above is the snapshot after which the tail must be removed for the next stream, or 0.
 	above zfs.GUID
-	// pinned is the newest snapshot if it cannot be removed, and stands on the snapshot pinnedOn. The
-	// kernel's ZFS receives over it, unless the stream is raw.
+	// pinned is the newest snapshot if it cannot be removed, and pinnedOn is the base below the tail.
+	// The kernel's ZFS can still receive on top of that base, unless the stream is raw.
 	pinned, pinnedOn zfs.GUID
-	// empty remembers the snapshots in which nothing was written.
+	// empty caches the snapshots that are known to contain no changes.
 	empty map[zfs.GUID]bool
 }
 
-// head is the newest snapshot that is not another tool's empty one.
+// head returns the newest snapshot, ignoring an examined tail unless the replica is active.
 func (s *state) head() zfs.Version {
 	newest := s.f.versions.Newest()
 	if head, ok := s.f.versions.Find(s.tail.head); ok && s.tail.newest == newest.GUID && s.a.GetRole() != tarnv1.Role_ROLE_ACTIVE {
@@ -39,7 +40,7 @@ func (s *state) head() zfs.Version {
 	return newest
 }
 
-// mayBeTail reports a foreign newest snapshot of which it is not known whether it is a tail.
+// mayBeTail reports whether the newest snapshot is foreign and has not been examined yet.
 func (s *state) mayBeTail() bool {
 	n := s.f.versions.Newest()
 	return n.GUID != 0 && naming.IsForeign(n.Name) && n.GUID != s.tail.newest && n.GUID != s.tail.shared
@@ -73,24 +74,26 @@ func (s *state) onlyTailAfter(base zfs.GUID) bool {
 	return base != 0 && len(after) > 0 && !slices.ContainsFunc(after, func(v zfs.Version) bool { return !s.tail.empty[v.GUID] })
 }
 
-// overTail reports that the next stream is received over a tail that cannot be removed.
+// overTail reports whether the next stream must be received despite a tail that cannot be removed.
 func (s *state) overTail() bool {
 	return s.tail.pinned != 0 && s.tail.pinned == s.f.versions.Newest().GUID
 }
 
-// tailInTheWay reports that the source, or half a stream, goes on below the tail.
+// tailInTheWay reports whether the tail must be removed, because the next stream or a partial receive
+// is based on the snapshot below it.
 func (s *state) tailInTheWay() bool {
 	return !s.pulling && !s.overTail() && s.onlyTailAfter(cmp.Or(s.f.base, s.tail.above))
 }
 
-// busyTries is how often the removal of a snapshot that is in use is tried.
+// busyTries is the number of attempts to destroy a snapshot that is in use.
 const busyTries = 6
 
-// clearTail removes the tail from the newest snapshot on, up to one that is held, cloned or in use.
+// clearTail destroys the tail's snapshots, newest first, and stops at one that is held, cloned or in
+// use.
 func (w *Worker) clearTail(ctx context.Context) error {
 	t, base := &w.s.tail, cmp.Or(w.s.f.base, w.s.tail.above)
 	for _, v := range slices.Backward(w.s.f.versions.After(base)) {
-		if v.UserRefs > 0 { // a released build took the tail for received; if this fails, the snapshot counts as held
+		if v.UserRefs > 0 { // a released build held such snapshots as received; a failed release shows as ErrHeld
 			_ = w.cfg.Engine.Release(ctx, naming.HoldLast+w.cfg.ReplicaID, v.FullName())
 		}
 		err := ignore(w.cfg.Engine.DestroySnapshots(ctx, v.Dataset, v.Name), zfs.ErrNotExist)
@@ -108,7 +111,7 @@ func (w *Worker) clearTail(ctx context.Context) error {
 	return nil
 }
 
-// have lists the snapshots that the source is told of, newest first.
+// have returns the GUIDs that a pull request offers to the source as bases, newest first.
 func (s *state) have() []zfs.GUID {
 	all := s.f.versions.GUIDs()
 	if s.overTail() {
@@ -117,5 +120,6 @@ func (s *state) have() []zfs.GUID {
 	return all
 }
 
-// errOvertaken says that another tool took a snapshot of the copy that the stream did not expect.
+// errOvertaken means that a receive failed because another tool took a snapshot of the secondary
+// meanwhile.
 var errOvertaken = errors.New("another tool has taken a snapshot of the copy meanwhile")

@@ -11,10 +11,10 @@ import (
 	"tarn/zfs"
 )
 
-// knownHeads bounds how many heads are remembered until they have arrived.
+// knownHeads limits the number of announced heads that are remembered until they arrive.
 const knownHeads = 128
 
-// view is what other goroutines may see of a worker.
+// view is the part of a worker's state that other goroutines may read. Worker.mu guards it.
 type view struct {
 	report    *tarnv1.ReplicaReport // everything but lag and progress
 	head      zfs.GUID
@@ -24,10 +24,10 @@ type view struct {
 	pull      *stream.Pull
 	received  retention.Periods
 	lastState zfs.GUID
-	flags     string // of the streams by which the dataset came to be
+	flags     string // of the streams by which the dataset was received
 }
 
-// measure tells the clock what the source said last, which it gives, too.
+// measure updates the lag clock from the source's last announced head, and returns that announcement.
 func (v *view) measure() (seen stream.Seen, ok bool) {
 	if v.follow != nil {
 		seen, ok = v.follow.Seen()
@@ -39,7 +39,7 @@ func (v *view) measure() (seen stream.Seen, ok bool) {
 	return seen, ok
 }
 
-// addLag measures the lag of a secondary.
+// addLag sets the lag fields in a secondary's report.
 func (v *view) addLag(r *tarnv1.ReplicaReport, now time.Time) {
 	r.LagBytes, r.LagSnapshots = -1, int64(v.behind)
 	if seen, ok := v.measure(); ok {
@@ -54,19 +54,18 @@ func (v *view) addLag(r *tarnv1.ReplicaReport, now time.Time) {
 	}
 }
 
-// lagClock measures how far behind a secondary is, on this host's monotonic clock
-// alone: the age of the latest instant at which this copy was known equal to the
-// source's live data.
+// lagClock measures the lag of a secondary: the age of the latest time at which the source's live data
+// is known to have equaled this replica's head. It uses only this host's monotonic clock.
 type lagClock struct {
 	asOf  time.Time // zero: never known
 	known map[zfs.GUID]time.Time
 	order []zfs.GUID
 }
 
-// reset forgets everything: another source, another history.
+// reset clears the clock, for a new source or a new history.
 func (c *lagClock) reset() { *c = lagClock{} }
 
-// saw learns that the source's live data were equal to head at asOf.
+// saw records that the source's live data equaled the snapshot head at the time asOf.
 func (c *lagClock) saw(head zfs.GUID, asOf time.Time) {
 	if head == 0 || asOf.IsZero() {
 		return
@@ -87,14 +86,14 @@ func (c *lagClock) saw(head zfs.GUID, asOf time.Time) {
 	}
 }
 
-// holds learns that this copy is at head.
+// holds records that this replica has received the snapshot head.
 func (c *lagClock) holds(head zfs.GUID) {
 	if t := c.known[head]; t.After(c.asOf) {
 		c.asOf = t
 	}
 }
 
-// lag is the age now; ok is false while it is not known.
+// lag returns the lag at the time now. ok is false while it is unknown.
 func (c *lagClock) lag(now time.Time) (d time.Duration, ok bool) {
 	if c.asOf.IsZero() {
 		return 0, false
@@ -102,8 +101,8 @@ func (c *lagClock) lag(now time.Time) (d time.Duration, ok bool) {
 	return max(0, now.Sub(c.asOf)), true
 }
 
-// stepAsOf turns a step's age into an instant of this clock. The answer took a
-// round trip at most since begun.
+// stepAsOf converts the age that the source reported for a snapshot into a local time. It counts from
+// begun, the start of the request, so the round trip can only make the lag look larger.
 func stepAsOf(s stream.Step, begun time.Time) time.Time {
 	if s.Age < 0 {
 		return time.Time{}

@@ -19,19 +19,19 @@ import (
 
 // Source pulls streams from other hosts.
 type Source interface {
-	// Pull asks for the next step of a replica. The caller finishes or closes the pull.
+	// Pull requests the next stream for a replica. The caller must finish or close the pull.
 	Pull(ctx context.Context, req stream.Request) (*stream.Pull, error)
 	// Properties asks for the ZFS properties of the share.
 	Properties(ctx context.Context, req stream.Request) (stream.Properties, error)
 }
 
-// HeadFeed tells when a source has a new snapshot.
+// HeadFeed announces the new snapshots of sources.
 type HeadFeed interface {
 	// Follow calls notify after each change, until the Following is stopped.
 	Follow(src *tarnv1.Source, notify func()) *stream.Following
 }
 
-// Config of a Worker. All but the fields marked optional are required.
+// Config configures a Worker. All fields are required unless they are marked as optional.
 type Config struct {
 	// PaceDeletion waits until a step of a deletion may begin, and returns the function that ends the step. It may be nil.
 	PaceDeletion func(context.Context) (end func())
@@ -47,13 +47,13 @@ type Config struct {
 	Cadence *cadence.Cadence
 	Exports Exporter
 	Lease   Lease
-	// Publish hears of the replica's state after every change. It must not block.
+	// Publish is called with the replica's report after every change. It must not block.
 	Publish func(*tarnv1.ReplicaReport)
-	// Survey of the replica's pool, shared by its replicas; optional.
+	// Survey is the listing of the pool that all its replicas share; optional.
 	Survey *retention.Survey
-	// Keys of encrypted shares; nil: this host keeps none.
+	// Keys provides the key files of encrypted shares. It is nil if this host has no key directory.
 	Keys Keys
-	// Damage tells what the pool has found unreadable in a dataset; optional.
+	// Damage returns an error if the pool has found unreadable data in a dataset; optional.
 	Damage func(dataset string) error
 	// Crowded reports that the pool's last space is needed for its active replicas; optional.
 	Crowded func() bool
@@ -65,24 +65,25 @@ type Config struct {
 	// KeepRecent and AwayBudget are Recent and Away of retention.Config; optional.
 	KeepRecent int
 	AwayBudget time.Duration
-	// Lacks is what Engine cannot do; optional.
+	// Lacks lists the features that Engine does not have; optional.
 	Lacks Lacks
-	// Pause is Worker.Pause of another replica on this host; nil for an id that is none. Optional.
+	// Pause calls Worker.Pause of another replica on this host, and returns nil for an unknown ID.
+	// Optional.
 	Pause func(ctx context.Context, replicaID string) error
-	// Can are the flags of streams that Engine takes; optional: plain ones.
+	// Can holds the stream flags that Engine can receive. The default is plain streams only.
 	Can zfs.StreamFlags
-	// Settle holds the snapshots that the receivers of a replica stand on. It runs before
-	// retention decides, and reports whether it changed any hold. Optional: the method of
-	// stream.Server.
+	// Settle holds the snapshots that a replica's receivers need as bases, and reports whether it
+	// changed any hold. It is called before retention runs. It is optional; the agent passes the
+	// method of stream.Server.
 	Settle func(ctx context.Context, replicaID string, versions []zfs.Version) (changed bool, err error)
 	Logger *slog.Logger
 }
 
-// Lacks are abilities that an old engine is without. The zero value lacks nothing.
+// Lacks lists the features that an old engine does not have. The zero value lacks nothing.
 type Lacks struct {
 	// HoldList: holds can be set and released but not listed.
 	HoldList bool
-	// Resume: half a receive is lost when its stream breaks.
+	// Resume: an interrupted receive cannot be resumed.
 	Resume bool
 	// ReceiveChecks: zfs receive does not check that an increment fits, so the worker compares snapshots
 	// before it pulls.
@@ -91,7 +92,7 @@ type Lacks struct {
 	RenameBesideClones bool
 }
 
-// LacksOf says what an engine of these capabilities is without.
+// LacksOf returns the Lacks of an engine with the given capabilities.
 func LacksOf(c zfs.Capabilities) Lacks {
 	return Lacks{HoldList: !c.HoldsListed, Resume: !c.Resume, ReceiveChecks: c.ReceiveChecks, RenameBesideClones: c.RenameUnmountsClones}
 }
@@ -110,8 +111,8 @@ func (c *Config) validate() error {
 	return zfs.ValidateDataset(c.Pool + "/" + c.Base)
 }
 
-// Worker keeps one replica as its last assignment wants it. Run is called once; all other
-// methods are safe for concurrent use.
+// Worker reconciles one replica with its latest assignment. Run is called once; all other methods are
+// safe for concurrent use.
 type Worker struct {
 	cfg   Config
 	hooks Hooks
@@ -126,13 +127,13 @@ type Worker struct {
 	mu        sync.Mutex
 	assigned  *tarnv1.Assignment
 	view      view
-	changed   bool                // the storage was, by somebody else
-	lapsed    bool                // the export has
-	listing   *propertyListing    // not taken in yet
+	changed   bool                // Look was called: the storage was changed from outside
+	lapsed    bool                // Reexport was called
+	listing   *propertyListing    // from SeeProperties, not processed yet
 	followers map[string]follower // by replica
 	hurry     time.Time           // when the running promotion began
 
-	// The rest belongs to Run.
+	// Only the goroutine of Run uses the remaining fields.
 	s        state
 	begun    time.Time // of the present round
 	stale    bool      // facts have to be read again
@@ -142,23 +143,23 @@ type Worker struct {
 	code     tarnv1.ReplicaErrorCode
 	pull     *running
 	follow   *stream.Following
-	source   string // replica that the lag is measured against, with the epoch
+	source   string // identifies the source and epoch that follow is subscribed to
 	resync   resync
-	errorsOf map[string]string // user snapshots that could not be taken or removed
+	errorsOf map[string]string // by ID, errors of adopting or removing users' snapshots
 	pruned   pruned
-	keySeen  time.Time // when a key was last known to be loaded or not
+	keySeen  time.Time // when the key's status was last read
 	ruleErrs []*tarnv1.RuleError
 	paths    []*tarnv1.ReportedExport
 	shown    string // mountpoint that was exported last
-	brief    int    // mounts in a row that somebody else ended at once
+	brief    int    // number of consecutive mounts that were lost soon after
 	use      *tarnv1.InUse
-	used     time.Time // when use was found
-	seek     bool      // the dataset was there before: if it is not, somebody may have renamed it
+	used     time.Time // when use was determined
+	seek     bool      // the dataset existed before, so search for a new name if it is missing
 	last     *tarnv1.ReplicaReport
-	// preparing is when the worker heard of the promotion that is being prepared.
+	// preparing is when the worker learned of the promotion that is being prepared.
 	preparing time.Time
 	key       keyFile
-	// renewals counts the snapshots that were asked for to carry a new key.
+	// renewals counts the snapshots that were requested to replicate a changed key.
 	renewals uint64
 	early    earlyPruning
 }
@@ -177,24 +178,25 @@ type pullResult struct {
 	// After a receive: got is the snapshot that arrived, or versions are all of the target.
 	got      zfs.Version
 	versions []zfs.Version
-	asked    catalog.Moment // for those
+	asked    catalog.Moment // when got or versions was listed
 	err      error
 	staging  bool
-	// properties are the share's, if the replica source was asked for them.
+	// properties holds the share's properties, if they were requested from the replica named by
+	// source.
 	properties *stream.Properties
 	askedAgain time.Time // when the request for them began, if that was after begun
 	source     string
 }
 
-// pruned is what the last run of retention left.
+// pruned describes the last successful run of retention.
 type pruned struct {
 	at    time.Time
-	count int // of versions
+	count int // number of versions that remained
 	keep  *tarnv1.KeepPolicy
 }
 
-// NewWorker returns a worker that does nothing before Run and Assign. The error is
-// zfs.ErrInvalid if a required field is missing, or a name is none.
+// NewWorker returns a worker, which is idle until Run and Assign are called. The error is
+// zfs.ErrInvalid if a required field is missing or a name is invalid.
 func NewWorker(cfg Config) (*Worker, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
@@ -210,7 +212,7 @@ func NewWorker(cfg Config) (*Worker, error) {
 	return w, nil
 }
 
-// newPruner makes the retention of this replica.
+// newPruner returns the retention.Pruner for this replica.
 func (w *Worker) newPruner() *retention.Pruner {
 	return retention.New(retention.Config{
 		Engine: w.cfg.Engine, Replica: w.cfg.ReplicaID, Dataset: w.l.dataset(), Root: w.l.root(), Survey: w.cfg.Survey,
@@ -228,7 +230,7 @@ func (w *Worker) received() retention.Periods {
 // Dataset returns the name of the replica's dataset, which may not exist.
 func (w *Worker) Dataset() string { return w.l.dataset() }
 
-// Assign gives the worker a new assignment in the place of the last one. It does not wait.
+// Assign replaces the worker's assignment. It does not wait for the worker to act on it.
 func (w *Worker) Assign(a *tarnv1.Assignment) {
 	w.mu.Lock()
 	w.assigned = proto.CloneOf(a)
@@ -240,7 +242,7 @@ func (w *Worker) Assign(a *tarnv1.Assignment) {
 	w.poke()
 }
 
-// Look has the worker read anew what is on the storage, after somebody else changed it.
+// Look makes the worker read the replica's state from the storage again, after a change from outside.
 func (w *Worker) Look() {
 	w.mu.Lock()
 	w.changed = true
@@ -248,7 +250,7 @@ func (w *Worker) Look() {
 	w.poke()
 }
 
-// Reexport has the worker apply its export again, because clients may not reach it.
+// Reexport makes the worker apply its export again. Call it when clients may have lost access.
 func (w *Worker) Reexport() {
 	w.mu.Lock()
 	w.lapsed = true
@@ -263,15 +265,15 @@ func (w *Worker) poke() {
 	}
 }
 
-// Grant returns what a host may pull from this replica by its assignment. The error is
-// stream.ErrDenied if that is nothing.
+// Grant returns the permission of a peer host to pull from this replica, according to the assignment.
+// The error is stream.ErrDenied if the host has no peer replica.
 func (w *Worker) Grant(peerHostID string) (stream.Grant, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	g := stream.Grant{Dataset: w.l.dataset(), Epoch: w.assigned.GetEpoch(), Raw: w.assigned.GetEncrypted(), Flags: w.view.flags}
 	g.Past, g.Properties = w.past, w.tellProperties
 	if said := w.view.report; reverts(w.assigned) != 0 && (!said.GetReady() || said.GetObservedEpoch() != g.Epoch) {
-		g.Epoch-- // the data are still those of the epoch before
+		g.Epoch-- // the revert is not complete, so the data is still that of the previous epoch
 	}
 	for _, p := range w.assigned.GetPeers() {
 		if p.GetHostId() == peerHostID {
@@ -284,8 +286,8 @@ func (w *Worker) Grant(peerHostID string) (stream.Grant, error) {
 	return g, nil
 }
 
-// Report returns what is known of the replica, with lag and progress of this moment. It is
-// nil before the first round after Assign.
+// Report returns the replica's report with the current lag and transfer progress. It returns nil
+// before the first round after Assign.
 func (w *Worker) Report() *tarnv1.ReplicaReport {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -312,8 +314,7 @@ func (w *Worker) Report() *tarnv1.ReplicaReport {
 	return r
 }
 
-// Preview returns what retention would do under another policy, were it to run now. It
-// changes nothing.
+// Preview returns the result that retention would have now under the policy keep. It changes nothing.
 func (w *Worker) Preview(ctx context.Context, keep *tarnv1.KeepPolicy) (*tarnv1.RetentionPreview, error) {
 	w.mu.Lock()
 	a := w.assigned
@@ -321,9 +322,9 @@ func (w *Worker) Preview(ctx context.Context, keep *tarnv1.KeepPolicy) (*tarnv1.
 	return w.pruner.Preview(ctx, a, keep)
 }
 
-// backingOff reports an action that failed a moment ago. One that failed in this round
-// is not tried again in it, however long looking at everything takes: what stands in
-// the way would never be told.
+// backingOff reports whether an action must not be retried yet. An action that failed in the current
+// round is not retried in it, even if its backoff has expired: with slow listings the round would
+// never end, and the error would never be reported.
 func (w *Worker) backingOff(k kind) bool {
 	f := w.failures[k]
 	return f != nil && (time.Now().Before(f.until) || f.last.After(w.begun))
@@ -337,10 +338,10 @@ func (w *Worker) failed(k kind, err error) {
 	}
 	f.add(err, time.Now())
 	if latest := f.last.Add(lookAgain); k == doExport && HasEndpoint(w.s.a.GetExports()) && f.until.After(latest) {
-		f.until = latest // clients wait, and nobody says when the network is repaired
+		f.until = latest // clients are waiting, and no event signals a repaired network
 	}
 	if k == doPullStaging && w.follow != nil && w.s.news == 0 && f.normal() {
-		f.until = f.last.Add(feedPatience) // followSource ends the pause
+		f.until = f.last.Add(feedPatience) // followSource ends the backoff when a head is announced
 	}
 	code, sentence := explain(k, err)
 	w.hooks.Error(code)
@@ -353,7 +354,7 @@ func (w *Worker) failed(k kind, err error) {
 
 func (w *Worker) phase(name string, begun time.Time) { w.hooks.Phase(name, time.Since(begun)) }
 
-// parent makes one of the directories below the base, if it is missing.
+// parent creates a container dataset, such as the base or .staging, unless it exists.
 func (w *Worker) parent(ctx context.Context, name string) error {
 	props := map[string]string{zfs.PropCanMount: off, zfs.PropReadOnly: on}
 	return ignore(w.cfg.Engine.Create(ctx, name, props, true), zfs.ErrExists)
@@ -364,6 +365,6 @@ func (w *Worker) newMarks(role string) marks {
 	return marks{share: a.GetShareId(), replica: a.GetReplicaId(), role: role, epoch: a.GetEpoch()}
 }
 
-// mountSeen remembers when the mount state was set by us: an older listing of the
-// cadence says nothing about it.
+// mountSeen records that the worker has just mounted or unmounted the dataset, so that older listings
+// of the cadence are ignored.
 func (w *Worker) mountSeen() { w.s.mountedAt = time.Now() }
