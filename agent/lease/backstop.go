@@ -13,37 +13,37 @@ import (
 	"tarn/internal/durable"
 )
 
-// Backstop is what ends clients' reach when the helper itself cannot any more: it is
-// told of the rights to write and lets them run out by itself.
+// Backstop cuts off clients when the dead-man process itself is stopped or dead. It is given the
+// deadlines of the leases, and the kernel or the hardware enforces them.
 type Backstop interface {
-	// Guard says at now that rights are held, of which the first ends at first and the
-	// last at last; armed is false when there is nothing to guard. It is called after
-	// each change and again after pause; 0 is when something changes. It must not block.
-	// An error says that the backstop does not work at the moment; errNotYet, that it will
-	// in a moment if nothing goes wrong: until then nobody is to count on it.
+	// Guard passes the current time and the earliest (first) and latest (last) lease deadlines to the
+	// backstop; armed is false if there are no deadlines. The caller calls it after every change and
+	// again after the returned pause; a pause of 0 means only after the next change. It must not
+	// block. An error means that the backstop is not working and must not be relied on; errNotYet
+	// means that it is still being set up.
 	Guard(now, first, last time.Duration, armed bool) (pause time.Duration, err error)
-	// Lead is how long before the first end the helper must have fenced, so that a
-	// backstop that then still runs does not strike.
+	// Lead returns how long before the earliest deadline the dead-man must have fenced to keep the
+	// backstop from firing.
 	Lead() time.Duration
-	// Leave ends the guard. clean tells that nothing is armed; else what was set runs out.
+	// Leave is called when the dead-man exits. If clean is true, nothing is armed and the backstop is
+	// switched off; otherwise it is left to expire.
 	Leave(clean bool)
 }
 
-// errNotYet is no trouble yet.
+// errNotYet means that the backstop is still being set up, which is not a failure.
 var errNotYet = errors.New("is being set")
 
-// Backing says which backstop a host's helper has: at most one of its fields is set.
+// Backing selects the backstop of a host's dead-man. At most one of its fields is set.
 type Backing struct {
 	Watchdog *WatchdogConfig `json:"watchdog,omitempty"`
 	Filter   *FilterConfig   `json:"filter,omitempty"`
 }
 
-// backingFile is where the helper finds its Backing in the agent's directory: it may be
-// started by a successor, or by hand.
+// backingFile is the file in the agent's directory that holds the Backing. It is a file because the
+// dead-man may also be started by a later agent, or by hand.
 const backingFile = "backing.json"
 
-// Configure writes the Backing of the helpers of the agent's directory dir. It takes
-// effect with the next helper.
+// Configure writes b to the agent's directory dir. It takes effect when the next dead-man starts.
 func Configure(dir string, b Backing) error {
 	data, err := json.Marshal(b)
 	if err != nil {
@@ -55,9 +55,9 @@ func Configure(dir string, b Backing) error {
 	return nil
 }
 
-// configured opens the backstop of dir; nil if none was configured. What cannot be read
-// is a backstop that does not work: the helper guards all the same.
-func configured(dir string, logger *slog.Logger) Backstop {
+// loadBackstop returns the backstop that is configured in dir, or nil if there is none. An unreadable
+// configuration yields a brokenBackstop, so that the dead-man still runs.
+func loadBackstop(dir string, logger *slog.Logger) Backstop {
 	data, err := os.ReadFile(filepath.Join(dir, backingFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -65,7 +65,7 @@ func configured(dir string, logger *slog.Logger) Backstop {
 	b, err := decodeBacking(data, err)
 	switch {
 	case err != nil:
-		return broken{err}
+		return brokenBackstop{err}
 	case b.Watchdog != nil:
 		return newWatchdog(*b.Watchdog, openDog, logger)
 	case b.Filter != nil:
@@ -91,14 +91,14 @@ func decodeBacking(data []byte, err error) (Backing, error) {
 	return b, err
 }
 
-// broken is a backstop that is not there.
-type broken struct{ err error }
+// brokenBackstop is a Backstop whose Guard always fails with err.
+type brokenBackstop struct{ err error }
 
 // Guard implements Backstop.
-func (b broken) Guard(_, _, _ time.Duration, _ bool) (time.Duration, error) { return 0, b.err }
+func (b brokenBackstop) Guard(_, _, _ time.Duration, _ bool) (time.Duration, error) { return 0, b.err }
 
 // Lead implements Backstop.
-func (broken) Lead() time.Duration { return 0 }
+func (brokenBackstop) Lead() time.Duration { return 0 }
 
 // Leave implements Backstop.
-func (broken) Leave(bool) {}
+func (brokenBackstop) Leave(bool) {}

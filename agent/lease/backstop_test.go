@@ -103,7 +103,7 @@ func backedBench(t *testing.T, ctx context.Context, backstop Backstop, start tim
 	r, out := io.Pipe()
 	b := &bench{t: t, in: w, answers: make(chan answer, 100), done: make(chan error, 1), start: start, fenced: map[Target]time.Duration{}}
 	go func() {
-		b.done <- RunDeadman(ctx, HelperConfig{In: in, Out: out, Fence: b.fence, Clock: b.now, Backstop: backstop})
+		b.done <- RunDeadman(ctx, RunConfig{In: in, Out: out, Fence: b.fence, Clock: b.now, Backstop: backstop})
 		_ = in.Close()
 		_ = out.Close()
 	}()
@@ -240,13 +240,13 @@ func TestBackingIsChecked(t *testing.T) {
 		}
 	}
 	dir := t.TempDir()
-	if b := configured(dir, slog.New(slog.DiscardHandler)); b != nil {
+	if b := loadBackstop(dir, slog.New(slog.DiscardHandler)); b != nil {
 		t.Errorf("nothing was configured, got %T", b)
 	}
 	if err := Configure(dir, Backing{Watchdog: &WatchdogConfig{Device: "/dev/null", Timeout: 2 * time.Second}}); err != nil {
 		t.Fatal(err)
 	}
-	if _, ok := configured(dir, slog.New(slog.DiscardHandler)).(*watchdog); !ok {
+	if _, ok := loadBackstop(dir, slog.New(slog.DiscardHandler)).(*watchdog); !ok {
 		t.Error("the watchdog was not configured")
 	}
 }
@@ -263,7 +263,7 @@ func TestConfigureAtOnce(t *testing.T) {
 	if err := g.Wait(); err != nil {
 		t.Fatal(err)
 	}
-	if left, err := os.ReadDir(dir); err != nil || len(left) != 1 || configured(dir, slog.New(slog.DiscardHandler)) == nil {
+	if left, err := os.ReadDir(dir); err != nil || len(left) != 1 || loadBackstop(dir, slog.New(slog.DiscardHandler)) == nil {
 		t.Errorf("%v %v", left, err)
 	}
 }

@@ -12,7 +12,7 @@ import (
 func BootTime() time.Duration {
 	var ts unix.Timespec
 	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
-		// Cannot happen; and without a clock every lease must count as over.
+		// This cannot happen. Without a clock, every lease must count as expired.
 		return math.MaxInt64
 	}
 	return time.Duration(ts.Nano())

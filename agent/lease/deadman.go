@@ -11,52 +11,52 @@ import (
 	"time"
 )
 
-// DeadmanConfig says how the helper process is started and who hears of it.
+// DeadmanConfig holds the command that starts the dead-man process and the callbacks for its events.
 type DeadmanConfig struct {
 	// Command is program and arguments; the program must call RunDeadman on its
 	// standard input and output.
 	Command []string
-	// Start, if set, starts the helper instead, by other means than a child of this
-	// process. The files are its input and output, and the caller's to close.
+	// Start, if set, is used instead of Command to start the dead-man other than as a child of this
+	// process. The files are the dead-man's input and output; the caller of Start closes them.
 	Start func(orders, answers *os.File) (Process, error)
-	// Stderr of the helper; the agent's own when unset.
+	// Stderr is the dead-man's standard error. The default is the agent's.
 	Stderr *os.File
-	// Patience bounds the wait for a confirmation, after which the helper counts
-	// as stuck and is replaced. 1 s when zero.
+	// Patience is the timeout for a confirmation. After it the dead-man counts as stuck and is
+	// replaced. The default is 1 s.
 	Patience time.Duration
-	// Fenced, if set, is told what the helper fenced, or could not.
+	// Fenced, if set, is called when the dead-man has fenced a target or has failed to.
 	Fenced func(target Target, err error)
-	// Changed, if set, is called when Up has changed. It must not block.
+	// Changed, if set, is called when the result of Up or Trouble has changed. It must not block.
 	Changed func()
 	Logger  *slog.Logger
 }
 
-// Process is a helper that Start started.
+// Process is a running dead-man process, as returned by DeadmanConfig.Start.
 type Process interface {
-	// Wait returns when it has ended. It is called once.
+	// Wait blocks until the process has exited. It is called once.
 	Wait() error
-	// Kill ends it; it does not wait.
+	// Kill kills the process without waiting for it to exit.
 	Kill()
 }
 
-// ErrNoHelper says that no helper process is up to guard a lease.
-var ErrNoHelper = errors.New("dead-man helper is not running")
+// ErrNoDeadman means that no dead-man process is running to guard a lease.
+var ErrNoDeadman = errors.New("dead-man helper is not running")
 
-// Deadman keeps the helper process alive and tells it the deadlines. The helper
-// is a session of its own: it survives the death of this process and then
-// fences at the last deadlines it was given. Safe for concurrent use.
+// Deadman is the agent's handle on the dead-man process: it keeps one running and sends it the
+// deadlines. The process runs in a separate Unix session, so it survives the agent and then fences at
+// the last deadlines it received. Deadman is safe for concurrent use.
 type Deadman struct {
 	config DeadmanConfig
 
 	mu       sync.Mutex
 	armed    map[Target]time.Duration
-	session  *session      // nil while none is up
-	up       chan struct{} // closed while one is
+	session  *session      // nil while no dead-man is running
+	up       chan struct{} // closed while a dead-man is running
 	sequence uint64
-	trouble  string // of the session's backstop
+	trouble  string // last error of the dead-man's backstop, or ""
 }
 
-// session is one life of the helper process.
+// session is the connection to one dead-man process, from its start to its exit.
 type session struct {
 	process Process
 	orders  *os.File
@@ -67,7 +67,7 @@ type session struct {
 	waiters map[uint64]chan struct{}
 }
 
-// NewDeadman returns a Deadman whose helper starts with Run.
+// NewDeadman returns a Deadman. Run starts its process.
 func NewDeadman(config DeadmanConfig) (*Deadman, error) {
 	if len(config.Command) == 0 && config.Start == nil {
 		return nil, errors.New("dead-man needs a command")
@@ -90,23 +90,23 @@ func NewDeadman(config DeadmanConfig) (*Deadman, error) {
 	return &Deadman{config: config, armed: map[Target]time.Duration{}, up: make(chan struct{})}, nil
 }
 
-// Up reports whether a helper takes orders.
+// Up reports whether a dead-man process is running and accepts orders.
 func (d *Deadman) Up() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.session != nil
 }
 
-// Trouble says what is wrong with what backs the helper (Configure): "" while it works,
-// or when there is none, or no helper.
+// Trouble returns the error text of the dead-man's backstop (see Configure). It returns "" if the
+// backstop works, or if there is no backstop or no dead-man.
 func (d *Deadman) Trouble() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.trouble
 }
 
-// Arm tells the helper later deadlines and waits until it has confirmed; while
-// none is up it waits for one. An error means that they must not be relied on.
+// Arm sends extended deadlines to the dead-man and waits for its confirmation. If no dead-man is
+// running, it first waits for one. After an error the caller must not rely on the deadlines.
 func (d *Deadman) Arm(ctx context.Context, armed []Armed) error {
 	d.mu.Lock()
 	up := d.up
@@ -114,13 +114,13 @@ func (d *Deadman) Arm(ctx context.Context, armed []Armed) error {
 	select {
 	case <-up:
 	case <-ctx.Done():
-		return fmt.Errorf("%w: %w", ErrNoHelper, ctx.Err())
+		return fmt.Errorf("%w: %w", ErrNoDeadman, ctx.Err())
 	}
 	d.mu.Lock()
 	s := d.session
 	if s == nil {
 		d.mu.Unlock()
-		return ErrNoHelper
+		return ErrNoDeadman
 	}
 	for _, a := range armed {
 		d.armed[a.Target] = max(d.armed[a.Target], a.Deadline)
@@ -133,8 +133,8 @@ func (d *Deadman) Arm(ctx context.Context, armed []Armed) error {
 	return d.await(ctx, s, confirmed)
 }
 
-// Disarm makes the helper forget targets. It does not wait: a helper that misses
-// this only fences what cannot be written anyway.
+// Disarm removes the deadlines of targets. It does not wait for a confirmation: a dead-man that misses
+// the order only fences datasets that are not writable anyway.
 func (d *Deadman) Disarm(targets ...Target) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -153,12 +153,12 @@ func (d *Deadman) Disarm(targets ...Target) {
 	}
 }
 
-// send writes one order; the channel is closed when it is confirmed. The caller
-// has the lock, which keeps orders whole and in sequence.
+// send writes one order and returns a channel that is closed when the order is confirmed. The caller
+// holds d.mu, which keeps orders in sequence and from interleaving.
 func (d *Deadman) send(s *session, o order) (<-chan struct{}, error) {
 	d.sequence++
 	o.Sequence = d.sequence
-	return s.tell(o, d.config.Patience)
+	return s.send(o, d.config.Patience)
 }
 
 func (d *Deadman) await(ctx context.Context, s *session, confirmed <-chan struct{}) error {
@@ -168,7 +168,7 @@ func (d *Deadman) await(ctx context.Context, s *session, confirmed <-chan struct
 	case <-confirmed:
 		return nil
 	case <-s.done:
-		return ErrNoHelper
+		return ErrNoDeadman
 	case <-ctx.Done():
 		return fmt.Errorf("wait for dead-man: %w", ctx.Err())
 	case <-patience.C:
@@ -177,9 +177,9 @@ func (d *Deadman) await(ctx context.Context, s *session, confirmed <-chan struct
 	}
 }
 
-// Run keeps one helper up until ctx ends. Then it lets go of the helper, which
-// ends at once if nothing is armed and otherwise when all is fenced. A helper
-// that is stuck is killed only after its replacement has taken all deadlines.
+// Run keeps one dead-man process running until ctx ends. Then it closes the process's input; the
+// process exits at once if nothing is armed, and otherwise when it has fenced every target. A stuck
+// dead-man is killed only after its successor has confirmed all deadlines.
 func (d *Deadman) Run(ctx context.Context) error {
 	var former *session
 	backoff := time.Duration(0)
@@ -213,8 +213,8 @@ func (d *Deadman) Run(ctx context.Context) error {
 	return nil
 }
 
-// abandon ends a helper that has no replacement, unless something is armed: one that is
-// stuck is the only one left that may yet fence it.
+// abandon kills a dead-man that has no successor, unless targets are armed: in that case the stuck
+// process is the only one that may still fence them, so it is left running.
 func (d *Deadman) abandon(s *session) {
 	d.mu.Lock()
 	armed := len(d.armed)
@@ -246,14 +246,14 @@ func pause(ctx context.Context, d time.Duration) error {
 	}
 }
 
-// start spawns a helper, gives it all that is armed, and makes it the current one.
+// start spawns a dead-man, sends it all deadlines, and makes it the current session.
 func (d *Deadman) start(ctx context.Context) (*session, error) {
 	s, answers, err := spawn(d.config)
 	if err != nil {
 		return nil, err
 	}
-	d.backed("")
-	go s.listen(answers, d.Inherit, d.fenced, d.backed)
+	d.setTrouble("")
+	go s.listen(answers, d.Inherit, d.fenced, d.setTrouble)
 	d.mu.Lock()
 	all := make([]Armed, 0, len(d.armed))
 	for t, deadline := range maps.All(d.armed) {
@@ -262,17 +262,17 @@ func (d *Deadman) start(ctx context.Context) (*session, error) {
 	d.sequence++
 	first := order{Sequence: d.sequence, Arm: all}
 	d.mu.Unlock()
-	// A new helper is a process that has yet to begin, and may first have to ask its
-	// predecessor. Nobody else writes to it before it is the current one, so that others
-	// need not wait for the lock meanwhile.
-	patience := 5*d.config.Patience + takeoverPatience
-	confirmed, err := s.tell(first, patience)
+	// The timeout is longer than usual, because the process has to start and may first have to query
+	// its predecessor. The lock is not held meanwhile: no other goroutine writes to the session until
+	// it is the current one.
+	patience := 5*d.config.Patience + handoverPatience
+	confirmed, err := s.send(first, patience)
 	if err == nil {
 		err = s.ready(ctx, confirmed, patience)
 	}
 	if err != nil && ctx.Err() != nil {
-		// It may have taken over what an earlier one had armed, which nobody else has. With
-		// nothing armed it ends at once.
+		// The new process may have inherited deadlines of which it holds the only copy, so it is not
+		// killed. If nothing is armed, it exits as soon as its input is closed.
 		_ = s.orders.Close()
 		return nil, err
 	}
@@ -300,7 +300,7 @@ func (d *Deadman) drop(s *session) {
 	}
 }
 
-// leave closes the helper's orders and gives one with nothing to guard time to end.
+// leave closes the dead-man's input and, if nothing is armed, waits briefly for it to exit.
 func (d *Deadman) leave(s *session) {
 	d.drop(s)
 	_ = s.orders.Close()
@@ -317,8 +317,8 @@ func (d *Deadman) leave(s *session) {
 	}
 }
 
-// Inherit notes deadlines of an earlier agent. Every helper that starts from now on guards them,
-// and whoever finds their targets unreachable may say so.
+// Inherit records deadlines that an earlier agent set. They are sent to every dead-man that starts
+// from now on, and Disarm removes them like any others.
 func (d *Deadman) Inherit(armed []Armed) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -338,7 +338,7 @@ func (d *Deadman) fenced(t Target, err error) {
 	d.config.Fenced(t, err)
 }
 
-func (d *Deadman) backed(trouble string) {
+func (d *Deadman) setTrouble(trouble string) {
 	d.mu.Lock()
 	changed := d.trouble != trouble
 	d.trouble = trouble

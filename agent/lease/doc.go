@@ -1,15 +1,14 @@
 // Package lease is the agent's side of the right to serve writes, and the
 // dead-man that enforces the end of that right.
 //
-// A Keeper renews one lease for all shares of the host and answers one question:
-// may this replica be writable under this epoch now? A lease counts from when
-// its request was sent, on a clock that goes on during suspend; a margin before
-// its end the Keeper says no, so that the agent can unmount by itself. At the end
-// the dead-man, a process of its own that outlives a killed or stopped agent,
-// unmounts regardless. No lease is used before the dead-man has confirmed its end.
+// A Keeper renews one lease for all shares of the host and reports whether a replica may be writable
+// under an epoch now. A lease runs from the time its request was sent, on a clock that counts suspend.
+// A margin before its end the Keeper stops reporting it as held, so that the agent can unmount in
+// time. At its end the dead-man, a separate process that outlives a killed or stopped agent, unmounts
+// regardless. No lease is used before the dead-man has confirmed its deadline.
 //
-// A standing right has no end in time, and the dead-man does not guard it while it lasts.
+// A standing right never expires, and the dead-man does not guard it until it is revoked.
 //
-// Of tarn the package imports proto and internal/durable only. docs/operate/fencing.md has the rules
-// of leases. Wall clocks decide nothing here.
+// The package imports only proto and internal/durable from tarn. docs/operate/fencing.md has the rules
+// of leases. No decision here depends on the wall clock.
 package lease

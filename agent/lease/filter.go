@@ -14,11 +14,12 @@ import (
 	"time"
 )
 
-// FilterConfig is the kernel's packet filter (nftables) before the ports of an NFS server.
+// FilterConfig configures the backstop that uses the kernel's packet filter (nftables) to block the
+// ports of an NFS server.
 type FilterConfig struct {
-	// Nft is the program, with its absolute path, and arguments before the filter's own.
+	// Nft is the absolute path of the nft program, followed by any leading arguments.
 	Nft []string `json:"nft"`
-	// Ports that are let in only while a right to write lasts, TCP and UDP.
+	// Ports are the TCP and UDP ports that are reachable only while a lease lasts.
 	Ports []int `json:"ports"`
 }
 
@@ -38,21 +39,22 @@ func (c FilterConfig) Validate() error {
 	return nil
 }
 
-// filterPatience bounds one run of nft. An element of the set lives so much shorter than
-// the right to write: the run may have taken that long.
+// filterPatience is the timeout of one run of nft. It is subtracted from the lifetime of the set's
+// elements, because the run may take that long to add them.
 const filterPatience = time.Second
 
-// filterLook is how soon a filter that is being put up is asked for again: an agent waits.
-const filterLook = 10 * time.Millisecond
+// filterPoll is the polling interval while the filter is being installed. It is short because the
+// agent is waiting.
+const filterPoll = 10 * time.Millisecond
 
-// filterUnsure is how long a helper puts its filter up again and again: an nft of the one that
-// handed over to it may be on its way until then, and would open or shorten it.
-const filterUnsure = 2*filterPatience + helperLook
+// filterUnsure is how long a new dead-man keeps reinstalling its filter. Until then an nft started by
+// its predecessor may still be running, and could remove the filter or shorten its timeouts.
+const filterUnsure = 2*filterPatience + deadlinePoll
 
-// filter lets clients in through a set whose elements the kernel lets expire: each
-// renewal puts them in again for what is left of the rights to write. If every process
-// of the host is stopped or dead they expire all the same, established connections
-// included. While nothing is armed everybody is let in: there is only what is read-only.
+// filter is a Backstop that admits clients through an nftables set whose elements expire in the
+// kernel. Each renewal adds the elements again with the remaining time of the leases. They expire even
+// if every process of the host is stopped or dead, which also blocks established connections. While
+// nothing is armed the filter is removed, because no lease needs guarding.
 type filter struct {
 	config FilterConfig
 	logger *slog.Logger
@@ -62,14 +64,15 @@ type filter struct {
 	setting sync.WaitGroup
 	mu      sync.Mutex
 	running bool
-	have    passage
-	since   time.Duration // when setting have began
-	sure    time.Duration // when nobody else sets it any more; 0 before the first Guard
+	have    filterState
+	since   time.Duration // start of the nft run that applied have
+	sure    time.Duration // from then on no predecessor's nft can be running; 0 before the first Guard
 	err     error
 }
 
-// passage is what the filter is to do: let in until an instant, or without end.
-type passage struct {
+// filterState is a desired or applied state of the filter: if armed, it admits clients until the given
+// time, and otherwise without limit.
+type filterState struct {
 	known, armed bool
 	until        time.Duration
 }
@@ -82,7 +85,7 @@ func newFilter(config FilterConfig, logger *slog.Logger) *filter {
 
 // Guard implements Backstop.
 func (f *filter) Guard(_, _, last time.Duration, armed bool) (time.Duration, error) {
-	want := passage{known: true, armed: armed}
+	want := filterState{known: true, armed: armed}
 	if armed {
 		want.until = last
 	}
@@ -97,22 +100,22 @@ func (f *filter) Guard(_, _, last time.Duration, armed bool) (time.Duration, err
 	if !f.running {
 		f.running = true
 		if !armed && f.have.armed {
-			f.have = passage{} // from now on it may be open
+			f.have = filterState{} // the filter may be removed at any moment from now on
 		}
 		f.setting.Go(func() { f.set(want) })
 	}
 	if f.err == nil && armed && !f.have.armed {
-		return filterLook, fmt.Errorf("packet filter %w", errNotYet) // everybody is let in as yet
+		return filterPoll, fmt.Errorf("packet filter %w", errNotYet) // the ports are still unfiltered
 	}
-	return helperLook, f.err
+	return deadlinePoll, f.err
 }
 
-// Lead implements Backstop: the kernel needs none.
+// Lead implements Backstop. The filter needs no lead time.
 func (f *filter) Lead() time.Duration { return 0 }
 
-// Leave implements Backstop. What is left in the set expires. What is under way is waited
-// for: an nft that outlived its helper would have no time limit. Taking the filter away comes
-// after that, and only if nobody has yet: it must not meet a successor's.
+// Leave implements Backstop. It waits for a running nft, which would have no timeout if it outlived
+// the dead-man. If clean is true it then removes the filter, unless that is already done: a second
+// removal could hit the filter of a successor. Otherwise the set's elements expire.
 func (f *filter) Leave(clean bool) {
 	f.setting.Wait()
 	if !clean {
@@ -129,7 +132,7 @@ func (f *filter) Leave(clean bool) {
 	}
 }
 
-func (f *filter) set(want passage) {
+func (f *filter) set(want filterState) {
 	text := f.open()
 	if want.armed {
 		left := want.until - BootTime()
@@ -138,7 +141,7 @@ func (f *filter) set(want passage) {
 	began := BootTime()
 	err := f.run(text)
 	if took := BootTime() - began; want.armed && err == nil && took > filterPatience {
-		// It slept on the way, and what it let in may be of a right that has ended.
+		// nft was delayed, so it may have admitted clients beyond the end of the lease.
 		err = errors.Join(fmt.Errorf("nft took %s", took), f.run(f.close(0, time.Now())))
 	}
 	f.mu.Lock()
@@ -157,21 +160,23 @@ func (f *filter) ports() string {
 	return strings.Join(ports, ", ")
 }
 
-// table is of this agent: several on one machine have ports of their own.
+// table returns the name of this agent's nftables table. Agents on one machine have different ports,
+// and therefore different tables.
 func (f *filter) table() string { return "tarn_" + strconv.Itoa(f.config.Ports[0]) }
 
 func (f *filter) open() string {
 	return fmt.Sprintf("add table inet %s\ndelete table inet %[1]s\n", f.table())
 }
 
-// close drops what comes for the ports, but for the next left. Everything is one
-// transaction. An element that is there does not take a new timeout, so that it is
-// taken out first; to take it out it has to be there.
+// close returns an nft script, applied as one transaction, that admits packets to the ports for the
+// duration left and drops them afterwards. Adding an existing element does not update its timeout, so
+// the script deletes each element first; and since deleting a missing element fails, it adds it before
+// that.
 //
-// The set's time stands still while the machine is suspended, and a process that was stopped
-// on its way here sets what was right when it was. So nothing passes after end either, by the
-// kernel's wall clock, in whole seconds. That clock decides nothing by itself: one that is
-// ahead closes too early, until the next renewal, and one that is behind leaves it to the set.
+// The set's timeouts do not advance during suspend, and a process that was stopped before it ran nft
+// applies outdated ones. So the script also drops all packets after end, by the kernel's wall clock,
+// in whole seconds. Safety does not depend on that clock: if it is ahead, the ports close early until
+// the next renewal, and if it is behind, the set's timeouts still apply.
 func (f *filter) close(left time.Duration, end time.Time) string {
 	t, ports := f.table(), f.ports()
 	var b strings.Builder

@@ -57,7 +57,7 @@ func newBench(t *testing.T) *bench {
 	r, out := io.Pipe()
 	b := &bench{t: t, in: w, answers: make(chan answer, 100), done: make(chan error, 1), start: time.Now(), fenced: map[Target]time.Duration{}}
 	go func() {
-		b.done <- RunDeadman(context.Background(), HelperConfig{In: in, Out: out, Fence: b.fence, Clock: b.now})
+		b.done <- RunDeadman(context.Background(), RunConfig{In: in, Out: out, Fence: b.fence, Clock: b.now})
 		_ = in.Close()
 		_ = out.Close()
 	}()

@@ -8,20 +8,20 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Holder has the shares that a host wants to write and those that it may: the lease
-// holder's rules (docs/operate/fencing.md) without clock, lock or network. A Keeper runs on
-// them, and so does the model of the protocol. Instants are those of one clock that
-// never goes back. Not safe for concurrent use.
+// Holder tracks the shares that a host wants to write and those that it may write. It implements the
+// rules of docs/operate/fencing.md without clock, mutex or network, so that both Keeper and the model
+// of the protocol can use it. All times passed to it must come from one monotonic clock. It is not
+// safe for concurrent use.
 type Holder struct {
 	margin time.Duration
 	wanted map[string]Share // by replica
 	grants map[string]grant // by replica
-	// targets counts the wanted shares of each.
+	// targets counts the wanted shares per target.
 	targets map[Target]int
-	// beat is when Look was last called; grants of requests sent before fresh are void.
+	// beat is the time of the last call of Look. Grants whose request was sent before fresh are void.
 	beat, fresh time.Duration
 	released    bool
-	// unguarded are standing rights that have ended, and of which the guard has not been told.
+	// unguarded lists standing rights that have ended and have no deadline at the guard yet.
 	unguarded []Share
 }
 
@@ -29,30 +29,30 @@ type Holder struct {
 type grant struct {
 	share       Share
 	sent, until time.Duration
-	// standing: until does not count. ended is LeaseShare.ends_standing.
+	// If standing is set, until is ignored. ended is LeaseShare.ends_standing.
 	standing bool
 	ended    uint64
 }
 
-// Asked is one request for the lease, as it left.
+// Asked records one lease request, so that the response can be matched against it.
 type Asked struct {
-	// Nonce that the answer has to carry.
+	// Nonce must be echoed by the response.
 	Nonce uint64
-	// Shares that were asked for, by replica.
+	// Shares are the requested shares, by replica ID.
 	Shares map[string]Share
-	// Sent is an instant before the request left: the lease counts from there, so that
-	// a slow network only ever shortens it.
+	// Sent is a time just before the request was sent. The lease runs from then, so that a slow
+	// network can only shorten it.
 	Sent time.Duration
 }
 
-// NewHolder returns a holder of nothing. margin is the time before the end of a lease at
-// which its holder has to have stopped by itself.
+// NewHolder returns an empty Holder. margin is how long before the end of a lease the host must stop
+// serving writes.
 func NewHolder(margin time.Duration) *Holder {
 	return &Holder{margin: margin, wanted: map[string]Share{}, grants: map[string]grant{}, targets: map[Target]int{}}
 }
 
-// Want replaces the set of wanted shares; what is not in it as it was granted is not
-// held any more. True if the set asks for something that it did not ask for before.
+// Want replaces the set of wanted shares, and drops every grant whose share is missing from the new
+// set or has changed. It reports whether the set contains a new or changed share.
 func (h *Holder) Want(shares []Share) (news bool) {
 	next := make(map[string]Share, len(shares))
 	for _, s := range shares {
@@ -73,7 +73,7 @@ func (h *Holder) Want(shares []Share) (news bool) {
 	return news
 }
 
-// Change is Want for a part of the set: the shares before are replaced by those after.
+// Change is like Want for a part of the set: it replaces the shares in before by those in after.
 func (h *Holder) Change(before, after []Share) (news bool) {
 	news = slices.ContainsFunc(after, func(s Share) bool { return h.wanted[s.ReplicaID] != s })
 	for _, s := range before {
@@ -106,13 +106,14 @@ func (h *Holder) unwant(replicaID string) {
 // wants reports that the target belongs to a wanted share.
 func (h *Holder) wants(target Target) bool { return h.targets[target] > 0 && !h.released }
 
-// Ask notes what is wanted now, before a request for it leaves.
+// Ask returns the record of a request for all wanted shares. Call it before sending the request.
 func (h *Holder) Ask(nonce uint64, now time.Duration) Asked {
 	return Asked{Nonce: nonce, Shares: maps.Clone(h.wanted), Sent: now}
 }
 
-// Judge says which shares an answer grants and until when: those that were asked for,
-// under exactly that epoch. An error means that it is not the answer to this request.
+// Judge returns the shares that a response grants and the end of the lease. Only shares that were
+// requested, under exactly the granted epoch, count. It returns an error if the response belongs to
+// another request.
 func (a Asked) Judge(answer *tarnv1.RenewLeaseResponse) (granted []Share, until time.Duration, err error) {
 	if answer.GetNonce() != a.Nonce {
 		return nil, 0, errStale
@@ -128,8 +129,8 @@ func (a Asked) Judge(answer *tarnv1.RenewLeaseResponse) (granted []Share, until 
 	return granted, a.Sent + answer.GetDuration().AsDuration(), nil
 }
 
-// Take records shares that Judge granted, if they are still wanted as they were asked
-// for. Call it when the guard has confirmed the end of the lease, not before.
+// Take records the grants that Judge returned, skipping shares that are no longer wanted as they were
+// requested. Call it only after the guard has confirmed the deadline.
 func (h *Holder) Take(granted []Share, asked Asked, until time.Duration) {
 	for _, s := range granted {
 		if h.wanted[s.ReplicaID] == s {
@@ -138,8 +139,8 @@ func (h *Holder) Take(granted []Share, asked Asked, until time.Duration) {
 	}
 }
 
-// Stand notes which of the rights that Take has just recorded are standing ones, and returns their
-// targets. The guard has to forget those.
+// Stand marks the standing rights among the grants that Take has just recorded, and returns their
+// targets. The caller must disarm those at the guard.
 func (h *Holder) Stand(answer *tarnv1.RenewLeaseResponse, asked Asked) (standing []Target) {
 	for _, said := range answer.GetGranted() {
 		g, ok := h.grants[said.GetReplicaId()]
@@ -155,7 +156,7 @@ func (h *Holder) Stand(answer *tarnv1.RenewLeaseResponse, asked Asked) (standing
 	return standing
 }
 
-// end drops a grant.
+// end drops a grant. A standing right is also queued in unguarded, to be given a deadline.
 func (h *Holder) end(g grant) {
 	delete(h.grants, g.share.ReplicaID)
 	if g.standing {
@@ -163,8 +164,8 @@ func (h *Holder) end(g grant) {
 	}
 }
 
-// Revoke ends rights that the leader says are over, unless the assignment has
-// meanwhile moved on to another epoch.
+// Revoke drops the grants that the leader has revoked, except where the share has changed since the
+// request, for example to another epoch.
 func (h *Holder) Revoke(revoked []*tarnv1.LeaseShare, asked Asked) {
 	for _, x := range revoked {
 		s, ok := asked.Shares[x.GetReplicaId()]
@@ -174,8 +175,8 @@ func (h *Holder) Revoke(revoked []*tarnv1.LeaseShare, asked Asked) {
 	}
 }
 
-// Look notes the time. It has to be called more often than once per margin: after a
-// longer pause, whose length it returns, nothing that was asked for before counts.
+// Look records the current time, and must be called more often than once per margin. After a longer
+// pause it voids all leases that were requested earlier, and returns the length of the pause.
 func (h *Holder) Look(now time.Duration) (pause time.Duration) {
 	if gap := now - h.beat; h.beat != 0 && gap > h.margin {
 		pause, h.fresh = gap, now
@@ -184,7 +185,7 @@ func (h *Holder) Look(now time.Duration) (pause time.Duration) {
 	return pause
 }
 
-// Release gives everything up for good.
+// Release gives up all rights permanently.
 func (h *Holder) Release() { h.released = true }
 
 // Held reports whether the replica may be writable under epoch at this moment.
@@ -193,12 +194,14 @@ func (h *Holder) Held(shareID, replicaID string, epoch uint64, now time.Duration
 	return ok && g.share.ShareID == shareID && g.share.Epoch == epoch && h.valid(g, now)
 }
 
-// valid is the law: a standing right, or sent before no pause, the margin not reached, the watch alive.
+// valid reports whether a grant permits writing now. A standing right does until Release. A lease also
+// requires that it was requested after the last pause, that more than the margin is left of it, and
+// that Look was called within the last margin.
 func (h *Holder) valid(g grant, now time.Duration) bool {
 	return !h.released && (g.standing || g.sent >= h.fresh && now < g.until-h.margin && now-h.beat <= h.margin)
 }
 
-// held are the replicas that may be written now.
+// held returns the set of replicas that may be written now.
 func (h *Holder) held(now time.Duration) map[string]bool {
 	out := make(map[string]bool, len(h.grants))
 	for id, g := range h.grants {
@@ -209,7 +212,7 @@ func (h *Holder) held(now time.Duration) map[string]bool {
 	return out
 }
 
-// deadline is when the first of the held leases ends, the margin not taken off.
+// deadline returns the earliest end of the held leases, without subtracting the margin.
 func (h *Holder) deadline(now time.Duration) (first time.Duration, found bool) {
 	for _, g := range h.grants {
 		if h.valid(g, now) && !g.standing && (!found || g.until < first) {
@@ -219,7 +222,7 @@ func (h *Holder) deadline(now time.Duration) (first time.Duration, found bool) {
 	return first, found
 }
 
-// next is when the first lease is to be given up, wait from now at the latest.
+// next returns the time until the first lease enters its margin, or wait if that is shorter.
 func (h *Holder) next(now, wait time.Duration) time.Duration {
 	for _, g := range h.grants {
 		if left := g.until - h.margin - now; left > 0 {

@@ -16,30 +16,30 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Renewer asks the leader for the lease. An error means that nothing was granted
-// as far as this host can know.
+// Renewer sends lease requests to the leader. After an error the host must assume that nothing was
+// granted.
 type Renewer interface {
 	RenewLease(ctx context.Context, req *tarnv1.RenewLeaseRequest) (*tarnv1.RenewLeaseResponse, error)
 }
 
-// Guard enforces the end of leases when the agent cannot. *Deadman is one.
+// Guard enforces the end of leases when the agent cannot. *Deadman implements it.
 type Guard interface {
 	// Arm returns nil once the guard has confirmed all of armed. The deadlines are
 	// instants of the Keeper's clock; a later one replaces an earlier one.
 	Arm(ctx context.Context, armed []Armed) error
-	// Disarm takes back targets that are known to be unreachable for writers.
+	// Disarm removes the deadlines of targets that no longer need fencing.
 	Disarm(targets ...Target)
 }
 
-// Share is a right to write that this host wants: it owns the share under epoch.
+// Share identifies a replica that this host wants to write, as the share's owner under Epoch.
 type Share struct {
 	ShareID, ReplicaID string
 	Epoch              uint64
-	// Target is what the guard has to fence when the right ends.
+	// Target is the dataset that the guard must fence when the right to write ends.
 	Target Target
 }
 
-// Config of a Keeper. Renewer, HostID, SessionID, Every and Margin are required.
+// Config configures a Keeper. Renewer, HostID, SessionID, Every and Margin are required.
 type Config struct {
 	HostID    string
 	SessionID string
@@ -49,27 +49,27 @@ type Config struct {
 	// Every is the time between renewals: 50 ms or more, at most a third of the
 	// lease less the margin.
 	Every time.Duration
-	// Margin before the lease's end at which this host stops by itself: what
-	// unexporting and unmounting may take. 50 ms or more.
+	// Margin is how long before the end of the lease this host stops serving. It must cover
+	// unexporting and unmounting, and be 50 ms or more.
 	Margin time.Duration
-	// Clock gives instants; BootTime when unset.
+	// Clock returns the current time. The default is BootTime.
 	Clock func() time.Duration
-	// Beat, if set, is told that a round of one of the Keeper's loops begins: BeatWatch or
+	// Beat, if set, is called at the start of each iteration of the Keeper's loops, with BeatWatch or
 	// BeatRenewals.
 	Beat func(loop string)
-	// Renewed, if set, is told the result of each renewal of a share: renewed, partial,
-	// failed, stale, unguarded or another_life.
+	// Renewed, if set, is called with the result of each renewal: renewed, partial, failed, stale,
+	// unguarded or another_life.
 	Renewed func(result string)
-	// AnotherLife, if set, is called once, when the leader has answered that another copy
-	// of this agent goes on with the session. All rights are gone then, for good.
+	// AnotherLife, if set, is called once if the leader answers that another copy of this agent is
+	// using the session. The Keeper has then released all rights permanently.
 	AnotherLife func()
-	// Moved, if set, is told how many shares were gained and lost, under the
-	// Keeper's lock: it must not block nor call the Keeper.
+	// Moved, if set, is called with the numbers of shares gained and lost. It runs under the Keeper's
+	// mutex, so it must not block or call the Keeper.
 	Moved  func(gained, lost int)
 	Logger *slog.Logger
 }
 
-// What Config.Beat is told.
+// Names of the loops, as passed to Config.Beat.
 const (
 	BeatWatch    = "lease"
 	BeatRenewals = "lease renewals"
@@ -98,10 +98,10 @@ type Keeper struct {
 	holder  *Holder
 	held    map[string]bool          // as last announced
 	lacking map[string]Share         // wanted and not held, as last announced
-	changed map[string]chan struct{} // who waits for a replica to be gained or lost
+	changed map[string]chan struct{} // by replica; closed when its lease is gained or lost
 	nonce   uint64
-	heard   bool   // Want has been called: the leader knows the session
-	token   []byte // of the last answer that arrived, for the next request
+	heard   bool   // Want has been called, so the leader knows the session
+	token   []byte // from the last response; the next request echoes it
 	grace   time.Duration
 }
 
@@ -138,9 +138,9 @@ func NewKeeper(config Config) (*Keeper, error) {
 	}, nil
 }
 
-// Want replaces the set of shares that this host asks for. What is no longer in
-// it, or is there under another epoch, is not held any more when Want returns;
-// its target stays armed until Settled or its deadline.
+// Want replaces the set of shares that this host requests. A share that is missing from the new set,
+// or has another epoch, is no longer held when Want returns. Its target stays armed until Settled or
+// its deadline.
 func (k *Keeper) Want(shares []Share) {
 	k.mu.Lock()
 	news := k.holder.Want(shares)
@@ -160,8 +160,8 @@ func (k *Keeper) Want(shares []Share) {
 	}
 }
 
-// Change is Want for a part of the set: the shares before are replaced by those after. It costs
-// the same among any number of others. Call it only after a Want.
+// Change is like Want for a part of the set: it replaces the shares in before by those in after. Its
+// cost does not depend on the number of other shares. Call it only after Want.
 func (k *Keeper) Change(before, after []Share) {
 	k.mu.Lock()
 	news := k.holder.Change(before, after)
@@ -177,9 +177,9 @@ func (k *Keeper) Change(before, after []Share) {
 	}
 }
 
-// Settled says that target cannot be written here any more: unmounted, or
-// read-only in another role. The guard may forget it, unless the share is wanted
-// (again): then what was said is of the past, and the deadline stands.
+// Settled disarms a target that is no longer writable on this host, because it is unmounted or is
+// read-only in another role. If the share is wanted (again), the call is outdated and the deadline
+// stays.
 func (k *Keeper) Settled(target Target) {
 	if k.config.Guard == nil {
 		return
@@ -189,12 +189,12 @@ func (k *Keeper) Settled(target Target) {
 	if k.holder.wants(target) {
 		return
 	}
-	// Under the lock, so that no newly wanted share is armed before it.
+	// Hold the mutex, so that the share cannot be wanted and armed again before this Disarm.
 	k.config.Guard.Disarm(target)
 }
 
-// Release gives up everything for good and lets Held be false from now on. The
-// guard keeps its deadlines until Settled.
+// Release gives up all rights permanently: Held returns false from now on. The guard keeps its
+// deadlines until Settled.
 func (k *Keeper) Release() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -209,8 +209,8 @@ func (k *Keeper) Held(shareID, replicaID string, epoch uint64) bool {
 	return k.holder.Held(shareID, replicaID, epoch, k.config.Clock())
 }
 
-// Changed returns a channel that is closed when a replica is gained or lost next. Take it
-// before asking Held, or a change in between is missed, and anew after each Want.
+// Changed returns a channel that is closed the next time the replica's lease is gained or lost. Call
+// it before Held, so as not to miss a change in between, and again after each Want.
 func (k *Keeper) Changed(replicaID string) <-chan struct{} {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -227,8 +227,8 @@ func (k *Keeper) Forget(replicaID string) {
 	k.wake(replicaID)
 }
 
-// Deadline returns the instant of the Keeper's clock at which the first of the
-// held leases ends, the margin not taken off; false when none is held.
+// Deadline returns the earliest end of the held leases on the Keeper's clock, without subtracting the
+// margin. It returns false if no lease is held.
 func (k *Keeper) Deadline() (time.Duration, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -242,20 +242,21 @@ func (k *Keeper) Count() int {
 	return len(k.holder.held(k.config.Clock()))
 }
 
-// Grace is how long the control plane goes on waiting after the end of a lease, by its last
-// answer; 0 while that is not known.
+// Grace returns how long the control plane keeps waiting after the end of a lease, according to its
+// last response. It returns 0 if that is not known yet.
 func (k *Keeper) Grace() time.Duration {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.grace
 }
 
-// Run renews and watches until ctx ends, then releases everything and returns nil.
+// Run renews the lease and watches for its expiry until ctx ends. Then it calls Release and returns
+// nil.
 func (k *Keeper) Run(ctx context.Context) error {
 	k.mu.Lock()
-	k.holder.beat = 0 // the time since Resume is no pause
+	k.holder.beat = 0 // the time since Resume must not count as a pause
 	k.mu.Unlock()
-	k.look()
+	k.checkClock()
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return k.watch(ctx) })
 	group.Go(func() error { return k.renewals(ctx) })
@@ -263,7 +264,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 	return group.Wait()
 }
 
-// watch looks often enough that a missed look is a pause worth distrusting.
+// watch calls checkClock several times per margin, so that a longer gap between two calls proves that
+// the process was paused.
 func (k *Keeper) watch(ctx context.Context) error {
 	timer := time.NewTimer(k.step())
 	defer timer.Stop()
@@ -273,16 +275,16 @@ func (k *Keeper) watch(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-timer.C:
-			timer.Reset(k.look())
+			timer.Reset(k.checkClock())
 		}
 	}
 }
 
 func (k *Keeper) step() time.Duration { return min(k.config.Every/2, k.config.Margin/4) }
 
-// look notes the time, distrusts everything after a pause, announces what
-// expired, and returns when to look again.
-func (k *Keeper) look() time.Duration {
+// checkClock records the current time, voids all leases after a pause, and announces expired ones. It
+// returns the time until the next check.
+func (k *Keeper) checkClock() time.Duration {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	now := k.config.Clock()
@@ -294,14 +296,15 @@ func (k *Keeper) look() time.Duration {
 	return k.holder.next(now, k.step())
 }
 
-// announce wakes who waits for what is held now and was not, or the other way round. The caller
-// has the lock.
+// announce wakes the waiters of every replica whose lease was gained or lost since the last
+// announcement. The caller holds k.mu.
 func (k *Keeper) announce() {
 	k.announceOf(maps.Keys(k.held))
 	k.announceOf(maps.Keys(k.holder.grants))
 }
 
-// announceOf does so for some replicas: one new share must not cost a look at all.
+// announceOf is like announce for the given replicas only, so that adding one share does not scan all
+// of them.
 func (k *Keeper) announceOf(replicas iter.Seq[string]) {
 	now, gained, lost := k.config.Clock(), 0, 0
 	for id := range replicas {
@@ -333,7 +336,7 @@ func (k *Keeper) noteLack(id string, held bool) {
 	}
 }
 
-// wake tells who waits for a replica.
+// wake closes the channel that Changed returned for a replica.
 func (k *Keeper) wake(id string) {
 	if waiting, ok := k.changed[id]; ok {
 		close(waiting)

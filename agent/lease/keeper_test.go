@@ -294,14 +294,14 @@ func TestLateGrantOfWhatIsNotWantedAnyMore(t *testing.T) {
 
 func TestNoGuardNoLease(t *testing.T) {
 	inBubble(t, func(t *testing.T, w *world) {
-		w.guard.set(ErrNoHelper)
+		w.guard.set(ErrNoDeadman)
 		w.Want([]Share{share("a", 1)})
 		time.Sleep(time.Minute)
 		w.expect(t, "a", 1, false, "with a dead helper")
 		w.guard.set(nil)
 		time.Sleep(every + time.Millisecond)
 		w.expect(t, "a", 1, true, "with the helper back")
-		w.guard.set(ErrNoHelper)
+		w.guard.set(ErrNoDeadman)
 		time.Sleep(span)
 		w.expect(t, "a", 1, false, "after the last guarded lease")
 	})

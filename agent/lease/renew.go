@@ -9,16 +9,16 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// renewals asks for everything every Every, and at once, one request at a time, when kicked
-// for something new. That is asked for alone, as all others would make it dear, but never in
-// the way of the others: they are asked for again in their time, whatever became of it, and
-// with it where they were last asked for a while ago or in vain.
+// renewals is the renewal loop; it has one request in flight at a time. It requests all wanted shares
+// once per Config.Every, and reacts at once when a new share is wanted. Because a full request is
+// expensive, it then requests only the shares that are not held, unless the last successful full
+// request is half an interval old. Such a partial request never delays the next full one.
 func (k *Keeper) renewals(ctx context.Context) error {
 	timer := time.NewTimer(k.config.Every)
 	defer timer.Stop()
 	failing := false
-	fresh := k.config.Clock() - k.config.Every // when everything was asked for last that was answered
-	due := k.config.Clock() + k.config.Every   // when everything is asked for next
+	fresh := k.config.Clock() - k.config.Every // start of the last successful full request
+	due := k.config.Clock() + k.config.Every   // time of the next full request
 	for {
 		k.config.Beat(BeatRenewals)
 		select {
@@ -40,20 +40,21 @@ func (k *Keeper) renewals(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil
 		}
-		failing = k.tell(err, failing)
+		failing = k.logRenewal(err, failing)
 		timer.Reset(max(due-k.config.Clock(), shortest/5))
 	}
 }
 
-// renewWithin asks for what is not held, and gives up when everything is due.
+// renewWithin requests the shares that are not held, with the timeout patience.
 func (k *Keeper) renewWithin(ctx context.Context, patience time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	return k.renew(ctx, false)
 }
 
-// tell logs the first of a row of failures and the recovery.
-func (k *Keeper) tell(err error, failing bool) bool {
+// logRenewal logs the first of a series of failures, and the recovery. It reports whether err is a
+// failure.
+func (k *Keeper) logRenewal(err error, failing bool) bool {
 	if err != nil && !failing {
 		k.config.Logger.Warn("lease was not renewed", "err", err)
 	}
@@ -68,8 +69,8 @@ var (
 	errUnguarded = errors.New("dead-man did not confirm the new deadline")
 )
 
-// renew makes one request and takes up its answer. A host that wants nothing asks too: of
-// its copies' reports, too, only one may count.
+// renew sends one request and applies the response. A host that wants no shares sends requests too:
+// the leader uses them to detect a second copy of the agent, whose reports must not count.
 func (k *Keeper) renew(ctx context.Context, all bool) error {
 	asked, token, ok := k.request(all)
 	if !ok {
@@ -77,7 +78,7 @@ func (k *Keeper) renew(ctx context.Context, all bool) error {
 	}
 	resp, err := k.ask(ctx, k.message(asked, token))
 	if len(asked.Shares) == 0 && err != nil {
-		return nil // nothing was lost by it
+		return nil // no lease depends on this request
 	}
 	if err != nil {
 		k.config.Renewed("failed")
@@ -88,12 +89,12 @@ func (k *Keeper) renew(ctx context.Context, all bool) error {
 		k.config.Renewed("stale")
 		return err
 	}
-	if k.single(resp); len(asked.Shares) == 0 || resp.GetAnotherLife() {
+	if k.recordSession(resp); len(asked.Shares) == 0 || resp.GetAnotherLife() {
 		return nil
 	}
 	k.revoke(resp.GetRevoked(), asked)
 	k.guardEnded(ctx)
-	if err := k.arm(ctx, leased(granted, resp), until); err != nil {
+	if err := k.arm(ctx, withoutStanding(granted, resp), until); err != nil {
 		k.config.Renewed("unguarded")
 		return errors.Join(errUnguarded, err)
 	}
@@ -112,9 +113,10 @@ func (k *Keeper) ask(ctx context.Context, req *tarnv1.RenewLeaseRequest) (*tarnv
 	return k.config.Renewer.RenewLease(ctx, req)
 }
 
-// single keeps the token of the answer that was waited for; no other may count, or the
-// leader takes this agent for another one. When it does, everything is given up.
-func (k *Keeper) single(resp *tarnv1.RenewLeaseResponse) {
+// recordSession stores the session token and the grace period of a response. Only the response that
+// the Keeper waited for may be passed: with any other token the leader would take this agent for a
+// second copy. If the leader reports a second copy, recordSession releases all rights.
+func (k *Keeper) recordSession(resp *tarnv1.RenewLeaseResponse) {
 	if resp.GetAnotherLife() {
 		k.Release()
 		k.config.Renewed("another_life")
@@ -123,14 +125,14 @@ func (k *Keeper) single(resp *tarnv1.RenewLeaseResponse) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if token := resp.GetToken(); len(token) > 0 { // a leader of an older release has none
+	if token := resp.GetToken(); len(token) > 0 { // a leader of an older release sends none
 		k.token = token
 	}
 	k.grace = resp.GetGrace().AsDuration()
 }
 
-// request lists what is wanted, all or what is not held, under a new nonce, and the token to
-// echo; false before the first Want and after Release.
+// request returns a request with a new nonce, for all wanted shares or only for those that are not
+// held, and the token to echo. ok is false before the first Want and after Release.
 func (k *Keeper) request(all bool) (asked Asked, token []byte, ok bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -152,7 +154,8 @@ func (k *Keeper) message(asked Asked, token []byte) *tarnv1.RenewLeaseRequest {
 	return req
 }
 
-// arm has the guard confirm the new end before anybody may rely on the lease.
+// arm sends the new deadline to the guard and waits for its confirmation, which must precede any use
+// of the lease.
 func (k *Keeper) arm(ctx context.Context, shares []Share, until time.Duration) error {
 	if k.config.Guard == nil || len(shares) == 0 {
 		return nil

@@ -43,7 +43,7 @@ func TestOrdersAreReadWhileAPredecessorIsAsked(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() {
-		done <- RunDeadman(ctx, HelperConfig{In: orders, Out: io.Discard, Dir: dir, Patience: time.Minute, Fence: func(Target) error { return nil }})
+		done <- RunDeadman(ctx, RunConfig{In: orders, Out: io.Discard, Dir: dir, Patience: time.Minute, Fence: func(Target) error { return nil }})
 	}()
 	conn, err := before.Accept()
 	if err != nil {
@@ -60,7 +60,7 @@ func TestOrdersAreReadWhileAPredecessorIsAsked(t *testing.T) {
 	if err := writeLine(conn, answer{Armed: shares(3, later-time.Hour)}); err != nil {
 		t.Fatal(err)
 	}
-	if scanner := lines(conn); !handOverLine(scanner.Scan(), scanner.Bytes()) {
+	if scanner := lines(conn); !isHandoverOrder(scanner.Scan(), scanner.Bytes()) {
 		t.Fatal("what was handed over is not confirmed")
 	}
 	var armed []Armed
@@ -90,7 +90,7 @@ func look(t *testing.T, dir string) []Armed {
 	if err := writeLine(conn, order{HandOver: true}); err != nil {
 		t.Fatal(err)
 	}
-	a, err := hear(conn)
+	a, err := readAnswer(conn)
 	if err != nil {
 		t.Fatal(err)
 	}

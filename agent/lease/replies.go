@@ -7,24 +7,25 @@ import (
 )
 
 const (
-	// unread is how many answers wait for an agent that does not read: some more than
-	// anybody asks for at a time.
+	// unread is the number of answers that are buffered for an agent that does not read. It exceeds
+	// the number of orders that are outstanding at any time.
 	unread = 4096
-	// lastAnswers is how long the end waits for what was not read yet.
+	// lastAnswers is how long close waits for the agent to read the buffered answers.
 	lastAnswers = time.Second
 )
 
 var errUnread = errors.New("the agent reads nothing: the answer is dropped")
 
-// replies writes for the dead-man, and never makes it wait: an agent that is stopped reads
-// nothing, and that is when the dead-man has most to say. What the pipe cannot take waits
-// in memory; what is too much is dropped, and an agent that goes on asks again.
+// replies is a non-blocking writer for the dead-man's answers. It must not block because a stopped
+// agent reads nothing, and that is when the dead-man has the most to report. Answers that do not fit
+// into the pipe are buffered in memory. When the buffer is full they are dropped; an agent that
+// resumes sends new orders.
 type replies struct {
 	lines chan []byte
 	done  chan struct{}
 }
 
-// newReplies starts the writing, which close ends.
+// newReplies returns a replies and starts its writing goroutine, which close stops.
 func newReplies(to io.Writer) *replies {
 	a := &replies{lines: make(chan []byte, unread), done: make(chan struct{})}
 	go func() {
@@ -39,7 +40,7 @@ func newReplies(to io.Writer) *replies {
 	return a
 }
 
-// Write implements io.Writer; not to be called after close, nor by two at a time.
+// Write implements io.Writer. It must not be called concurrently or after close.
 func (a *replies) Write(line []byte) (int, error) {
 	select {
 	case a.lines <- append([]byte(nil), line...):
@@ -49,7 +50,7 @@ func (a *replies) Write(line []byte) (int, error) {
 	}
 }
 
-// close lets the agent read what is left, if it reads at all.
+// close waits up to lastAnswers for the buffered answers to be written.
 func (a *replies) close() {
 	close(a.lines)
 	timer := time.NewTimer(lastAnswers)

@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// spawn starts the process in a session of its own, so that neither the agent's
-// death nor its terminal's signals reach it.
+// spawn starts the dead-man process in a separate Unix session, so that neither the agent's death nor
+// signals from its terminal affect it. It also returns the pipe that carries the answers.
 func spawn(config DeadmanConfig) (*session, io.ReadCloser, error) {
 	theirs, ours, err := os.Pipe()
 	if err != nil {
@@ -28,7 +28,7 @@ func spawn(config DeadmanConfig) (*session, io.ReadCloser, error) {
 		start = config.child
 	}
 	process, err := start(theirs, said)
-	_, _ = theirs.Close(), said.Close() // the helper's now
+	_, _ = theirs.Close(), said.Close() // the dead-man has its own copies now
 	if err != nil {
 		return nil, nil, errors.Join(fmt.Errorf("start dead-man: %w", err), ours.Close(), answers.Close())
 	}
@@ -37,7 +37,7 @@ func spawn(config DeadmanConfig) (*session, io.ReadCloser, error) {
 	}, answers, nil
 }
 
-// child starts Command.
+// child starts Command as a child process.
 func (c DeadmanConfig) child(orders, answers *os.File) (Process, error) {
 	cmd := exec.Command(c.Command[0], c.Command[1:]...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = orders, answers, c.Stderr
@@ -48,7 +48,7 @@ func (c DeadmanConfig) child(orders, answers *os.File) (Process, error) {
 	return child{cmd}, nil
 }
 
-// child is a helper that is a process of this one's.
+// child is a dead-man that runs as a child of this process.
 type child struct{ cmd *exec.Cmd }
 
 func (c child) Wait() error { return c.cmd.Wait() }
@@ -63,9 +63,9 @@ func (s *session) expect(sequence uint64) <-chan struct{} {
 	return c
 }
 
-// tell writes one order, which may take as long as patience; the channel is closed when it
-// is confirmed. A helper that does not read in time is stuck.
-func (s *session) tell(o order, patience time.Duration) (<-chan struct{}, error) {
+// send writes one order with the timeout patience, and returns a channel that is closed when the order
+// is confirmed. If the write fails, the dead-man is marked as stuck.
+func (s *session) send(o order, patience time.Duration) (<-chan struct{}, error) {
 	confirmed := s.expect(o.Sequence)
 	if err := s.orders.SetWriteDeadline(time.Now().Add(patience)); err != nil {
 		return nil, fmt.Errorf("tell dead-man: %w", err)
@@ -77,7 +77,8 @@ func (s *session) tell(o order, patience time.Duration) (<-chan struct{}, error)
 	return confirmed, nil
 }
 
-// listen takes the helper's answers until it ends, then reaps it.
+// listen reads the dead-man's answers and calls the callbacks until the process exits, and then reaps
+// it.
 func (s *session) listen(answers io.ReadCloser, inherited func([]Armed), fenced func(Target, error), backed func(trouble string)) {
 	scanner := lines(answers)
 	for scanner.Scan() {
@@ -96,7 +97,7 @@ func (s *session) listen(answers io.ReadCloser, inherited func([]Armed), fenced 
 			backed(a.Backed.Trouble)
 		}
 	}
-	// How it ended does not matter: it must not end at all.
+	// The exit status is irrelevant: Run replaces the process however it ended.
 	_ = s.process.Wait()
 	_, _ = s.orders.Close(), answers.Close()
 	close(s.done)
@@ -125,7 +126,7 @@ func (s *session) ready(ctx context.Context, confirmed <-chan struct{}, patience
 	case <-confirmed:
 		return nil
 	case <-s.done:
-		return ErrNoHelper
+		return ErrNoDeadman
 	case <-ctx.Done():
 		return ctx.Err()
 	case <-timer.C:
@@ -135,9 +136,9 @@ func (s *session) ready(ctx context.Context, confirmed <-chan struct{}, patience
 
 func (s *session) fail() { s.once.Do(func() { close(s.stuck) }) }
 
-// kill ends a helper that has been replaced, and waits no longer than patience: one that
-// hangs in the kernel, in an unmount say, ends when the kernel lets go of it. Its successor
-// has to be watched meanwhile. Nil is no session.
+// kill kills a dead-man that has been replaced, and waits at most patience for it to exit. A process
+// that is blocked in the kernel, for example in an unmount, exits only when the call returns, and its
+// successor must be supervised meanwhile. kill does nothing if s is nil.
 func (s *session) kill(patience time.Duration) {
 	if s == nil {
 		return

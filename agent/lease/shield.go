@@ -9,23 +9,23 @@ import (
 	"syscall"
 )
 
-// DeadmanMain is the whole of the helper process: it reads orders from standard
-// input, answers on standard output and hands over through dir. Signals that end
-// other processes do not end it; the end of its input does, at the deadlines.
+// DeadmanMain is the main function of the dead-man process. It reads orders from standard input,
+// answers on standard output, and uses dir for the handover. It ignores the usual termination signals,
+// and returns when its input has ended and all armed targets are fenced.
 func DeadmanMain(dir string, fence func(Target) error, logger *slog.Logger) error {
-	// SIGPIPE too: the agent's death closes whatever the helper writes to.
+	// SIGPIPE is ignored too, because the agent's death closes the pipes that this process writes to.
 	signal.Ignore(syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
 	if err := shield(); err != nil {
 		logger.Debug("dead-man runs without special protection", "err", err)
 	}
 	out := newReplies(os.Stdout)
 	defer out.close()
-	return RunDeadman(context.Background(), HelperConfig{
-		In: os.Stdin, Out: out, Dir: dir, Fence: fence, Backstop: configured(dir, logger), Logger: logger,
+	return RunDeadman(context.Background(), RunConfig{
+		In: os.Stdin, Out: out, Dir: dir, Fence: fence, Backstop: loadBackstop(dir, logger), Logger: logger,
 	})
 }
 
-// oomSpare is the score that makes the kernel's out-of-memory killer pass by.
+// oomSpare is the oom_score_adj value that exempts a process from the out-of-memory killer.
 const oomSpare = "-1000"
 
 func spareFromOOM() error {

@@ -7,9 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// shield asks for what only root gets: memory that stays, and the last place in
-// the out-of-memory killer's list. Refusal weakens the helper under memory
-// pressure only.
+// shield locks the process's memory and exempts it from the out-of-memory killer. Both need root. A
+// failure only makes the dead-man less reliable under memory pressure.
 func shield() error {
 	err := spareFromOOM()
 	if lock := unix.Mlockall(unix.MCL_CURRENT | unix.MCL_FUTURE | unix.MCL_ONFAULT); lock != nil {

@@ -8,17 +8,19 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Right is a right to write as one agent leaves it to the next on the same boot.
+// Right is a right to write, in the form in which an agent passes it to the next agent on the same
+// boot.
 type Right struct {
 	Share
-	// Until is the end of the lease on the Keeper's clock. It does not count for a Standing right.
+	// Until is the end of the lease on the Keeper's clock. It is ignored if Standing is set.
 	Until    time.Duration
 	Standing bool
 	// Ended is LeaseShare.ends_standing of the grant.
 	Ended uint64
 }
 
-// Right returns what was last granted for a replica and has not been revoked, also after Release.
+// Right returns the last grant for a replica, unless it was revoked or voided by a pause. It also
+// works after Release.
 func (k *Keeper) Right(replicaID string) (Right, bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -26,7 +28,8 @@ func (k *Keeper) Right(replicaID string) (Right, bool) {
 	return g.right(), ok && (g.standing || g.sent >= k.holder.fresh)
 }
 
-// Rights returns all standing rights of which Right tells, and with leases all others too.
+// Rights returns all standing rights. If leases is true, it also includes the leases that Right would
+// return.
 func (k *Keeper) Rights(leases bool) (all []Right) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -42,8 +45,8 @@ func (g grant) right() Right {
 	return Right{Share: g.share, Until: g.until, Standing: g.standing, Ended: g.ended}
 }
 
-// Resume takes a right of the agent before. Call it before Run and Want, and only on the boot on
-// which the right was granted. The guard must know the end of a lease.
+// Resume installs a right that the previous agent held. Call it before Run and Want, and only on the
+// boot on which the right was granted. For a lease, the guard must already have the deadline.
 func (k *Keeper) Resume(r Right) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -52,8 +55,8 @@ func (k *Keeper) Resume(r Right) {
 	k.holder.grants[r.ReplicaID] = grant{share: r.Share, sent: now, until: r.Until, standing: r.Standing}
 }
 
-// leased are those of the granted shares that end with the lease.
-func leased(granted []Share, answer *tarnv1.RenewLeaseResponse) []Share {
+// withoutStanding returns the granted shares that expire with the lease, leaving out standing rights.
+func withoutStanding(granted []Share, answer *tarnv1.RenewLeaseResponse) []Share {
 	standing := map[string]bool{}
 	for _, g := range answer.GetGranted() {
 		if g.GetStanding() {
@@ -63,8 +66,8 @@ func leased(granted []Share, answer *tarnv1.RenewLeaseResponse) []Share {
 	return slices.DeleteFunc(slices.Clone(granted), func(s Share) bool { return standing[s.ReplicaID] })
 }
 
-// guardEnded gives standing rights that have ended a deadline, in case the agent cannot unmount
-// them. Two margins are about what is left of a lease when it is revoked.
+// guardEnded arms a deadline for standing rights that have ended, in case the agent cannot unmount
+// their shares. The deadline is two margins away, which is about the time left on a revoked lease.
 func (k *Keeper) guardEnded(ctx context.Context) {
 	k.mu.Lock()
 	ended := k.holder.unguarded
@@ -75,7 +78,8 @@ func (k *Keeper) guardEnded(ctx context.Context) {
 	}
 }
 
-// EndStanding ends all standing rights: the control plane has said that this agent is not the host.
+// EndStanding ends all standing rights. It is called when the control plane no longer accepts this
+// agent as the host.
 func (k *Keeper) EndStanding(ctx context.Context) {
 	k.mu.Lock()
 	for _, g := range k.holder.grants {

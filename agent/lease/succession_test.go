@@ -99,7 +99,7 @@ func TestBackstopIsLeftAsItWas(t *testing.T) {
 	w := &witness{}
 	orders, agent := io.Pipe()
 	_ = agent.Close()
-	if err := RunDeadman(t.Context(), HelperConfig{In: orders, Out: io.Discard, Backstop: w}); err != nil {
+	if err := RunDeadman(t.Context(), RunConfig{In: orders, Out: io.Discard, Backstop: w}); err != nil {
 		t.Fatal(err)
 	}
 	if w.guards != 0 || !slices.Equal(w.left, []bool{false}) {
@@ -110,7 +110,7 @@ func TestBackstopIsLeftAsItWas(t *testing.T) {
 	orders, agent = io.Pipe()
 	done := make(chan error, 1)
 	go func() {
-		done <- RunDeadman(t.Context(), HelperConfig{In: orders, Out: io.Discard, Dir: dir, Backstop: w})
+		done <- RunDeadman(t.Context(), RunConfig{In: orders, Out: io.Discard, Dir: dir, Backstop: w})
 	}()
 	if err := writeLine(agent, order{Sequence: 1}); err != nil {
 		t.Fatal(err)
@@ -159,7 +159,7 @@ func TestPacketFilterMeetsALateNft(t *testing.T) {
 		return pause
 	}
 	guard()
-	if again := guard(); again != helperLook || runs != 2 {
+	if again := guard(); again != deadlinePoll || runs != 2 {
 		t.Errorf("put up %d times, again in %s", runs, again)
 	}
 	f.sure = BootTime()
@@ -219,7 +219,7 @@ func TestRightCountsWhenTheFilterIsUp(t *testing.T) {
 		began := b.now()
 		arm(5)
 		up = <-runs
-		if a := <-b.answers; a.Backed == nil || a.Backed.Trouble == "" || b.now()-began < answerWithin || b.now()-began > answerWithin+filterLook {
+		if a := <-b.answers; a.Backed == nil || a.Backed.Trouble == "" || b.now()-began < answerWithin || b.now()-began > answerWithin+filterPoll {
 			t.Errorf("told %+v after %s", a, b.now()-began)
 		}
 		if a := <-b.answers; a.Sequence != 5 {

@@ -7,15 +7,17 @@ import (
 	"time"
 )
 
-// WatchdogConfig is a watchdog that resets the host unless it is fed.
+// WatchdogConfig configures the backstop that uses a watchdog device, which resets the host unless it
+// is fed.
 type WatchdogConfig struct {
-	// Device is its file, such as /dev/watchdog.
+	// Device is the path of the device, such as /dev/watchdog.
 	Device string `json:"device"`
-	// Timeout without food after which it bites: whole seconds, 1 or more.
+	// Timeout is how long after the last feeding the host is reset, in whole seconds from 1 s to 1
+	// min.
 	Timeout time.Duration `json:"timeout"`
 }
 
-// Validate checks that the path is absolute and the timeout one that watchdogs know.
+// Validate checks that the path is absolute and that the timeout is in the allowed range.
 func (c WatchdogConfig) Validate() error {
 	if !filepath.IsAbs(c.Device) || filepath.Clean(c.Device) != c.Device {
 		return fmt.Errorf("watchdog %q is not a clean absolute path", c.Device)
@@ -26,27 +28,28 @@ func (c WatchdogConfig) Validate() error {
 	return nil
 }
 
-// dog is an open watchdog. Opening arms it.
+// dog is an open watchdog device. Opening the device arms it.
 type dog interface {
-	// Feed puts the bite off by the timeout.
+	// Feed restarts the timeout.
 	Feed() error
-	// Release disarms it if calm, and otherwise leaves it running for whoever opens it next.
+	// Release closes the device. It disarms it if calm is true, and otherwise leaves it running for
+	// the next process that opens it.
 	Release(calm bool) error
 }
 
-// openFunc opens a watchdog with the given timeout; what it takes instead must not be longer.
+// openFunc opens a watchdog device and sets its timeout. It fails if the device chooses a longer one.
 type openFunc func(WatchdogConfig) (dog, error)
 
-// watchdog feeds a dog while every right to write has longer to go than the dog waits:
-// if the helper stops, dies or cannot fence, the host is reset by the end of the first
-// right. It is armed only while a right is held.
+// watchdog is a Backstop that feeds a watchdog device as long as every lease has more time left than
+// the device's timeout. If the dead-man stops, dies or cannot fence, the host is therefore reset
+// before the first lease ends. The device is armed only while a lease is held.
 type watchdog struct {
 	config WatchdogConfig
 	open   openFunc
 	logger *slog.Logger
-	dog    dog // nil: not armed
-	// stray is until when the dog of an earlier helper may still run that this one has not
-	// taken over: it came too late to feed it.
+	dog    dog // nil while the device is not armed
+	// stray is the time until which the device may still be running for a predecessor. It is set when
+	// this process did not open the device because it was too late to feed it.
 	stray time.Duration
 }
 
@@ -54,19 +57,19 @@ func newWatchdog(config WatchdogConfig, open openFunc, logger *slog.Logger) *wat
 	return &watchdog{config: config, open: open, logger: logger}
 }
 
-// feedings are how often it is fed in each timeout.
+// feedings is the number of times that the device is fed per timeout.
 const feedings = 5
 
 // Guard implements Backstop.
 func (w *watchdog) Guard(now, first, _ time.Duration, armed bool) (time.Duration, error) {
 	if !armed {
-		if err := w.catch(now); err != nil {
+		if err := w.openStray(now); err != nil {
 			return w.config.Timeout / feedings, err
 		}
 		w.release(true)
 		return 0, w.check()
 	}
-	// The last meal is digested before the first right ends.
+	// Stop feeding in time for the device to fire before the first lease ends.
 	if now+w.config.Timeout > first {
 		if w.dog == nil {
 			w.stray = now + w.config.Timeout
@@ -87,10 +90,10 @@ func (w *watchdog) Guard(now, first, _ time.Duration, armed bool) (time.Duration
 	return w.config.Timeout / feedings, nil
 }
 
-// catch takes over the dog of an earlier helper, which has to be called off: all that it was
-// to watch over, and this helper was given, is fenced. A helper that was given nothing does
-// not: it does not know what was to be fenced.
-func (w *watchdog) catch(now time.Duration) error {
+// openStray opens a device that a predecessor may have left running, so that the caller can disarm it.
+// That is safe once all deadlines that this process received are fenced. A dead-man that received none
+// leaves the device alone, because it does not know which targets had to be fenced.
+func (w *watchdog) openStray(now time.Duration) error {
 	if w.dog != nil || now >= w.stray {
 		return nil
 	}
@@ -105,8 +108,8 @@ func (w *watchdog) catch(now time.Duration) error {
 // Lead implements Backstop.
 func (w *watchdog) Lead() time.Duration { return w.config.Timeout }
 
-// Leave implements Backstop. With rights left the dog is not called off: a successor
-// takes it over within its timeout, or it bites.
+// Leave implements Backstop. If leases remain, the device keeps running: either a successor opens it
+// within the timeout, or it resets the host.
 func (w *watchdog) Leave(clean bool) { w.release(clean) }
 
 func (w *watchdog) release(calm bool) {
@@ -119,5 +122,5 @@ func (w *watchdog) release(calm bool) {
 	w.dog = nil
 }
 
-// check says whether it could be armed, as far as that can be told without doing so.
+// check returns an error if the device is unusable, as far as can be seen without arming it.
 func (w *watchdog) check() error { return checkDog(w.config) }

@@ -11,20 +11,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// dogFile is a watchdog's device. Anything else than a character device stands in for
-// one in tests: it is written to, and has no properties to set.
+// dogFile is an open watchdog device file. Tests substitute a file that is not a character device; it
+// receives the writes, but no ioctls.
 type dogFile struct {
 	file *os.File
 }
 
-// magicClose is the option of a watchdog that stops when 'V' is written before it is
-// closed, and otherwise goes on.
+// magicClose is WDIOF_MAGICCLOSE: closing the device stops the watchdog only if 'V' was written
+// before.
 const magicClose = 0x0100
 
 var errDog = errors.New("not a watchdog that can be used")
 
 func openDog(config WatchdogConfig) (dog, error) {
-	// Non-blocking is for the pipe that a test puts there; devices do not heed it.
+	// O_NONBLOCK is for the named pipe that tests use; devices ignore it.
 	file, err := os.OpenFile(config.Device, os.O_WRONLY|unix.O_NONBLOCK, 0)
 	if err != nil {
 		return nil, err
@@ -78,7 +78,8 @@ func (d *dogFile) Release(calm bool) error {
 	return errors.Join(err, d.file.Close())
 }
 
-// checkDog looks at a device without opening it, which would arm it.
+// checkDog checks that the device exists and can be disarmed. It does not open the device, because
+// that would arm it.
 func checkDog(config WatchdogConfig) error {
 	info, err := os.Stat(config.Device)
 	if err != nil {

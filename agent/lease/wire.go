@@ -11,10 +11,9 @@ import (
 	"time"
 )
 
-// Target is a dataset that may have to be made unreachable.
+// Target identifies a dataset that the dead-man may have to fence.
 type Target struct {
-	// Engine that the dataset is of; "" is the one of plain directories, which was
-	// the only one when the first helpers were written.
+	// Engine names the dataset's storage engine. "" means the engine of plain directories.
 	Engine string `json:"engine,omitempty"`
 	// PoolDir is the pool's directory on this host, absolute; "" for engines that find
 	// a pool by its name.
@@ -23,34 +22,36 @@ type Target struct {
 	Dataset string `json:"dataset"`
 }
 
-// Armed is a target with the end of the right to write it, an instant of BootTime.
+// Armed is a target and the time, on the BootTime clock, at which the right to write it ends.
 type Armed struct {
 	Target
 	Deadline time.Duration `json:"deadline"`
 }
 
-// order goes to the helper, one JSON object per line. Arm raises deadlines,
-// Forget removes targets; both at once are applied in this order.
+// order is a message from the agent to the dead-man, sent as one line of JSON. Arm extends deadlines
+// and Forget removes targets; if both are set, Arm is applied first.
 type order struct {
 	Sequence uint64   `json:"seq"`
 	Arm      []Armed  `json:"arm,omitempty"`
 	Forget   []Target `json:"forget,omitempty"`
-	// HandOver asks for everything that is armed, after which the helper ends.
+	// HandOver is sent by a successor, once to request the deadlines and once to confirm them.
 	HandOver bool `json:"hand_over,omitempty"`
 }
 
-// answer comes from the helper: what it has taken up, inherited, or fenced.
+// answer is a message from the dead-man. It confirms an order, lists deadlines, or reports a fenced
+// target or the state of the backstop.
 type answer struct {
 	Sequence uint64  `json:"seq,omitempty"`
 	Fenced   *Target `json:"fenced,omitempty"`
 	Error    string  `json:"error,omitempty"`
-	// Armed is what a successor asked for, or, told to the agent, what was inherited.
+	// Armed lists all deadlines in an answer to a successor, and the inherited ones in an answer to
+	// the agent.
 	Armed []Armed `json:"armed,omitempty"`
-	// Backed says how the backstop does, when that has changed.
+	// Backed is set when the state of the backstop has changed.
 	Backed *backed `json:"backed,omitempty"`
 }
 
-// backed is the state of a helper's backstop; no trouble is well.
+// backed is the state of the dead-man's backstop. An empty Trouble means that it works.
 type backed struct {
 	Trouble string `json:"trouble,omitempty"`
 }
@@ -60,8 +61,8 @@ const maxLine = 4 << 20
 
 var errMessage = errors.New("bad message")
 
-// decodeOrder reads one line. It refuses relative pool directories and names
-// that would leave the pool: the helper acts on nothing else.
+// decodeOrder parses and validates one order. It rejects relative pool directories and dataset names
+// that would escape from the pool, so that the dead-man never acts on other paths.
 func decodeOrder(line []byte) (order, error) {
 	var o order
 	if err := json.Unmarshal(line, &o); err != nil {

@@ -12,21 +12,22 @@ import (
 	"time"
 )
 
-// One helper guards per agent directory. A restarted agent starts a new one,
-// which asks the old over a socket for what is armed, confirms, and so lets it
-// end: nothing is unguarded in between, and no old deadline cuts a new lease.
+// There is one dead-man per agent directory. A restarted agent starts a new one, which fetches the
+// deadlines from its predecessor over a socket and confirms them; then the predecessor exits. This
+// handover leaves no target unguarded, and keeps an old deadline from cutting a new lease short.
 
 const (
 	socketName = "deadman.sock"
-	// takeoverPatience: an old helper that does not answer is stopped or dead.
-	takeoverPatience = time.Second
+	// handoverPatience is the timeout after which a predecessor counts as stopped or dead.
+	handoverPatience = time.Second
 )
 
-// inherit asks an earlier helper for what it has armed. None answering is the normal case.
+// inherit returns the deadlines of the dead-man that listens in dir. Normally there is no such
+// process, and the result is empty.
 func inherit(ctx context.Context, dir string, patience time.Duration, logger *slog.Logger) []Armed {
 	var armed []Armed
 	err := withSocket(dir, func(path string) (err error) {
-		armed, err = askOver(ctx, path, patience)
+		armed, err = requestHandover(ctx, path, patience)
 		return err
 	})
 	switch {
@@ -38,7 +39,7 @@ func inherit(ctx context.Context, dir string, patience time.Duration, logger *sl
 	return armed
 }
 
-func askOver(ctx context.Context, path string, patience time.Duration) ([]Armed, error) {
+func requestHandover(ctx context.Context, path string, patience time.Duration) ([]Armed, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", path)
@@ -52,15 +53,15 @@ func askOver(ctx context.Context, path string, patience time.Duration) ([]Armed,
 	if err := writeLine(conn, order{HandOver: true}); err != nil {
 		return nil, err
 	}
-	a, err := hear(conn)
+	a, err := readAnswer(conn)
 	if err != nil {
 		return nil, err
 	}
-	// Only after this line does the other let go.
+	// The predecessor exits only after it has read this confirmation.
 	return a.Armed, writeLine(conn, order{HandOver: true})
 }
 
-func hear(conn net.Conn) (a answer, err error) {
+func readAnswer(conn net.Conn) (a answer, err error) {
 	scanner := lines(conn)
 	if !scanner.Scan() {
 		return answer{}, fmt.Errorf("earlier dead-man hung up: %w", scanner.Err())
@@ -71,8 +72,8 @@ func hear(conn net.Conn) (a answer, err error) {
 	return a, nil
 }
 
-// listen lets a successor take over. stop closes and removes the socket.
-func (h *helper) listen(ctx context.Context) (stop func(), err error) {
+// listen opens the socket on which a successor requests the handover. stop closes the listener.
+func (h *deadmanLoop) listen(ctx context.Context) (stop func(), err error) {
 	var listener net.Listener
 	err = withSocket(h.config.Dir, func(path string) (err error) {
 		if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -84,13 +85,13 @@ func (h *helper) listen(ctx context.Context) (stop func(), err error) {
 	if err != nil {
 		return nil, fmt.Errorf("open dead-man socket: %w", err)
 	}
-	// Removal by name at close would remove a successor's socket.
+	// Unlinking on close could remove the socket of a successor, which has the same name.
 	listener.(*net.UnixListener).SetUnlinkOnClose(false)
 	go h.accept(ctx, listener)
 	return func() { _ = listener.Close() }, nil
 }
 
-func (h *helper) accept(ctx context.Context, listener net.Listener) {
+func (h *deadmanLoop) accept(ctx context.Context, listener net.Listener) {
 	for {
 		conn, err := listener.Accept()
 		if err != nil {
@@ -100,15 +101,16 @@ func (h *helper) accept(ctx context.Context, listener net.Listener) {
 	}
 }
 
-// serve hands over to one successor; one that breaks off changes nothing.
-func (h *helper) serve(ctx context.Context, conn net.Conn) {
+// serve performs the handover on one connection. If the successor disconnects before it confirms, this
+// dead-man keeps guarding.
+func (h *deadmanLoop) serve(ctx context.Context, conn net.Conn) {
 	defer func() { _ = conn.Close() }()
-	if err := conn.SetDeadline(time.Now().Add(takeoverPatience)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(handoverPatience)); err != nil {
 		return
 	}
 	scanner := lines(conn)
 	next := handover{list: make(chan []Armed, 1), taken: make(chan struct{})}
-	if !handOverLine(scanner.Scan(), scanner.Bytes()) {
+	if !isHandoverOrder(scanner.Scan(), scanner.Bytes()) {
 		return
 	}
 	select {
@@ -119,12 +121,12 @@ func (h *helper) serve(ctx context.Context, conn net.Conn) {
 	if err := writeLine(conn, answer{Armed: <-next.list}); err != nil {
 		return
 	}
-	if handOverLine(scanner.Scan(), scanner.Bytes()) {
+	if isHandoverOrder(scanner.Scan(), scanner.Bytes()) {
 		close(next.taken)
 	}
 }
 
-func handOverLine(read bool, line []byte) bool {
+func isHandoverOrder(read bool, line []byte) bool {
 	if !read {
 		return false
 	}
@@ -132,8 +134,8 @@ func handOverLine(read bool, line []byte) bool {
 	return err == nil && o.HandOver
 }
 
-// withSocket calls use with a path that fits a socket address (108 bytes) however
-// long dir is: through a descriptor of the directory.
+// withSocket calls use with a path to the socket in dir that fits into a socket address (108 bytes).
+// If dir is too long for that, the path goes through a file descriptor of the directory.
 func withSocket(dir string, use func(path string) error) error {
 	path := filepath.Join(dir, socketName)
 	if len(path) < 100 {

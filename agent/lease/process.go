@@ -9,56 +9,57 @@ import (
 	"time"
 )
 
-// HelperConfig is what the dead-man's own process runs on.
-type HelperConfig struct {
-	// In carries the agent's orders, Out the answers. The end of In means that the
-	// agent is gone: what is armed is fenced at its deadline, not before.
+// RunConfig configures RunDeadman, the main loop of the dead-man process.
+type RunConfig struct {
+	// In carries the agent's orders, and Out the answers. EOF on In means that the agent is gone;
+	// armed targets are then still fenced at their deadlines, not earlier.
 	In  io.Reader
 	Out io.Writer
-	// Dir is where successive helpers of one agent find each other; "" for no hand-over.
+	// Dir is the directory of the socket through which a dead-man hands its deadlines to its
+	// successor. "" disables the handover.
 	Dir string
-	// Patience bounds the wait for an earlier helper in Dir. 1 s when zero.
+	// Patience is the timeout for the handover from a predecessor. The default is 1 s.
 	Patience time.Duration
-	// Fence makes a target unreachable for writers. It is repeated until it
-	// answers nil or fs.ErrNotExist, and must be idempotent.
+	// Fence makes a target unreachable for writers. It is retried until it returns nil or
+	// fs.ErrNotExist, and must be idempotent.
 	Fence func(Target) error
-	// Backstop is what holds when the helper does not; nil for none.
+	// Backstop enforces the deadlines if the dead-man cannot. It may be nil.
 	Backstop Backstop
-	// Clock gives instants; BootTime when unset.
+	// Clock returns the current time. The default is BootTime.
 	Clock  func() time.Duration
 	Logger *slog.Logger
 }
 
 const (
-	// helperLook bounds the time to notice a deadline after a suspend, during
-	// which timers stand still and the clock goes on.
-	helperLook = 250 * time.Millisecond
-	fenceRetry = 100 * time.Millisecond
-	// fenceGiveUp bounds the life of an abandoned helper whose target cannot be fenced.
+	// deadlinePoll is the longest sleep between checks of the deadlines. It bounds the delay after a
+	// suspend, during which timers stand still while the clock advances.
+	deadlinePoll = 250 * time.Millisecond
+	fenceRetry   = 100 * time.Millisecond
+	// fenceGiveUp is how long a dead-man without an agent retries a target that cannot be fenced.
 	fenceGiveUp = 10 * time.Minute
-	// answerWithin bounds how long an order waits for the backstop: the agent's patience
-	// with its helper is longer.
+	// answerWithin is the longest time that the confirmation of an order waits for the backstop. It is
+	// shorter than the agent's timeout, DeadmanConfig.Patience.
 	answerWithin = 500 * time.Millisecond
 )
 
-// errGaveUp says that a target could not be fenced in ten minutes after its deadline.
+// errGaveUp means that targets were still not fenced ten minutes after their deadlines.
 var errGaveUp = errors.New("targets could not be fenced")
 
-type helper struct {
-	config HelperConfig
+type deadmanLoop struct {
+	config RunConfig
 	armed  map[Target]time.Duration
 	busy   map[Target]bool
 	retry  map[Target]time.Duration
-	// lead is how long before a deadline it is fenced; trouble the backstop's last.
+	// lead is how long before its deadline a target is fenced. trouble is the backstop's last error.
 	lead    time.Duration
 	trouble string
-	// told: somebody has said what is armed. Until then the backstop stays as an earlier
-	// helper left it: that one may have been guarding more than nothing.
+	// told is set once an order or inherited deadlines have arrived. Until then the backstop stays as
+	// the predecessor left it, since it may be guarding deadlines that are unknown here.
 	told bool
-	// succeeded: a successor guards, and the backstop is its own.
+	// succeeded is set when a successor has confirmed the handover and so owns the backstop.
 	succeeded bool
-	// unanswered are orders that were obeyed; hold is that they wait for the backstop, until
-	// answerBy at the latest.
+	// unanswered holds the sequence numbers of orders that are applied but not yet confirmed. While
+	// hold is set, the confirmations wait for the backstop, at most until answerBy.
 	unanswered []uint64
 	answerBy   time.Duration
 	hold       bool
@@ -73,18 +74,18 @@ type fenceResult struct {
 	err    error
 }
 
-// handover is a successor's request: list takes what is armed, taken is closed
-// when the successor has confirmed.
+// handover is a successor's request for the deadlines. The main loop sends them on list; taken is
+// closed when the successor has confirmed them.
 type handover struct {
 	list  chan []Armed
 	taken chan struct{}
 }
 
-// RunDeadman is the dead-man: it fences each target at its deadline unless a
-// later one arrives before. It first takes over from an earlier helper in Dir.
-// It returns nil when In has ended and nothing is armed, or a successor took
-// over; the goroutine that reads In ends with In.
-func RunDeadman(ctx context.Context, config HelperConfig) error {
+// RunDeadman runs the dead-man: it fences each target at its deadline unless a later deadline arrives
+// first. It begins by inheriting the deadlines of a predecessor in Dir. It returns nil when In has
+// ended and nothing is armed, or after the handover to a successor. The goroutine that reads In runs
+// until In ends.
+func RunDeadman(ctx context.Context, config RunConfig) error {
 	if config.Clock == nil {
 		config.Clock = BootTime
 	}
@@ -92,9 +93,9 @@ func RunDeadman(ctx context.Context, config HelperConfig) error {
 		config.Logger = slog.New(slog.DiscardHandler)
 	}
 	if config.Patience == 0 {
-		config.Patience = takeoverPatience
+		config.Patience = handoverPatience
 	}
-	h := &helper{
+	h := &deadmanLoop{
 		config: config, armed: map[Target]time.Duration{}, busy: map[Target]bool{}, retry: map[Target]time.Duration{},
 		orders: make(chan order), fenced: make(chan fenceResult, 1), handover: make(chan handover),
 	}
@@ -104,20 +105,20 @@ func RunDeadman(ctx context.Context, config HelperConfig) error {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	// At once: the agent's first order names all its shares, which may be more than the pipe
-	// holds, and it waits for no more than its own patience. What was read is obeyed by the
-	// loop, after what is inherited, so that an order to forget finds it.
+	// Start reading before the handover: the agent's first order lists all its shares and may not fit
+	// into the pipe, and the agent's write has a timeout. The loop applies orders only after the
+	// inherited deadlines, so that an order to forget a target also removes an inherited one.
 	go h.read(ctx)
 	if config.Dir != "" {
 		if inherited := inherit(ctx, config.Dir, config.Patience, config.Logger); len(inherited) > 0 {
 			h.raise(inherited)
 			h.told = true
-			// For the helper after this one, should this one not be there to be asked.
+			// The agent passes them to the next dead-man, in case this one dies without a handover.
 			h.answer(answer{Armed: inherited})
 		}
 		stop, err := h.listen(ctx)
 		if err != nil {
-			// Without the socket a successor cannot take over; this one still guards.
+			// Without the socket no handover is possible, but this process still guards.
 			config.Logger.Error("dead-man cannot be taken over", "err", err)
 		} else {
 			defer stop()
@@ -126,8 +127,8 @@ func RunDeadman(ctx context.Context, config HelperConfig) error {
 	return h.loop(ctx)
 }
 
-// read passes on orders until In ends.
-func (h *helper) read(ctx context.Context) {
+// read decodes orders from In and sends them to the main loop until In ends.
+func (h *deadmanLoop) read(ctx context.Context) {
 	defer close(h.orders)
 	scanner := lines(h.config.In)
 	for scanner.Scan() {
@@ -147,13 +148,13 @@ func (h *helper) read(ctx context.Context) {
 	}
 }
 
-func (h *helper) loop(ctx context.Context) error {
+func (h *deadmanLoop) loop(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	var taken chan struct{}
 	orders := h.orders
 	for {
-		timer.Reset(min(h.fenceExpired(ctx), h.back()))
+		timer.Reset(min(h.fenceExpired(ctx), h.updateBackstop()))
 		h.confirm()
 		if orders == nil && len(h.armed) == 0 && len(h.busy) == 0 {
 			return nil
@@ -178,15 +179,15 @@ func (h *helper) loop(ctx context.Context) error {
 			h.succeeded = true
 			return nil
 		}
-		if orders == nil && h.hopeless() {
+		if orders == nil && h.allOverdue() {
 			return errGaveUp
 		}
 	}
 }
 
-// back tells the backstop how things stand, and the agent when that went wrong or is
-// well again. It returns when to tell it next.
-func (h *helper) back() time.Duration {
+// updateBackstop passes the current deadlines to the backstop, and notifies the agent when the
+// backstop fails or recovers. It returns the time until it must be called again.
+func (h *deadmanLoop) updateBackstop() time.Duration {
 	if h.config.Backstop == nil || !h.told {
 		return time.Hour
 	}
@@ -218,9 +219,10 @@ func (h *helper) back() time.Duration {
 	return pause
 }
 
-// obey does what is asked. It is confirmed when the backstop knows: the agent may serve then,
-// and be stopped together with this helper at once.
-func (h *helper) obey(o order) {
+// obey applies an order and queues its confirmation. The confirmation waits until the backstop has the
+// deadlines, because the agent may start serving at once, and both processes could be stopped right
+// after that.
+func (h *deadmanLoop) obey(o order) {
 	h.told = true
 	if len(h.unanswered) == 0 {
 		h.answerBy = h.config.Clock() + answerWithin
@@ -233,7 +235,7 @@ func (h *helper) obey(o order) {
 	}
 }
 
-func (h *helper) confirm() {
+func (h *deadmanLoop) confirm() {
 	if h.hold {
 		return
 	}
@@ -243,9 +245,9 @@ func (h *helper) confirm() {
 	h.unanswered = h.unanswered[:0]
 }
 
-// raise takes later deadlines only: an order that was overtaken shortens nothing. What
-// fails at a later one is told again, since the agent has served in between.
-func (h *helper) raise(armed []Armed) {
+// raise extends deadlines and never shortens one, so a delayed order is harmless. An extension resets
+// the retry state: the agent has served in between, so a new failure to fence is reported again.
+func (h *deadmanLoop) raise(armed []Armed) {
 	for _, a := range armed {
 		if a.Deadline > h.armed[a.Target] {
 			delete(h.retry, a.Target)
@@ -254,7 +256,7 @@ func (h *helper) raise(armed []Armed) {
 	}
 }
 
-func (h *helper) list() []Armed {
+func (h *deadmanLoop) list() []Armed {
 	all := make([]Armed, 0, len(h.armed))
 	for t, d := range h.armed {
 		all = append(all, Armed{Target: t, Deadline: d})
@@ -262,10 +264,10 @@ func (h *helper) list() []Armed {
 	return all
 }
 
-// fenceExpired starts what is due, each on its own so that one hung pool delays
-// no other, and returns how long to wait for the next.
-func (h *helper) fenceExpired(ctx context.Context) time.Duration {
-	now, wait := h.config.Clock(), helperLook
+// fenceExpired starts fencing every target that is due, each in a separate goroutine so that one hung
+// pool does not delay the others. It returns the time until the next check.
+func (h *deadmanLoop) fenceExpired(ctx context.Context) time.Duration {
+	now, wait := h.config.Clock(), deadlinePoll
 	if len(h.armed) == 0 {
 		return time.Hour
 	}
@@ -283,7 +285,7 @@ func (h *helper) fenceExpired(ctx context.Context) time.Duration {
 	return wait
 }
 
-func (h *helper) fence(ctx context.Context, t Target) {
+func (h *deadmanLoop) fence(ctx context.Context, t Target) {
 	err := h.config.Fence(t)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil
@@ -294,9 +296,10 @@ func (h *helper) fence(ctx context.Context, t Target) {
 	}
 }
 
-// settle forgets a fenced target, unless a later deadline arrived while it was
-// being fenced: then the agent has it again and will find it unmounted.
-func (h *helper) settle(r fenceResult) {
+// settle handles the result of fencing: it schedules a retry after an error, and otherwise disarms the
+// target. If a later deadline arrived during the fencing, the target stays armed; the agent then holds
+// the lease again and will find the dataset unmounted.
+func (h *deadmanLoop) settle(r fenceResult) {
 	delete(h.busy, r.target)
 	if r.err != nil {
 		if h.retry[r.target] == 0 {
@@ -314,7 +317,7 @@ func (h *helper) settle(r fenceResult) {
 	h.answer(answer{Fenced: &r.target})
 }
 
-func (h *helper) hopeless() bool {
+func (h *deadmanLoop) allOverdue() bool {
 	now := h.config.Clock()
 	for _, deadline := range h.armed {
 		if now-deadline < fenceGiveUp {
@@ -324,8 +327,8 @@ func (h *helper) hopeless() bool {
 	return len(h.armed) > 0
 }
 
-// answer may find the agent gone; that is what the helper is for.
-func (h *helper) answer(a answer) {
+// answer writes a to the agent. An error is only logged, since the dead-man must outlive the agent.
+func (h *deadmanLoop) answer(a answer) {
 	if err := writeLine(h.config.Out, a); err != nil {
 		h.config.Logger.Debug("dead-man has nobody to answer", "err", err)
 	}
