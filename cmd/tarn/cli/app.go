@@ -14,8 +14,8 @@ import (
 	"tarn/controlplane/client"
 )
 
-// app is what a command works with: the streams, the flags and the way to the
-// control plane. One per Run.
+// app holds the state of one invocation: its streams, global flags and connection to the
+// control plane.
 type app struct {
 	globals
 
@@ -27,26 +27,26 @@ type app struct {
 	stdout io.Writer
 	stderr io.Writer
 	parser *kong.Kong
-	// results for programs, printed at the end.
+	// results buffers the JSON or YAML results until the command ends.
 	results []result
-	// byToken says that the caller is known by a user token, not by a certificate.
+	// byToken is set if the caller authenticates with a user token instead of a certificate.
 	byToken bool
-	// face is the control plane as other programs see it.
-	face face
-	// key is the flag that makes a repetition of the command the same request; "" without one.
+	// endpoint describes the control plane for third-party clients.
+	endpoint endpoint
+	// key is the idempotency flag with its value, or "" if the command has none.
 	key string
-	// left is what goes on if the command ends now.
+	// left is the work that continues in the cluster if the command exits now.
 	left unfinished
-	// held says whose silence the command waits for.
-	held heldUp
-	// staleAfter is client.Config.StaleAfter: set for commands that only read.
+	// held finds the unresponsive host that delays the command.
+	held blockingHost
+	// staleAfter is client.Config.StaleAfter. It is set for commands that only read.
 	staleAfter time.Duration
 
-	// warned are the warnings that were printed.
+	// mu guards warned, the set of warnings that have been printed.
 	mu     sync.Mutex
 	warned map[string]bool
 
-	// dial opens the client; tests put their own services here.
+	// dial opens the client. Tests replace it to use fake services.
 	dial func(a *app) (*client.Client, error)
 	api  *client.Client
 }
@@ -62,8 +62,8 @@ func newApp(env []string, stdin io.Reader, stdout, stderr io.Writer) *app {
 	return a
 }
 
-// client returns the client, opened at first use. Commands that need it say so by
-// an argument; from then on a.api is set.
+// client returns the API client, and opens it on first use. kong calls it for a Run method with a
+// *client.Client parameter, so a.api is set in such a method.
 func (a *app) client() (*client.Client, error) {
 	if a.api != nil {
 		return a.api, nil
@@ -83,7 +83,7 @@ func (a *app) logger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(a.stderr, &slog.HandlerOptions{Level: slog.LevelDebug}))
 }
 
-// isTerminal tells whether a stream is a terminal, with a person at it.
+// isTerminal reports whether stream is a terminal.
 func isTerminal(stream any) bool {
 	f, ok := stream.(*os.File)
 	if !ok {

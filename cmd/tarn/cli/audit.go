@@ -10,8 +10,8 @@ import (
 )
 
 type auditCmd struct {
-	List   auditList   `cmd:"" help:"Who did what, and what came of it."`
-	Verify auditVerify `cmd:"" help:"Check that no record was changed, taken out or put in."`
+	List   auditList   `cmd:"" help:"List audit records: who did which action, and with which result."`
+	Verify auditVerify `cmd:"" help:"Verify that no audit record was changed, removed or inserted."`
 }
 
 var auditView = view[*tarnv1.AuditRecord]{
@@ -39,12 +39,12 @@ func epochText(r *tarnv1.AuditRecord) string {
 }
 
 type auditList struct {
-	Actor  string `help:"Only what this certificate URI or user did."`
-	Action string `help:"Only this action, as in promote_replica."`
-	Object string `help:"Only what was done to this id, or to this share and what belongs to it."`
-	After  uint64 `help:"Only records after this number."`
-	Limit  int    `help:"At most so many: the newest, or with --after or --oldest the oldest; 0 for all."`
-	Oldest bool   `help:"With --limit: the oldest."`
+	Actor  string `help:"List only the actions of this user or certificate URI."`
+	Action string `help:"List only this action, such as promote_replica."`
+	Object string `help:"List only actions on the object with this id. A share's id includes the objects that belong to the share."`
+	After  uint64 `help:"List only records after this sequence number."`
+	Limit  int    `help:"Maximum number of records; 0 lists all. Selects the newest records, or the oldest with --after or --oldest."`
+	Oldest bool   `help:"Make --limit select the oldest records."`
 }
 
 func (c *auditList) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -63,7 +63,8 @@ func (c *auditList) Run(ctx context.Context, a *app, api *client.Client) error {
 	return auditView.printList(a, a.stdout, records)
 }
 
-// auditRecords reads all pages, or the first limit records.
+// auditRecords returns the first limit records that match req, or all of them if limit is 0. head is
+// the last response, which names the newest record of the log.
 func auditRecords(ctx context.Context, api *client.Client, req *tarnv1.ListAuditRecordsRequest, limit int) (all []*tarnv1.AuditRecord, head *tarnv1.ListAuditRecordsResponse, err error) {
 	for {
 		page, err := api.Operator.ListAuditRecords(ctx, req)
@@ -81,7 +82,8 @@ func auditRecords(ctx context.Context, api *client.Client, req *tarnv1.ListAudit
 	}
 }
 
-// newestAuditRecords reads the newest limit records, page by page backwards.
+// newestAuditRecords returns the newest limit records, oldest first. It pages backwards through the
+// log.
 func newestAuditRecords(ctx context.Context, api *client.Client, req *tarnv1.ListAuditRecordsRequest, limit int) (all []*tarnv1.AuditRecord, head *tarnv1.ListAuditRecordsResponse, err error) {
 	req.Newest = true
 	for len(all) < limit {
@@ -100,6 +102,6 @@ func newestAuditRecords(ctx context.Context, api *client.Client, req *tarnv1.Lis
 }
 
 type auditVerify struct {
-	File    []string `help:"A node's audit file or directory; repeatable. On a node it is audit below data_dir." placeholder:"PATH"`
-	Offline bool     `help:"Only the files: do not ask the cluster."`
+	File    []string `help:"A node's audit file or directory; repeatable. On a node, the directory is audit in data_dir." placeholder:"PATH"`
+	Offline bool     `help:"Verify only the files, without contacting the cluster."`
 }

@@ -13,27 +13,29 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// auditVerdict is what was found unbroken.
+// auditVerdict lists the files and cluster records that passed verification.
 type auditVerdict struct {
 	Files   []*auditedFile  `json:"files,omitempty"`
-	Cluster *auditedCluster `json:"cluster,omitempty"` // nil when it was not asked
+	Cluster *auditedCluster `json:"cluster,omitempty"` // nil if the cluster was not queried
 }
 
-// auditedCluster is the records that the cluster keeps; First and Last are 0 without any.
+// auditedCluster summarizes the audit records that the cluster stores. First and Last are 0 if there
+// are none.
 type auditedCluster struct {
 	Records int    `json:"records"`
 	First   uint64 `json:"first_seq"`
 	Last    uint64 `json:"last_seq"`
-	Head    string `json:"head"` // the last one's hash, in hex
-	// Kept counts the older records that are kept because they matter.
+	Head    string `json:"head"` // hash of the last record, in hex
+	// Kept counts the important records that the cluster retains from before First.
 	Kept int `json:"kept"`
 }
 
 type auditedFile struct {
 	Path string `json:"path"`
 	audit.Counts
-	HeadSeq uint64 `json:"head_seq"` // the newest record's number, 0 without one
-	// History compares the newest record with the cluster's of that number.
+	HeadSeq uint64 `json:"head_seq"` // sequence number of the newest record; 0 if there is none
+	// History is the result of comparing the newest record with the cluster's record of the same
+	// number.
 	History history `json:"history"`
 
 	head *tarnv1.AuditRecord
@@ -43,12 +45,12 @@ type history string
 
 const (
 	historyUnasked history = "not asked"       // --offline
-	historySame    history = "same"            // as the cluster's, up to HeadSeq
-	historyNone    history = "no records"      // the file has none of the cluster's
-	historyGone    history = "not kept so far" // the cluster does not have HeadSeq any more
+	historySame    history = "same"            // equal to the cluster's records up to HeadSeq
+	historyNone    history = "no records"      // the file contains no record of the cluster
+	historyGone    history = "not kept so far" // the cluster no longer stores record HeadSeq
 )
 
-// Run checks the files, then the cluster's records, then that both are the same.
+// Run verifies the hash chains of the files and of the cluster's records, then compares the two.
 func (c *auditVerify) Run(ctx context.Context, a *app) error {
 	if c.Offline && len(c.File) == 0 {
 		return usage("--offline needs --file")
@@ -58,7 +60,7 @@ func (c *auditVerify) Run(ctx context.Context, a *app) error {
 	switch {
 	case a.Quiet:
 	case a.Output == "table":
-		v.print(a.stdout) // what was found before it went wrong, too
+		v.print(a.stdout) // after an error, this prints the part that was verified
 	case err == nil:
 		return printMachine(a, a.stdout, v)
 	}
@@ -102,7 +104,8 @@ func (c *auditVerify) verify(ctx context.Context, a *app, v *auditVerdict) error
 	return nil
 }
 
-// verifyKept checks what the cluster keeps from before its record number first.
+// verifyKept verifies the records that the cluster retains from before sequence number first, and
+// returns their count.
 func verifyKept(ctx context.Context, api *client.Client, first uint64) (int, error) {
 	req := &tarnv1.ListAuditRecordsRequest{Kept: true, BeforeSeq: first}
 	var records []*tarnv1.AuditRecord
@@ -113,7 +116,7 @@ func verifyKept(ctx context.Context, api *client.Client, first uint64) (int, err
 			return 0, err
 		}
 		if len(page.GetLinks()) == 0 {
-			break // Nothing is kept, or the node does not know how.
+			break // No older records are retained, or the node's version does not retain any.
 		}
 		records, links = append(records, page.GetRecords()...), append(links, page.GetLinks()...)
 		if req.AfterSeq = page.GetNextAfterSeq(); req.GetAfterSeq() == 0 {
@@ -146,8 +149,8 @@ func verifyPath(path string) (*auditedFile, error) {
 	return &auditedFile{Path: path, Counts: end.Counts(), HeadSeq: head.GetSeq(), History: historyUnasked, head: head}, nil
 }
 
-// compare looks for the file's newest record in the cluster's. The file was read before: the
-// cluster has every record that is in it, or has lost some.
+// compare looks up the file's newest record among the cluster's records and sets f.History. The file
+// was read first, so a cluster whose log ends before that record has lost records.
 func (f *auditedFile) compare(records []*tarnv1.AuditRecord) error {
 	if f.head == nil {
 		f.History = historyNone

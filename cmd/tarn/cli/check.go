@@ -11,12 +11,12 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// checkCmd is a plugin for Nagios and Icinga, and a command for cron.
+// checkCmd is a monitoring plugin for Nagios and Icinga. It also works as a cron job.
 type checkCmd struct {
-	Timeout time.Duration `help:"How long the whole check may take." default:"8s"`
+	Timeout time.Duration `help:"Timeout for the whole check." default:"8s"`
 }
 
-// verdict is an exit code of the Monitoring Plugins' guidelines.
+// verdict is an exit code as the Monitoring Plugins guidelines define it.
 type verdict int
 
 const (
@@ -28,16 +28,17 @@ const (
 
 func (v verdict) String() string { return [...]string{"OK", "WARNING", "CRITICAL", "UNKNOWN"}[v] }
 
-// Error implements error: a verdict other than OK ends the command, and is printed already.
+// Error implements error, so that Run can return a verdict other than OK as the exit code. The verdict
+// has been printed by then.
 func (v verdict) Error() string { return v.String() }
 
-// Run opens the client itself, since a missing configuration is a verdict too.
+// Run opens the client itself, so that a missing configuration is reported as UNKNOWN.
 func (c *checkCmd) Run(ctx context.Context, a *app) error {
-	s, err := c.ask(ctx, a)
+	s, err := c.fetchStatus(ctx, a)
 	if err != nil {
-		return a.unknown(err)
+		return a.reportUnknown(err)
 	}
-	v := judge(s)
+	v := verdictOf(s)
 	switch {
 	case a.Output != "table":
 		err = printMachine(a, a.stdout, s)
@@ -45,7 +46,7 @@ func (c *checkCmd) Run(ctx context.Context, a *app) error {
 		printCheck(a.stdout, v, s)
 	}
 	if err != nil {
-		return a.unknown(err)
+		return a.reportUnknown(err)
 	}
 	if v == checkOK {
 		return nil
@@ -53,13 +54,14 @@ func (c *checkCmd) Run(ctx context.Context, a *app) error {
 	return v
 }
 
-func (a *app) unknown(err error) error {
-	fmt.Fprintf(a.stdout, "TARN UNKNOWN - %s\n", pluginText(sentence(err)))
+func (a *app) reportUnknown(err error) error {
+	fmt.Fprintf(a.stdout, "TARN UNKNOWN - %s\n", pluginText(errorText(err)))
 	return checkUnknown
 }
 
-// ask gives the leader half of the time. Then any node may say that none leads.
-func (c *checkCmd) ask(ctx context.Context, a *app) (*tarnv1.ClusterStatus, error) {
+// fetchStatus asks the leader for the cluster's status during the first half of the timeout. After
+// that it accepts any node's answer, but only a critical one, such as "no leader".
+func (c *checkCmd) fetchStatus(ctx context.Context, a *app) (*tarnv1.ClusterStatus, error) {
 	api, err := a.client()
 	if err != nil {
 		return nil, err
@@ -73,14 +75,15 @@ func (c *checkCmd) ask(ctx context.Context, a *app) (*tarnv1.ClusterStatus, erro
 		return s, err
 	}
 	s, failed := api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{Consistency: tarnv1.Consistency_CONSISTENCY_STALE})
-	if failed != nil || judge(s) != checkCritical { // a follower's good news are not enough
+	if failed != nil || verdictOf(s) != checkCritical { // a follower's healthy status may be stale
 		return nil, fmt.Errorf("no leader answers within %s: %w", c.Timeout, cmp.Or(failed, err))
 	}
 	return s, nil
 }
 
-// judge also goes by the counts, which is all that a node of an older version says.
-func judge(s *tarnv1.ClusterStatus) verdict {
+// verdictOf rates a cluster status. It also checks the counters, because nodes of older versions
+// report no severities.
+func verdictOf(s *tarnv1.ClusterStatus) verdict {
 	switch {
 	case countOf(s, tarnv1.Severity_SEVERITY_CRITICAL) > 0, s.GetLeaderId() == "",
 		s.GetSharesNotServed()+s.GetSharesError()+s.GetReplicasError()+s.GetHostsDown() > 0:
@@ -101,7 +104,7 @@ func countOf(s *tarnv1.ClusterStatus, severity tarnv1.Severity) (n int32) {
 }
 
 func printCheck(w io.Writer, v verdict, s *tarnv1.ClusterStatus) {
-	summary := fmt.Sprintf("%s, worst lag %s", counted(int(s.GetShares()), "share"), shortDuration(s.GetWorstLag().AsDuration()))
+	summary := fmt.Sprintf("%s, worst lag %s", plural(int(s.GetShares()), "share"), shortDuration(s.GetWorstLag().AsDuration()))
 	if len(s.GetProblems()) > 0 {
 		summary = pluginText(s.GetProblems()[0])
 	}
@@ -116,5 +119,5 @@ func printCheck(w io.Writer, v verdict, s *tarnv1.ClusterStatus) {
 	}
 }
 
-// pluginText is one line without the bar, at which performance data begin.
+// pluginText returns text as one line without "|", which starts the performance data in plugin output.
 func pluginText(text string) string { return strings.ReplaceAll(printable(text), "|", "¦") }

@@ -8,7 +8,7 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// The scripts only ask the binary, so that a new command needs no new script.
+// The scripts get their candidates from `tarn __complete`, so they stay valid when commands are added.
 const bashScript = `_tarn() {
   local IFS=$'\n'
   COMPREPLY=( $(tarn __complete -- "${COMP_WORDS[@]:1:COMP_CWORD}" 2>/dev/null) )
@@ -29,7 +29,7 @@ const fishScript = `complete -c tarn -f -a '(tarn __complete -- (commandline -op
 `
 
 type completionCmd struct {
-	Shell string `arg:"" enum:"bash,zsh,fish" help:"bash, zsh or fish."`
+	Shell string `arg:"" enum:"bash,zsh,fish" help:"Shell: bash, zsh or fish."`
 }
 
 func (c *completionCmd) Run(a *app) error {
@@ -53,8 +53,8 @@ func (c *completeCmd) Run(a *app) error {
 	return nil
 }
 
-// candidates follows the finished words down the grammar and answers what may
-// come in place of the last, unfinished one.
+// candidates returns the completions of the last, unfinished word. The words before it select the
+// command in the grammar.
 func candidates(node *kong.Node, words []string) []string {
 	last := ""
 	if len(words) > 0 {

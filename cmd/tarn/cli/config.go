@@ -15,23 +15,26 @@ import (
 	"tarn/controlplane/identity"
 )
 
-// reach is how long to look for a control plane of which no node takes connections.
-const reach = 3 * time.Second
+// connectTimeout is how long the client retries while no control-plane node accepts connections.
+const connectTimeout = 3 * time.Second
 
-// ClientConfig is client.toml: whom the command line talks to, and as whom.
+// ClientConfig is the content of client.toml: the control plane's addresses and the caller's
+// credentials.
 type ClientConfig struct {
-	// Addresses are host:port of control-plane nodes; one that answers is enough.
+	// Addresses lists control-plane nodes as host:port. One reachable node is enough.
 	Addresses []string `toml:"addresses"`
-	// PKI is a directory with ca.pem, node.pem and node.key; relative to the file.
+	// PKI is a directory with ca.pem, node.pem and node.key. A relative path starts at the directory
+	// of client.toml.
 	PKI string `toml:"pki"`
-	// TokenFile holds a user token, in place of a certificate; relative to the file.
+	// TokenFile holds a user token, as an alternative to PKI. A relative path starts at the directory
+	// of client.toml.
 	TokenFile string `toml:"token_file"`
-	// Project is what an operator works in unless --project says otherwise.
+	// Project is an operator's default project; --project overrides it.
 	Project string `toml:"project"`
 }
 
-// LoadClientConfig reads client.toml. Unknown keys and missing ones are errors
-// that name the key.
+// LoadClientConfig reads and validates client.toml. An unknown or missing key is an error that names
+// the key.
 func LoadClientConfig(path string) (ClientConfig, error) {
 	var cfg ClientConfig
 	meta, err := toml.DecodeFile(path, &cfg)
@@ -58,7 +61,8 @@ func LoadClientConfig(path string) (ClientConfig, error) {
 	return cfg, nil
 }
 
-// configPath is the file in use: the flag, else the user's own, else that of tarn setup.
+// configPath returns the path of client.toml: the value of --config, else the user's file, else the
+// file that tarn setup wrote.
 func (a *app) configPath() string {
 	own := filepath.Join(cmp.Or(a.env["XDG_CONFIG_HOME"], filepath.Join(a.env["HOME"], ".config")), "tarn", "client.toml")
 	if !install.Exists(own) && install.Exists(install.ClientFile) {
@@ -67,8 +71,8 @@ func (a *app) configPath() string {
 	return cmp.Or(a.Config, own)
 }
 
-// firstStep says how to get a client configuration.
-func firstStep() string {
+// configHint returns advice on how to get a client configuration on this machine.
+func configHint() string {
 	switch {
 	case install.IsSetUp():
 		return "run this as root on a server with a control-plane node, or set TARN_CONFIG to a client.toml"
@@ -78,17 +82,18 @@ func firstStep() string {
 	return "set TARN_CONFIG to a client.toml; `tarn dev` writes one and prints the line"
 }
 
-// nodesFile has the addresses of all control-plane nodes, as the last command learned them.
+// nodesFile returns the path of the file in which the client caches the addresses of all control-plane
+// nodes.
 func (a *app) nodesFile() string { return a.configPath() + ".nodes" }
 
 func dialConfigured(a *app) (*client.Client, error) {
 	path := a.configPath()
 	cfg, err := LoadClientConfig(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, usage("no client configuration at %s", path).next("%s", firstStep())
+		return nil, usage("no client configuration at %s", path).next("%s", configHint())
 	}
 	if errors.Is(err, fs.ErrPermission) && path == install.ClientFile {
-		return nil, fail(exitNotAllowed, "%w", err).next("%s", firstStep())
+		return nil, fail(exitNotAllowed, "%w", err).next("%s", configHint())
 	}
 	if err != nil {
 		return nil, usage("%w", err).next("docs/reference/config.md lists every key")
@@ -103,7 +108,7 @@ func dialConfigured(a *app) (*client.Client, error) {
 		return nil, usage("%w", err).next("get certificate files with `tarn join --token-file FILE --dir %s`", cfg.PKI)
 	}
 	if end := material.NotAfter(); time.Now().After(end) {
-		// The other side would only say that something is wrong with it.
+		// Report the expiry here: the server would only fail the TLS handshake.
 		return nil, fail(exitNotAllowed, "the certificate in %s ended at %s", cfg.PKI, end.UTC().Format(time.RFC3339)).
 			next("people's certificates are not renewed: `tarn pki issue %s --dir %s` makes another one where ca.key is, `tarn join --token-file FILE --dir %[2]s` one for a client; a token of `tarn user create` can last for a year",
 				material.Identity().Role, cfg.PKI)
@@ -112,21 +117,22 @@ func dialConfigured(a *app) (*client.Client, error) {
 	if material.Identity().Role != identity.RoleOperator {
 		project = ""
 	}
-	a.face = face{addresses: cfg.Addresses, tls: material.ClientConfig(identity.RoleControl), caFile: filepath.Join(cfg.PKI, identity.CAFile)}
+	a.endpoint = endpoint{addresses: cfg.Addresses, tls: material.ClientConfig(identity.RoleControl), caFile: filepath.Join(cfg.PKI, identity.CAFile)}
 	return client.New(client.Config{
 		Addresses:  cfg.Addresses,
 		NodesFile:  a.nodesFile(),
-		TLS:        a.face.tls,
+		TLS:        a.endpoint.tls,
 		Project:    project,
 		Reason:     a.Because,
-		Reach:      reach,
+		Reach:      connectTimeout,
 		StaleAfter: a.staleAfter,
 		Logger:     a.logger(),
 		Warn:       a.warn,
 	})
 }
 
-// dialWithToken is for users without a certificate: the token pins the authority.
+// dialWithToken opens a client for a user without a certificate. The token pins the cluster's
+// certificate authority.
 func (a *app) dialWithToken(cfg ClientConfig) (*client.Client, error) {
 	text, err := a.readSecret(cfg.TokenFile)
 	if err != nil {
@@ -141,14 +147,14 @@ func (a *app) dialWithToken(cfg ClientConfig) (*client.Client, error) {
 		return nil, usage("token_file %s has %s in it", cfg.TokenFile, holds).next("have an operator make a token: tarn user create NAME")
 	}
 	a.byToken = true
-	a.face = face{addresses: cfg.Addresses, tls: token.ClientConfig(), tokenFile: cfg.TokenFile}
-	return a.clientWith(token, a.Project)
+	a.endpoint = endpoint{addresses: cfg.Addresses, tls: token.ClientConfig(), tokenFile: cfg.TokenFile}
+	return a.tokenClient(token, a.Project)
 }
 
-// clientWith is a client of whoever has the token. Only operators choose a project.
-func (a *app) clientWith(token identity.Token, project string) (*client.Client, error) {
+// tokenClient returns a client that authenticates with token. Only operators may choose a project.
+func (a *app) tokenClient(token identity.Token, project string) (*client.Client, error) {
 	return client.New(client.Config{
-		Addresses: a.face.addresses, NodesFile: a.nodesFile(), TLS: token.ClientConfig(), Token: token.Reveal(),
-		Project: project, Reason: a.Because, Reach: reach, StaleAfter: a.staleAfter, Logger: a.logger(), Warn: a.warn,
+		Addresses: a.endpoint.addresses, NodesFile: a.nodesFile(), TLS: token.ClientConfig(), Token: token.Reveal(),
+		Project: project, Reason: a.Because, Reach: connectTimeout, StaleAfter: a.staleAfter, Logger: a.logger(), Warn: a.warn,
 	})
 }

@@ -7,11 +7,11 @@ import (
 	"strings"
 )
 
-// confirm says on a terminal what a command is about to destroy, in the sentences of
-// format, and goes on only if the answer is yes. Scripts are not asked, and yes, the
-// value of the command's flag --yes, is the answer given beforehand.
+// confirm prints the formatted description of a destructive action and returns an error unless the
+// user answers yes. It returns nil without asking if there is no terminal or if yes (the flag --yes)
+// is set.
 func (a *app) confirm(ctx context.Context, yes bool, format string, args ...any) error {
-	if !a.asks(yes) {
+	if !a.willAsk(yes) {
 		return nil
 	}
 	answer, err := a.ask(ctx, fmt.Sprintf(strings.TrimSuffix(format, "\n")+"\nType yes to go on: ", args...))
@@ -24,10 +24,11 @@ func (a *app) confirm(ctx context.Context, yes bool, format string, args ...any)
 	return nil
 }
 
-// ask puts a question to the person at the terminal, before anything is done.
+// ask prints a question and returns the user's answer. Call it only before the command has changed
+// anything: an interruption is reported as "nothing was done".
 func (a *app) ask(ctx context.Context, question string) (string, error) {
 	fmt.Fprint(a.stderr, question)
-	a.goesOn("nothing was done", "")
+	a.setPending("nothing was done", "")
 	answer, err := a.readLine(ctx)
 	if err != nil {
 		return "", err
@@ -39,18 +40,18 @@ func (a *app) ask(ctx context.Context, question string) (string, error) {
 	return strings.TrimSpace(answer), nil
 }
 
-// asks tells whether confirm would ask.
-func (a *app) asks(yes bool) bool { return !yes && isTerminal(a.stdin) && isTerminal(a.stderr) }
+// willAsk reports whether confirm would prompt the user.
+func (a *app) willAsk(yes bool) bool { return !yes && isTerminal(a.stdin) && isTerminal(a.stderr) }
 
-// readLine reads what a person types, until ctx ends. A read of a terminal cannot be
-// taken back, so it may outlive the call, at most until the process ends.
+// readLine reads one line from stdin, or fails when ctx ends. A read from a terminal cannot be
+// cancelled, so its goroutine may live until the process exits.
 func (a *app) readLine(ctx context.Context) (string, error) {
 	if a.stdin == nil {
 		return "", nil
 	}
 	typed := make(chan string, 1)
 	go func() {
-		// Without a whole line there is no answer.
+		// A read error is ignored: the caller sees an empty or partial line.
 		line, _ := bufio.NewReader(a.stdin).ReadString('\n')
 		typed <- line
 	}()

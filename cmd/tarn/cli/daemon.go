@@ -21,10 +21,10 @@ import (
 )
 
 type controlplaneCmd struct {
-	File string `arg:"" optional:"" name:"config" help:"controlplane.toml; or --config." type:"path"`
+	File string `arg:"" optional:"" name:"config" help:"Path of controlplane.toml. Defaults to the value of --config." type:"path"`
 }
 
-// daemonFile is the argument, else the value of --config.
+// daemonFile returns the path of a daemon's configuration: arg, or else the value of --config.
 func daemonFile(a *app, arg string) (string, error) {
 	if arg != "" {
 		return arg, nil
@@ -45,12 +45,12 @@ func (c *controlplaneCmd) Run(ctx context.Context, a *app) error {
 		return usage("%w", err).next("tarn config check %s", path)
 	}
 	cfg.Version, cfg.Revision = a.Version, a.Revision
-	node := &restarting{cfg: cfg}
+	node := &restartingNode{cfg: cfg}
 	if err = node.open(); err == nil {
-		err = a.supervised(ctx, node)
+		err = a.runSupervised(ctx, node)
 	}
 	if err != nil {
-		a.explain(install.CheckNode(cfg.Defaults()))
+		a.printProblems(install.CheckNode(cfg.Defaults()))
 	}
 	if errors.Is(err, controlplane.ErrRemoved) {
 		return fail(exitFailure, "%w", err).next("`tarn setup --invite` on another server prints a token for `tarn setup --rejoin TOKEN` here")
@@ -58,13 +58,13 @@ func (c *controlplaneCmd) Run(ctx context.Context, a *app) error {
 	return err
 }
 
-// restarting is a control-plane node that is made anew when it asks for that.
-type restarting struct {
+// restartingNode is a control-plane node that is recreated whenever its Run returns ErrRestart.
+type restartingNode struct {
 	cfg  controlplane.Config
 	node atomic.Pointer[controlplane.Node]
 }
 
-func (r *restarting) open() error {
+func (r *restartingNode) open() error {
 	node, err := controlplane.New(r.cfg)
 	if err != nil {
 		return err
@@ -74,7 +74,7 @@ func (r *restarting) open() error {
 }
 
 // Run implements daemon.
-func (r *restarting) Run(ctx context.Context) error {
+func (r *restartingNode) Run(ctx context.Context) error {
 	for {
 		if err := r.node.Load().Run(ctx); !errors.Is(err, controlplane.ErrRestart) {
 			return err
@@ -86,11 +86,11 @@ func (r *restarting) Run(ctx context.Context) error {
 }
 
 // Alive implements daemon.
-func (r *restarting) Alive(ctx context.Context) error { return r.node.Load().Alive(ctx) }
+func (r *restartingNode) Alive(ctx context.Context) error { return r.node.Load().Alive(ctx) }
 
-// agentFile reads the configuration of an agent, and says how this program is started as its
-// dead-man.
-func agentFile(a *app, arg string) (path string, cfg agent.Config, deadman []string, err error) {
+// loadAgentConfig reads agent.toml. It also returns the command line that starts this program as the
+// agent's dead-man.
+func loadAgentConfig(a *app, arg string) (path string, cfg agent.Config, deadman []string, err error) {
 	if path, err = daemonFile(a, arg); err != nil {
 		return "", cfg, nil, err
 	}
@@ -105,27 +105,28 @@ func agentFile(a *app, arg string) (path string, cfg agent.Config, deadman []str
 }
 
 type agentCmd struct {
-	File string `arg:"" optional:"" name:"config" help:"agent.toml; or --config." type:"path"`
+	File string `arg:"" optional:"" name:"config" help:"Path of agent.toml. Defaults to the value of --config." type:"path"`
 }
 
 func (c *agentCmd) Run(ctx context.Context, a *app) error {
-	_, cfg, deadman, err := agentFile(a, c.File)
+	_, cfg, deadman, err := loadAgentConfig(a, c.File)
 	if err != nil {
 		return err
 	}
 	cfg.DeadmanCommand = deadman
 	cfg.Version, cfg.Revision = a.Version, a.Revision
 	if err = a.runAgent(ctx, cfg); err != nil {
-		a.explain(install.CheckAgent(cfg.Defaults()))
+		a.printProblems(install.CheckAgent(cfg.Defaults()))
 	}
 	return err
 }
 
-// runAgent ends with ctx, or with SIGHUP, which says that another agent follows.
+// runAgent runs the agent until ctx ends or SIGHUP arrives. SIGHUP tells the agent that it is being
+// restarted.
 func (a *app) runAgent(ctx context.Context, cfg agent.Config) error {
 	ctx, end := context.WithCancelCause(ctx)
 	defer end(nil)
-	if !signal.Ignored(syscall.SIGHUP) { // as it is under nohup
+	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores SIGHUP
 		restart, stop := signal.NotifyContext(context.WithoutCancel(ctx), syscall.SIGHUP)
 		defer stop()
 		context.AfterFunc(restart, func() { end(agent.ErrRestart) })
@@ -137,24 +138,25 @@ func (a *app) runAgent(ctx context.Context, cfg agent.Config) error {
 	if err := metrics.NewGossipBridge(node.Registry()).Install(); err != nil {
 		return err
 	}
-	return a.supervised(ctx, node)
+	return a.runSupervised(ctx, node)
 }
 
 type helperCmd struct {
-	File        string `arg:"" optional:"" name:"config" help:"agent.toml; or --config." type:"path"`
-	DeadmanOnly bool   `help:"Start dead-men, on helper.deadman_socket, and do nothing else."`
+	File        string `arg:"" optional:"" name:"config" help:"Path of agent.toml. Defaults to the value of --config." type:"path"`
+	DeadmanOnly bool   `help:"Only start dead-man processes, for requests on helper.deadman_socket."`
 }
 
-// Run serves an agent that runs as an ordinary user.
+// Run starts the helper, the root process that performs privileged operations for an unprivileged
+// agent.
 func (c *helperCmd) Run(ctx context.Context, a *app) error {
-	path, cfg, deadman, err := agentFile(a, c.File)
+	path, cfg, deadman, err := loadAgentConfig(a, c.File)
 	if err != nil {
 		return err
 	}
 	if err := agent.CheckHelperFile(path); err != nil {
 		return usage("%w", err)
 	}
-	serving, err := a.up()
+	serving, err := a.readyNotifier()
 	if err != nil {
 		return err
 	}
@@ -163,11 +165,11 @@ func (c *helperCmd) Run(ctx context.Context, a *app) error {
 
 type deadmanCmd struct {
 	Dir    string   `arg:"" help:"The agent's data directory."`
-	Within []string `help:"Fence only these datasets and what is below them; repeatable." sep:"none"`
+	Within []string `help:"Fence only this dataset and its descendants; repeatable." sep:"none"`
 }
 
-// Run does not heed ctx: signals to end are for the agent, and the dead-man's
-// whole point is to be there after it.
+// Run takes no context on purpose: termination signals are meant for the agent, and the dead-man must
+// outlive the agent.
 func (c *deadmanCmd) Run(a *app) error {
 	log := slog.New(slog.NewTextHandler(a.stderr, nil))
 	if len(c.Within) > 0 {
@@ -178,18 +180,18 @@ func (c *deadmanCmd) Run(a *app) error {
 
 type configCmd struct {
 	Check  configCheck  `cmd:"" help:"Check controlplane.toml, agent.toml, client.toml or policy.yaml."`
-	Policy configPolicy `cmd:"" help:"Print a policy.yaml with every action and the rule that holds without a file."`
+	Policy configPolicy `cmd:"" help:"Print a policy.yaml that lists every action with its built-in rule."`
 }
 
 type configCheck struct {
-	File string `arg:"" help:"The file." type:"path"`
-	Kind string `help:"controlplane, agent, client or policy; told by the keys or the file's name if left out." enum:"controlplane,agent,client,policy," default:""`
+	File string `arg:"" help:"Configuration file to check." type:"path"`
+	Kind string `help:"Kind of file: controlplane, agent, client or policy. By default it is detected from the file's keys or name." enum:"controlplane,agent,client,policy," default:""`
 }
 
 type configPolicy struct{}
 
 func (c *configPolicy) Run(a *app) error {
-	if a.Output == "json" { // the file itself is YAML
+	if a.Output == "json" { // -o yaml prints the same as the default, since policy.yaml is YAML
 		rules := map[string]string{}
 		for _, action := range controlplane.PolicyActions() {
 			rules[action.Name] = action.Allow
@@ -224,23 +226,25 @@ func (c *configCheck) Run(a *app) error {
 	case "policy":
 		return a.printChanges(c.File)
 	case "agent":
-		a.printWaiting(c.File)
+		a.printDeferredSettings(c.File)
 	}
 	return nil
 }
 
-// printWaiting says which settings of an agent.toml wait for the host's replicas to leave.
-func (a *app) printWaiting(path string) {
+// printDeferredSettings prints the settings of an agent.toml that take effect only after the host's
+// replicas have been moved away.
+func (a *app) printDeferredSettings(path string) {
 	cfg, err := agent.LoadConfig(path)
 	if err != nil {
-		return // said before
+		return // checkConfig has reported the error
 	}
 	for _, waits := range cfg.Waiting() {
 		fmt.Fprintln(a.stderr, "tarn: but "+waits)
 	}
 }
 
-// kindOfFile tells whose configuration a file is by a key that only one kind has, or by its name.
+// kindOfFile returns the kind of a configuration file. It decides by the extension, then by a key that
+// only one kind has, then by the file's name.
 func kindOfFile(path string) (string, error) {
 	if ext := strings.ToLower(filepath.Ext(path)); ext == ".yaml" || ext == ".yml" {
 		return "policy", nil

@@ -9,11 +9,11 @@ import (
 )
 
 type demoCmd struct {
-	State   string `help:"Empty directory for the cluster; a temporary one if left out." type:"path" placeholder:"DIR"`
+	State   string `help:"Empty directory for the cluster's state. Defaults to a temporary directory." type:"path" placeholder:"DIR"`
 	Keep    bool   `help:"Leave the cluster running at the end."`
-	Storage string `help:"Storage of the hosts: dir, or zfs: real pools, as root." enum:"dir,zfs" default:"dir"`
-	Pace    int    `help:"All times that many times as long, up to 20: for slow machines." default:"1"`
-	Scrape  string `help:"Save every process's /metrics page there." type:"path" placeholder:"DIR"`
+	Storage string `help:"Storage engine of the hosts: dir, or zfs for real pools (needs root)." enum:"dir,zfs" default:"dir"`
+	Pace    int    `help:"Multiply all intervals and timeouts by this factor, up to 20, for slow machines." default:"1"`
+	Scrape  string `help:"Save the /metrics page of every process in this directory." type:"path" placeholder:"DIR"`
 }
 
 func (c *demoCmd) Run(ctx context.Context, a *app) error {

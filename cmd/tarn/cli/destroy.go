@@ -11,19 +11,20 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// yesFlag is the answer to the question before data are destroyed.
+// yesFlag is the flag --yes of commands that ask for confirmation before they destroy data.
 type yesFlag struct {
-	Yes bool `help:"Do not ask. Only a person at a terminal is asked."`
+	Yes bool `help:"Do not ask for confirmation. tarn asks only on a terminal."`
 }
 
-// confirmShares says what goes with shares. None goes if one of them cannot.
+// confirmShares lists the shares that will be destroyed and asks for confirmation. It fails if any of
+// them cannot be deleted, so that none is.
 func (a *app) confirmShares(ctx context.Context, yes bool, shares []target[*tarnv1.Share]) error {
 	var lines []string
 	for _, t := range shares {
-		if err := a.unlocked(ctx, t); err != nil {
+		if err := a.checkUnlocked(ctx, t); err != nil {
 			return err
 		}
-		used, err := a.onlyCopy(ctx, t)
+		used, err := a.checkDeletable(ctx, t)
 		if err != nil {
 			return err
 		}
@@ -32,17 +33,17 @@ func (a *app) confirmShares(ctx context.Context, yes bool, shares []target[*tarn
 	return a.confirm(ctx, yes, "This destroys for good:\n%s", printableLines(strings.Join(lines, "\n")))
 }
 
-// onlyCopy tells how much a share uses that has nothing but its active replica: others, and
-// snapshots, are deleted first, by their names.
-func (a *app) onlyCopy(ctx context.Context, t target[*tarnv1.Share]) (used string, err error) {
+// checkDeletable returns the space that a share uses. It fails if the share has snapshots, or more
+// replicas than tarn:replicas asks for: users must delete those explicitly first.
+func (a *app) checkDeletable(ctx context.Context, t target[*tarnv1.Share]) (used string, err error) {
 	id := t.record.GetId()
-	wanted, _ := strconv.Atoi(t.record.GetExtraSpecs()["tarn:replicas"]) // these go with the share
+	wanted, _ := strconv.Atoi(t.record.GetExtraSpecs()["tarn:replicas"]) // these replicas are deleted with the share
 	replicas, err := a.api.Replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{ShareId: id})
 	if err != nil {
 		return "", err
 	}
 	for _, r := range replicas.GetReplicas() {
-		if len(replicas.GetReplicas()) > max(1, wanted) && !active(r) {
+		if len(replicas.GetReplicas()) > max(1, wanted) && !isActive(r) {
 			return "", fail(exitRefused, "nothing was done: share %s has %d replicas", t.ref, len(replicas.GetReplicas())).
 				next("delete all but the active one first: `tarn replica delete %s --wait`", r.GetId())
 		}
@@ -52,13 +53,13 @@ func (a *app) onlyCopy(ctx context.Context, t target[*tarnv1.Share]) (used strin
 		return "", err
 	}
 	if all := snapshots.GetSnapshots(); len(all) > 0 {
-		return "", fail(exitRefused, "nothing was done: share %s has %s", t.ref, counted(len(all), "snapshot")).
+		return "", fail(exitRefused, "nothing was done: share %s has %s", t.ref, plural(len(all), "snapshot")).
 			next("delete them first: `tarn snapshot delete %s --wait`", all[0].GetId())
 	}
 	return usedText(replicas.GetReplicas()), nil
 }
 
-// usedText is what the active replica takes.
+// usedText returns the space that the active replica uses, or "unknown".
 func usedText(replicas []*tarnv1.Replica) string {
 	for _, r := range replicas {
 		if r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE && r.GetObserved() != nil {
@@ -68,9 +69,9 @@ func usedText(replicas []*tarnv1.Replica) string {
 	return "unknown"
 }
 
-// confirmReplicas asks where no other copy of a share is left that is in sync.
+// confirmReplicas asks for confirmation if the deletion leaves a share without an in-sync secondary.
 func (a *app) confirmReplicas(ctx context.Context, yes bool, replicas []target[*tarnv1.Replica]) error {
-	if !a.asks(yes) {
+	if !a.willAsk(yes) {
 		return nil
 	}
 	goes := func(r *tarnv1.Replica) bool {
@@ -82,7 +83,7 @@ func (a *app) confirmReplicas(ctx context.Context, yes bool, replicas []target[*
 		if err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(answer.GetReplicas(), func(r *tarnv1.Replica) bool { return !goes(r) && isCopy(r) }) {
+		if !slices.ContainsFunc(answer.GetReplicas(), func(r *tarnv1.Replica) bool { return !goes(r) && isInSync(r) }) {
 			lines = append(lines, fmt.Sprintf("  replica %s: %s used, %s", t.ref,
 				bytesText(t.record.GetObserved().GetUsedBytes()), enumText(t.record.GetReplicaState())))
 		}
@@ -93,14 +94,16 @@ func (a *app) confirmReplicas(ctx context.Context, yes bool, replicas []target[*
 	return a.confirm(ctx, yes, "This destroys the last copies beside the active replicas:\n%s", printableLines(strings.Join(lines, "\n")))
 }
 
-// isCopy tells whether a replica could take over from the active one.
-func isCopy(r *tarnv1.Replica) bool {
+// isInSync reports whether r is an available, in-sync secondary, which could take over from the active
+// replica.
+func isInSync(r *tarnv1.Replica) bool {
 	return r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC && r.GetStatus() == tarnv1.Status_STATUS_AVAILABLE
 }
 
-// confirmSnapshots asks always: what was changed since is nowhere else.
+// confirmSnapshots asks for confirmation for every snapshot, because a snapshot may hold the only copy
+// of files that were changed since.
 func (a *app) confirmSnapshots(ctx context.Context, yes bool, snapshots []target[*tarnv1.Snapshot]) error {
-	if !a.asks(yes) {
+	if !a.willAsk(yes) {
 		return nil
 	}
 	var lines []string
@@ -115,7 +118,8 @@ func (a *app) confirmSnapshots(ctx context.Context, yes bool, snapshots []target
 	return a.confirm(ctx, yes, "This destroys on all replicas, with what was changed or removed since:\n%s", printableLines(strings.Join(lines, "\n")))
 }
 
-// deleteAll deletes records that hold no data, after it has found them all.
+// deleteAll deletes records that hold no user data. It resolves all refs before it deletes the first
+// record.
 func (v view[T]) deleteAll(ctx context.Context, a *app, kind string, refs []string,
 	get func(context.Context, *tarnv1.GetRequest) (T, error), remove func(context.Context, *tarnv1.GetRequest) (*tarnv1.Empty, error),
 ) error {
@@ -135,8 +139,9 @@ func (v view[T]) deleteAll(ctx context.Context, a *app, kind string, refs []stri
 	return nil
 }
 
-// inTurn deletes one record after the other. If it ends early, it says which ones it has not begun with.
-func inTurn[T identified](a *app, all []target[T], remove func(target[T]) error) error {
+// deleteInTurn calls remove for each target in order. At the first error it stops and prints the
+// targets that it has not tried.
+func deleteInTurn[T identified](a *app, all []target[T], remove func(target[T]) error) error {
 	for i, t := range all {
 		err := remove(t)
 		if err == nil {

@@ -14,19 +14,20 @@ import (
 )
 
 type devCmd struct {
-	State string `help:"Directory of the cluster; the one of TARN_CONFIG, else your state directory." env:"TARN_DEV" placeholder:"DIR"`
+	State string `help:"Directory of the cluster. Defaults to the directory of TARN_CONFIG if a cluster is there, else to your state directory." env:"TARN_DEV" placeholder:"DIR"`
 
-	Up     devUp     `cmd:"" default:"withargs" help:"Keep the cluster in the foreground; Ctrl-C stops it, its data stay."`
-	Status devStatus `cmd:"" help:"List the processes."`
+	Up     devUp     `cmd:"" default:"withargs" help:"Run the cluster in the foreground. Ctrl-C stops it and keeps its data."`
+	Status devStatus `cmd:"" help:"List the cluster's processes."`
 	Start  devStart  `cmd:"" help:"Start nodes that are down."`
-	Kill   devKill   `cmd:"" help:"kill -9 nodes."`
-	Stop   devStop   `cmd:"" help:"SIGSTOP nodes: they hang."`
-	Cont   devCont   `cmd:"" help:"SIGCONT nodes."`
-	Exec   devExec   `cmd:"" help:"Run a program where a node's file systems are mounted: zfs list, a shell."`
-	Down   devDown   `cmd:"" help:"End all processes and export the pools; data stay."`
+	Kill   devKill   `cmd:"" help:"Kill nodes with SIGKILL."`
+	Stop   devStop   `cmd:"" help:"Freeze nodes with SIGSTOP."`
+	Cont   devCont   `cmd:"" help:"Resume frozen nodes with SIGCONT."`
+	Exec   devExec   `cmd:"" help:"Run a program, such as zfs list or a shell, where a node's file systems are mounted."`
+	Down   devDown   `cmd:"" help:"Stop all processes and export the pools. The data are kept."`
 }
 
-// stateDir is where the cluster lives: given, beside client.toml, or the user's own.
+// stateDir returns the cluster's directory: the value of --state, else the directory of client.toml if
+// a cluster is there, else the user's state directory.
 func (c *devCmd) stateDir(a *app) string {
 	if c.State != "" {
 		return c.State
@@ -52,12 +53,12 @@ func (c *devCmd) open(a *app) (*dev.Cluster, error) {
 	return dev.Open(dir, binary)
 }
 
-// devNodes is the argument of commands on single nodes.
+// devNodes is the argument of the commands that act on individual nodes.
 type devNodes struct {
-	Nodes []string `arg:"" name:"node" help:"control1, agent2, ..."`
+	Nodes []string `arg:"" name:"node" help:"Names of nodes, such as control1 or agent2."`
 }
 
-func (n *devNodes) each(a *app, d *devCmd, did string, do func(*dev.Cluster, string) error) error {
+func (n *devNodes) forEachNode(a *app, d *devCmd, did string, do func(*dev.Cluster, string) error) error {
 	cluster, err := d.open(a)
 	if err != nil {
 		return err
@@ -79,29 +80,29 @@ func (n *devNodes) each(a *app, d *devCmd, did string, do func(*dev.Cluster, str
 type devStart struct{ devNodes }
 
 func (c *devStart) Run(a *app, d *devCmd) error {
-	return c.each(a, d, "started", (*dev.Cluster).Start)
+	return c.forEachNode(a, d, "started", (*dev.Cluster).Start)
 }
 
 type devKill struct{ devNodes }
 
 func (c *devKill) Run(ctx context.Context, a *app, d *devCmd) error {
-	return c.each(a, d, "killed", func(cluster *dev.Cluster, name string) error { return cluster.Kill(ctx, name) })
+	return c.forEachNode(a, d, "killed", func(cluster *dev.Cluster, name string) error { return cluster.Kill(ctx, name) })
 }
 
 type devStop struct{ devNodes }
 
 func (c *devStop) Run(a *app, d *devCmd) error {
-	return c.each(a, d, "stopped", func(cluster *dev.Cluster, name string) error { return cluster.Signal(name, syscall.SIGSTOP) })
+	return c.forEachNode(a, d, "stopped", func(cluster *dev.Cluster, name string) error { return cluster.Signal(name, syscall.SIGSTOP) })
 }
 
 type devCont struct{ devNodes }
 
 func (c *devCont) Run(a *app, d *devCmd) error {
-	return c.each(a, d, "continued", func(cluster *dev.Cluster, name string) error { return cluster.Signal(name, syscall.SIGCONT) })
+	return c.forEachNode(a, d, "continued", func(cluster *dev.Cluster, name string) error { return cluster.Signal(name, syscall.SIGCONT) })
 }
 
 type devExec struct {
-	Node    string   `arg:"" help:"agent1, agent2, ..."`
+	Node    string   `arg:"" help:"Name of an agent, such as agent1."`
 	Command []string `arg:"" passthrough:"" help:"Program and arguments."`
 }
 
@@ -129,11 +130,11 @@ func (c *devDown) Run(ctx context.Context, a *app, d *devCmd) error {
 }
 
 type devUp struct {
-	Servers   int    `help:"Control-plane nodes." default:"3"`
-	Agents    int    `help:"Storage hosts." default:"4"`
-	Zones     int    `help:"Availability zones." default:"2"`
-	Storage   string `help:"Storage engine: dir, or zfs: pools in files, on the ZFS of this machine, as root." default:"dir"`
-	Port      int    `help:"First of four ports used on each node's own address; 0 picks free ones." default:"0"`
+	Servers   int    `help:"Number of control-plane nodes." default:"3"`
+	Agents    int    `help:"Number of storage hosts." default:"4"`
+	Zones     int    `help:"Number of availability zones." default:"2"`
+	Storage   string `help:"Storage engine: dir, or zfs for file-backed pools on this machine's ZFS (needs root)." default:"dir"`
+	Port      int    `help:"First of the four ports that each node uses on its own address; 0 picks free ports." default:"0"`
 	Ephemeral bool   `help:"Use a temporary directory and remove it at the end."`
 }
 
@@ -147,8 +148,8 @@ func (c *devUp) Run(ctx context.Context, a *app, d *devCmd) error {
 		return fail(exitRefused, "%w", err).next("use that one, or another --state")
 	}
 	defer release()
-	err = c.keep(ctx, a, cluster)
-	// What ends the foreground must not cut the goodbye short.
+	err = c.runForeground(ctx, a, cluster)
+	// ctx is cancelled after Ctrl-C, but the shutdown must run to its end.
 	err = errors.Join(err, cluster.TerminateAll(context.WithoutCancel(ctx)))
 	if c.Ephemeral && err == nil {
 		err = cluster.Remove()
@@ -156,7 +157,7 @@ func (c *devUp) Run(ctx context.Context, a *app, d *devCmd) error {
 	return err
 }
 
-// cluster opens the cluster in the state directory, or makes it.
+// cluster opens the cluster in the state directory, or creates it if there is none.
 func (c *devUp) cluster(a *app, d *devCmd) (*dev.Cluster, error) {
 	binary, err := os.Executable()
 	if err != nil {
@@ -181,8 +182,9 @@ func (c *devUp) cluster(a *app, d *devCmd) (*dev.Cluster, error) {
 	return cluster, nil
 }
 
-// keep starts everything, says how to talk to it and reports what ends, until ctx does.
-func (c *devUp) keep(ctx context.Context, a *app, cluster *dev.Cluster) error {
+// runForeground starts all nodes, prints how to use the cluster, and reports changes of the nodes'
+// states until ctx ends.
+func (c *devUp) runForeground(ctx context.Context, a *app, cluster *dev.Cluster) error {
 	start := time.Now()
 	if err := cluster.StartAll(); err != nil {
 		return err
@@ -217,7 +219,7 @@ func printWelcome(a *app, cluster *dev.Cluster, took time.Duration) {
 		"Ctrl-C stops the cluster; `tarn dev` with the same state continues it.\n")
 }
 
-// watchNodes says when a node goes down or comes back.
+// watchNodes prints a line whenever a node goes down, is stopped or comes back, until ctx ends.
 func watchNodes(ctx context.Context, a *app, cluster *dev.Cluster) error {
 	tick := time.Tick(500 * time.Millisecond)
 	known := map[string]string{}

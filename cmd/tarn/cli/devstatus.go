@@ -11,7 +11,7 @@ import (
 
 type devStatus struct{}
 
-// devProcess is one process of a local cluster as programs read it.
+// devProcess describes one process of a local cluster in JSON and YAML output.
 type devProcess struct {
 	Name    string   `json:"name"`
 	Kind    string   `json:"kind"`
@@ -21,9 +21,9 @@ type devProcess struct {
 	Metrics string   `json:"metrics,omitempty"`
 	Zone    string   `json:"availability_zone,omitempty"`
 	Pools   []string `json:"pools,omitempty"`
-	// NFS is where its shares are served.
+	// NFS is the address of the node's NFS server.
 	NFS string `json:"nfs,omitempty"`
-	// Host is the agent whose pools it serves.
+	// Host is set for a storage process: the name of the agent whose pools it serves.
 	Host string `json:"host,omitempty"`
 }
 

@@ -15,9 +15,9 @@ import (
 )
 
 type replicaDivergent struct {
-	List  divergentList  `cmd:"" help:"List data that were kept aside when histories forked."`
-	Show  divergentShow  `cmd:"" help:"Show one copy with its snapshots, and how to read it on its host."`
-	Purge divergentPurge `cmd:"" help:"Destroy a copy for good; operators only."`
+	List  divergentList  `cmd:"" help:"List divergent copies: data that were set aside when the histories of replicas forked."`
+	Show  divergentShow  `cmd:"" help:"Show a divergent copy, its snapshots, and how to read it on its host."`
+	Purge divergentPurge `cmd:"" help:"Destroy a divergent copy permanently; operators only."`
 }
 
 var copyView = view[*tarnv1.DivergentCopy]{
@@ -49,8 +49,8 @@ func copyStateText(c *tarnv1.DivergentCopy) string {
 }
 
 type divergentList struct {
-	Of  string `arg:"" optional:"" help:"Share (name or id) or replica (id, SHARE/ZONE, SHARE/HOST); all of the project if left out."`
-	All bool   `help:"Of all projects, and of replicas that are gone; operators only."`
+	Of  string `arg:"" optional:"" help:"Share (name or id) or replica (id, SHARE/ZONE or SHARE/HOST). Defaults to the whole project."`
+	All bool   `help:"Include all projects and the copies of deleted replicas; operators only."`
 	watchFlags
 }
 
@@ -71,8 +71,8 @@ func (c *divergentList) Run(ctx context.Context, a *app, api *client.Client) err
 	})
 }
 
-// firstCopies asks until one request finds something. One that names nothing is no
-// error as long as another one names something.
+// firstCopies sends the requests in order and returns the first response that lists copies, or else an
+// empty response. It returns an error only if every request fails.
 func firstCopies(ctx context.Context, api *client.Client, reqs []*tarnv1.ListDivergentCopiesRequest) (found *tarnv1.ListDivergentCopiesResponse, err error) {
 	for _, req := range reqs {
 		next, failed := api.Replicas.ListDivergentCopies(ctx, req)
@@ -88,7 +88,8 @@ func firstCopies(ctx context.Context, api *client.Client, reqs []*tarnv1.ListDiv
 	return found, err
 }
 
-// requests are tried one after the other: an id may be a share's or a replica's.
+// requests returns the requests for firstCopies. There are two for a UUID, which may identify a
+// replica or a share.
 func (c *divergentList) requests(ctx context.Context, a *app) ([]*tarnv1.ListDivergentCopiesRequest, error) {
 	if id, ok := asID(c.Of); ok {
 		return []*tarnv1.ListDivergentCopiesRequest{{ReplicaId: id, AllProjects: c.All}, {ShareId: id, AllProjects: c.All}}, nil
@@ -100,7 +101,7 @@ func (c *divergentList) requests(ctx context.Context, a *app) ([]*tarnv1.ListDiv
 	case strings.Contains(c.Of, "/"):
 		req.ReplicaId, err = a.replicaID(ctx, c.Of)
 		if exitCode(err) == exitNotFound {
-			req.ShareId, err = a.shareID(ctx, c.Of) // which may have a slash in its name
+			req.ShareId, err = a.shareID(ctx, c.Of) // a share's name may contain a slash
 		}
 	default:
 		req.ShareId, err = a.shareID(ctx, c.Of)
@@ -108,10 +109,10 @@ func (c *divergentList) requests(ctx context.Context, a *app) ([]*tarnv1.ListDiv
 	return []*tarnv1.ListDivergentCopiesRequest{req}, err
 }
 
-// copyArgs name one copy.
+// copyArgs are the arguments that identify one divergent copy.
 type copyArgs struct {
-	Copy string `arg:"" help:"GUID, as listed."`
-	Host string `help:"Name or id of the host, where two have a copy of that GUID." placeholder:"HOST"`
+	Copy string `arg:"" help:"GUID of the divergent copy, from tarn replica divergent list."`
+	Host string `help:"Name or id of the host. Needed if two hosts have a copy with this GUID." placeholder:"HOST"`
 }
 
 func (c *copyArgs) resolve(ctx context.Context, a *app) (guid uint64, hostID string, err error) {
@@ -180,15 +181,15 @@ func (c *divergentShow) Run(ctx context.Context, a *app, api *client.Client) err
 		return err
 	}
 	d, err := api.Replicas.GetDivergentCopy(ctx, &tarnv1.GetDivergentCopyRequest{Guid: guid, HostId: hostID, MaxWait: c.wait()})
-	return copyDetailView.answer(a, d, err)
+	return copyDetailView.printAnswer(a, d, err)
 }
 
 type divergentPurge struct {
 	copyArgs
 	maxWaitFlags
 	waitFlags
-	Reason string `required:"" help:"Why these data may go; kept with the order."`
-	Yes    bool   `help:"Do not ask."`
+	Reason string `required:"" help:"Reason for destroying the data. It is recorded with the request."`
+	Yes    bool   `help:"Do not ask for confirmation."`
 }
 
 func (c *divergentPurge) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -198,7 +199,7 @@ func (c *divergentPurge) Run(ctx context.Context, a *app, api *client.Client) er
 	}
 	d, err := api.Replicas.GetDivergentCopy(ctx, &tarnv1.GetDivergentCopyRequest{Guid: guid, HostId: hostID, MaxWait: c.wait()})
 	if connect.CodeOf(err) == connect.CodeDeadlineExceeded && c.Yes {
-		fmt.Fprintf(a.stderr, "what is in the copy is not known now: %s\n", sentence(err))
+		fmt.Fprintf(a.stderr, "what is in the copy is not known now: %s\n", errorText(err))
 	} else if err != nil {
 		return err
 	} else if err := c.confirm(ctx, a, d); err != nil {
@@ -214,7 +215,8 @@ func (c *divergentPurge) Run(ctx context.Context, a *app, api *client.Client) er
 	return copyView.printOne(a, a.stdout, found)
 }
 
-// confirm says what will be lost, and asks.
+// confirm prints the data that the purge destroys and, without --yes, has the user type the copy's
+// GUID.
 func (c *divergentPurge) confirm(ctx context.Context, a *app, d *tarnv1.DivergentDetail) error {
 	fmt.Fprintf(a.stderr, "This destroys %s on %s for good: %d snapshots with all that was written under epoch %d and is nowhere else, %s.\n",
 		d.GetCopy().GetDataset(), d.GetCopy().GetHost(), d.GetTotal(), d.GetCopy().GetEpoch(), bytesText(d.GetCopy().GetUsedBytes()))
@@ -235,9 +237,9 @@ func (c *divergentPurge) confirm(ctx context.Context, a *app, d *tarnv1.Divergen
 	return nil
 }
 
-// awaitPurged waits until the host has confirmed.
+// awaitPurged waits until the host has confirmed that the copy is destroyed.
 func (c *divergentPurge) awaitPurged(ctx context.Context, a *app, purged *tarnv1.DivergentCopy) error {
-	a.goesOn("the copy is destroyed all the same", "`tarn replica divergent list --all` shows when it is gone")
+	a.setPending("the copy is destroyed all the same", "`tarn replica divergent list --all` shows when it is gone")
 	err := a.await(ctx, c.waitFlags, "purge", func(ctx context.Context) (progress, error) {
 		found, err := a.api.Replicas.ListDivergentCopies(ctx, &tarnv1.ListDivergentCopiesRequest{AllProjects: true})
 		if err != nil {
@@ -248,7 +250,8 @@ func (c *divergentPurge) awaitPurged(ctx context.Context, a *app, purged *tarnv1
 				return progress{text: copyStateText(d), fraction: -1}, nil
 			}
 		}
-		// Of a replica that is gone only its host knows: silence is no confirmation.
+		// Only the host knows the copies of a deleted replica. While the host has not reported, an
+		// empty list proves nothing.
 		host, _, _ := strings.Cut(purged.GetHost(), "@")
 		if silent := found.GetSilentHosts(); slices.Contains(silent, host) || host == "" && len(silent) > 0 {
 			return progress{text: "not told yet what they have: " + strings.Join(silent, ", "), fraction: -1}, nil

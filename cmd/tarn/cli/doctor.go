@@ -28,10 +28,10 @@ func (c *doctorCmd) Run(ctx context.Context, a *app) error {
 		return err
 	}
 	e := &examination{found: []install.Finding{install.CheckClock()}}
-	e.node(ctx)
-	e.agent(ctx)
+	e.checkLocalNode(ctx)
+	e.checkLocalAgent(ctx)
 	if e.material != nil {
-		e.cluster(ctx)
+		e.checkCluster(ctx)
 	}
 	return a.printFindings(e.found)
 }
@@ -43,10 +43,11 @@ func needRoot() error {
 	return nil
 }
 
-// examination gathers the findings of one machine.
+// examination collects the doctor's findings about this machine.
 type examination struct {
 	found []install.Finding
-	// ids are those of its daemons, material the identity of one of them, nodes the ones that they know.
+	// ids are the identities of this machine's daemons, nodes are the control-plane addresses in their
+	// configurations, and material is the certificate and key of one daemon.
 	ids, nodes []string
 	material   *identity.Material
 }
@@ -59,56 +60,57 @@ func (e *examination) add(found ...install.Finding) {
 	}
 }
 
-// configured reports that a daemon has a configuration that could be read.
-func (e *examination) configured(file string, err error) bool {
+// configLoaded reports whether a daemon's configuration was loaded, given the error of loading it. It
+// adds a finding if the file exists but is invalid.
+func (e *examination) configLoaded(file string, err error) bool {
 	if err != nil && install.Exists(file) {
 		e.add(install.Wrong("config", "edit it until `tarn config check "+file+"` passes", "%v", err))
 	}
 	return err == nil
 }
 
-func (e *examination) daemon(pkiDir string, nodes ...string) {
+func (e *examination) addDaemon(pkiDir string, nodes ...string) {
 	e.nodes = append(e.nodes, nodes...)
-	if m, err := identity.LoadMaterial(pkiDir); err == nil && time.Now().Before(m.NotAfter()) { // else it is a finding
+	if m, err := identity.LoadMaterial(pkiDir); err == nil && time.Now().Before(m.NotAfter()) { // the daemon's own checks report a bad certificate
 		e.ids, e.material = append(e.ids, m.Identity().ID), cmp.Or(e.material, m)
 	}
 }
 
-func (e *examination) node(ctx context.Context) {
+func (e *examination) checkLocalNode(ctx context.Context) {
 	cfg, err := controlplane.LoadConfig(install.NodeFile)
-	if cfg = cfg.Defaults(); e.configured(install.NodeFile, err) {
+	if cfg = cfg.Defaults(); e.configLoaded(install.NodeFile, err) {
 		e.add(append(install.CheckNode(cfg), install.CheckReady(ctx, install.NodeUnit, cfg.Admin.Listen))...)
-		e.daemon(cfg.PKIDir, append([]string{cfg.Advertise}, cfg.Join...)...)
+		e.addDaemon(cfg.PKIDir, append([]string{cfg.Advertise}, cfg.Join...)...)
 	}
 }
 
-func (e *examination) agent(ctx context.Context) {
+func (e *examination) checkLocalAgent(ctx context.Context) {
 	cfg, err := agent.LoadConfig(install.AgentFile)
-	if cfg = cfg.Defaults(); e.configured(install.AgentFile, err) {
+	if cfg = cfg.Defaults(); e.configLoaded(install.AgentFile, err) {
 		e.add(install.CheckAgent(cfg)...)
 		e.add(append(install.CheckStorage(ctx, cfg), install.CheckReady(ctx, install.AgentUnit, cfg.Admin.Listen))...)
-		e.daemon(cfg.PKIDir, cfg.Join...)
+		e.addDaemon(cfg.PKIDir, cfg.Join...)
 	}
 }
 
-// cluster asks each control-plane node for its time, and whether it reaches this machine.
-func (e *examination) cluster(ctx context.Context) {
-	if first, _ := askNode(ctx, e.material, e.nodes, nil); len(first.GetMembers()) > 0 { // else the configured ones are tried
+// checkCluster asks each control-plane node for its clock, and whether it can reach this machine.
+func (e *examination) checkCluster(ctx context.Context) {
+	if first, _ := askNode(ctx, e.material, e.nodes, nil); len(first.GetMembers()) > 0 { // without an answer, keep the configured addresses
 		e.nodes = addressesOf(first.GetMembers())
 	}
 	for i, f := range install.CheckNodes(ctx, e.nodes) {
 		if f.Level == install.OK {
-			f = e.judge(ctx, e.nodes[i])
+			f = e.checkNode(ctx, e.nodes[i])
 		}
 		e.add(f)
 	}
 }
 
-func (e *examination) judge(ctx context.Context, address string) install.Finding {
+func (e *examination) checkNode(ctx context.Context, address string) install.Finding {
 	node, err := askNode(ctx, e.material, []string{address}, e.ids)
 	switch off := time.Since(node.GetNow().AsTime()).Abs(); {
 	case err != nil:
-		return install.Wrong("node", "tarn doctor, there", "%s: %s", address, sentence(err))
+		return install.Wrong("node", "tarn doctor, there", "%s: %s", address, errorText(err))
 	case len(node.GetUnreached()) > 0:
 		return install.Wrong("address", "start the daemon, and let its port through the firewall", "the node at %s does not reach %s", address, strings.Join(node.GetUnreached(), ", "))
 	case off > time.Minute:
@@ -119,9 +121,10 @@ func (e *examination) judge(ctx context.Context, address string) install.Finding
 	return install.Fine("node", "%s answers, and reaches this machine", strings.TrimSpace(node.GetName()+" "+address))
 }
 
-// askNode calls GetNode of the first node that answers, as a daemon of this machine.
+// askNode calls GetNode on the first node that answers. It authenticates with m, and asks the node to
+// probe the daemons in reachIDs.
 func askNode(ctx context.Context, m *identity.Material, addresses, reachIDs []string) (*tarnv1.ControlNode, error) {
-	api, err := client.New(client.Config{Addresses: addresses, TLS: m.ClientConfig(identity.RoleControl), Reach: reach, Patience: 2 * leaderPatience})
+	api, err := client.New(client.Config{Addresses: addresses, TLS: m.ClientConfig(identity.RoleControl), Reach: connectTimeout, Patience: 2 * leaderPatience})
 	if err != nil {
 		return nil, err
 	}
@@ -136,7 +139,7 @@ func addressesOf(servers []*tarnv1.RaftServer) (all []string) {
 	return all
 }
 
-// printFindings returns an error if one of them is a problem.
+// printFindings prints the findings, and returns an error if any of them is a problem.
 func (a *app) printFindings(all []install.Finding) error {
 	if a.Output == "table" {
 		writeFindings(a.stdout, all)
@@ -144,13 +147,14 @@ func (a *app) printFindings(all []install.Finding) error {
 		return err
 	}
 	if n := len(problemsOf(all)); n > 0 {
-		return fail(exitFailure, "%s found", counted(n, "problem"))
+		return fail(exitFailure, "%s found", plural(n, "problem"))
 	}
 	return nil
 }
 
-// explain prints what may be why a daemon has failed.
-func (a *app) explain(all []install.Finding) { writeFindings(a.stderr, problemsOf(all)) }
+// printProblems prints the findings that are problems to stderr, as possible causes of a daemon's
+// failure.
+func (a *app) printProblems(all []install.Finding) { writeFindings(a.stderr, problemsOf(all)) }
 
 func problemsOf(all []install.Finding) []install.Finding {
 	return slices.DeleteFunc(slices.Clone(all), func(f install.Finding) bool { return f.Level != install.Problem })

@@ -12,9 +12,9 @@ import (
 )
 
 type eventsCmd struct {
-	Share  string `arg:"" optional:"" help:"Only of this share and what belongs to it: name or id."`
-	Follow bool   `short:"f" help:"Go on with each change as it comes; one JSON object a line with -o json."`
-	All    bool   `name:"all-projects" aliases:"all-tenants" help:"Of every project; operators only."`
+	Share  string `arg:"" optional:"" help:"Name or id of a share: list only the events of this share and its objects."`
+	Follow bool   `short:"f" help:"Keep printing events as they happen. With -o json, each line is one JSON object."`
+	All    bool   `name:"all-projects" aliases:"all-tenants" help:"Include all projects; operators only."`
 }
 
 var eventView = view[*tarnv1.Event]{
@@ -30,11 +30,11 @@ var eventView = view[*tarnv1.Event]{
 func eventText(e *tarnv1.Event) string {
 	switch r := e.GetRecord().(type) {
 	case *tarnv1.Event_Share:
-		return short((*tarnv1.Share).GetName)(r.Share) + ": " + enumText(r.Share.GetStatus())
+		return truncated((*tarnv1.Share).GetName)(r.Share) + ": " + enumText(r.Share.GetStatus())
 	case *tarnv1.Event_Replica:
 		return r.Replica.GetAvailabilityZone() + ": " + enumText(r.Replica.GetStatus()) + ", " + enumText(r.Replica.GetReplicaState())
 	case *tarnv1.Event_Snapshot:
-		return short((*tarnv1.Snapshot).GetName)(r.Snapshot) + ": " + enumText(r.Snapshot.GetStatus())
+		return truncated((*tarnv1.Snapshot).GetName)(r.Snapshot) + ": " + enumText(r.Snapshot.GetStatus())
 	case *tarnv1.Event_Message:
 		return r.Message.GetUserMessage()
 	case *tarnv1.Event_Host:
@@ -43,7 +43,7 @@ func eventText(e *tarnv1.Event) string {
 	return "deleted"
 }
 
-// pollEvents is how long the cluster holds an answer back for want of events.
+// pollEvents is the timeout of the long poll for new events.
 const pollEvents = 30 * time.Second
 
 func (c *eventsCmd) Run(ctx context.Context, a *app, api *client.Client) (err error) {
@@ -77,8 +77,8 @@ func (c *eventsCmd) Run(ctx context.Context, a *app, api *client.Client) (err er
 	}
 }
 
-// printEvents prints lines that are whole by themselves. For people it leaves out those that
-// say the same of a record as the last one.
+// printEvents prints each event as a self-contained line or YAML document. In table format it skips an
+// event whose text equals the previous text for the same record; last holds those texts by id.
 func (a *app) printEvents(list []*tarnv1.Event, last map[string]string) error {
 	for _, e := range list {
 		text := printable(eventText(e))

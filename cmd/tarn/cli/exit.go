@@ -15,7 +15,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Exit codes; docs/reference/cli.md promises them.
+// The exit codes are a stable interface; docs/reference/cli.md lists them.
 const (
 	exitOK          = 0
 	exitFailure     = 1
@@ -27,7 +27,8 @@ const (
 	exitInterrupted = 130
 )
 
-// failure is an error of the command line itself, with its exit code and what to do next.
+// failure is an error that the command line itself raises. It carries the exit code and a hint for the
+// user.
 type failure struct {
 	code int
 	err  error
@@ -48,8 +49,8 @@ func fail(code int, format string, args ...any) *failure {
 
 func usage(format string, args ...any) *failure { return fail(exitUsage, format, args...) }
 
-// interrupted replaces the many faces of a cancelled context by one. What an agent could not do
-// after the signal is none of them.
+// interrupted replaces err by one uniform error with exit code 130 if ctx was cancelled. It keeps
+// agent.ErrStillMounted: a failed unmount during shutdown is a real failure.
 func interrupted(ctx context.Context, err error) error {
 	if ctx.Err() != nil && !errors.Is(err, agent.ErrStillMounted) {
 		return fail(exitInterrupted, "interrupted")
@@ -80,12 +81,12 @@ func exitCode(err error) int {
 	return exitFailure
 }
 
-// report prints err for a person and returns the exit code.
+// report prints err to stderr, with its details and a hint, and returns the exit code.
 func (a *app) report(err error) int {
 	if v, printed := errors.AsType[verdict](err); printed {
 		return int(v)
 	}
-	text := sentence(err)
+	text := errorText(err)
 	fmt.Fprintln(a.stderr, "tarn:", text)
 	for _, v := range client.Violations(err) {
 		if line := v.GetField() + ": " + v.GetRule(); line != text {
@@ -100,8 +101,8 @@ func (a *app) report(err error) int {
 	return exitCode(err)
 }
 
-// sentence is the error's text without the RPC's own decoration.
-func sentence(err error) string {
+// errorText returns the message of err without the status code that Connect puts before an RPC error.
+func errorText(err error) string {
 	var rpc *connect.Error
 	if !errors.As(err, &rpc) {
 		return err.Error()

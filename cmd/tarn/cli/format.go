@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// enumText is an enum's value in Manila's spelling: lower case, without the
-// prefix that protobuf's style puts before it.
+// enumText returns an enum value in Manila's spelling: lower case and without the protobuf prefix. It
+// returns "" for the unspecified value.
 func enumText(e protoreflect.Enum) string {
 	value := e.Descriptor().Values().ByNumber(e.Number())
 	if value == nil {
@@ -31,7 +31,7 @@ func enumPrefix(e protoreflect.Enum) string {
 	return strings.TrimSuffix(zero, "UNSPECIFIED")
 }
 
-// parseEnum is the inverse of enumText; "" is the unspecified value.
+// parseEnum is the inverse of enumText. It returns the unspecified value for "".
 func parseEnum[E interface {
 	~int32
 	protoreflect.Enum
@@ -63,7 +63,7 @@ func stampText(t *timestamppb.Timestamp) string {
 	return t.AsTime().UTC().Format(time.RFC3339)
 }
 
-// durationText is short enough for a column: 850ms, 4.2s, 3m12s.
+// durationText formats a duration briefly enough for a column: 850ms, 4.2s, 3m12s.
 func durationText(d *durationpb.Duration) string {
 	if d == nil {
 		return ""
@@ -81,7 +81,7 @@ func shortDuration(d time.Duration) string {
 	return d.Round(time.Second).String()
 }
 
-// bytesText uses binary units, as ZFS does.
+// bytesText formats a size in binary units, as ZFS does. A negative size is "unknown".
 func bytesText(n int64) string {
 	if n < 0 {
 		return "unknown"
@@ -113,16 +113,17 @@ func mapText(m map[string]string) string {
 
 func boolText(b bool) string { return strconv.FormatBool(b) }
 
-// pairs reads key=value words.
-func pairs(what string, words []string) (map[string]string, error) {
+// parsePairs parses key=value words into a map and rejects duplicate keys. Its errors begin with
+// label.
+func parsePairs(label string, words []string) (map[string]string, error) {
 	out := make(map[string]string, len(words))
 	for _, word := range words {
 		k, v, ok := strings.Cut(word, "=")
 		if !ok || k == "" {
-			return nil, usage("%s: %q is not key=value", what, word)
+			return nil, usage("%s: %q is not key=value", label, word)
 		}
 		if _, twice := out[k]; twice {
-			return nil, usage("%s: key %q is given twice", what, k)
+			return nil, usage("%s: key %q is given twice", label, k)
 		}
 		out[k] = v
 	}

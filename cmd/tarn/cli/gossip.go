@@ -13,8 +13,8 @@ import (
 )
 
 type gossipCmd struct {
-	Show   gossipShow   `cmd:"" help:"Show the ring's keys by fingerprint, and who has confirmed them."`
-	Rotate gossipRotate `cmd:"" help:"Replace the key: each step waits until every member has confirmed the one before."`
+	Show   gossipShow   `cmd:"" help:"Show the fingerprints of the gossip keys, and which members have confirmed them."`
+	Rotate gossipRotate `cmd:"" help:"Replace the gossip key. Each step waits until every member has confirmed the previous step."`
 }
 
 type gossipShow struct{ watchFlags }
@@ -31,15 +31,14 @@ func (c *gossipShow) Run(ctx context.Context, a *app, api *client.Client) error 
 
 type gossipRotate struct{ waitFlags }
 
-// Run begins a rotation; the leader goes on with it, whoever that is, and whatever happens
-// to this command.
+// Run starts a key rotation. The rotation continues if this command exits or the leader changes.
 func (c *gossipRotate) Run(ctx context.Context, a *app, api *client.Client) error {
 	keys, err := api.Operator.RotateGossipKey(ctx, &tarnv1.RotateGossipKeyRequest{})
 	if err != nil {
 		return err
 	}
 	if c.Wait {
-		a.goesOn("the rotation goes on", "`tarn operator gossip show` says how far it is")
+		a.setPending("the rotation goes on", "`tarn operator gossip show` says how far it is")
 		err = a.await(ctx, c.waitFlags, "rotation", func(ctx context.Context) (progress, error) {
 			if keys, err = api.Operator.GetGossipKeys(ctx, &tarnv1.GetGossipKeysRequest{}); err != nil {
 				return progress{}, err

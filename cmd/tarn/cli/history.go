@@ -15,8 +15,8 @@ import (
 )
 
 type shareHistory struct {
-	Share string `arg:"" help:"Name or id."`
-	At    moment `help:"Only the newest state at or before this time: RFC 3339, '2026-12-26 14:00' or '3h ago'." placeholder:"TIME"`
+	Share string `arg:"" help:"Name or id of the share."`
+	At    moment `help:"List only the newest state at or before this time: RFC 3339, '2026-12-26 14:00' or '3h ago'." placeholder:"TIME"`
 	maxWaitFlags
 }
 
@@ -34,7 +34,7 @@ func (c *shareHistory) Run(ctx context.Context, a *app, api *client.Client) erro
 	} else {
 		err = historyView(h).printList(a, a.stdout, h.GetStates())
 	}
-	return cmp.Or(err, a.tellGaps(h))
+	return cmp.Or(err, a.reportGaps(h))
 }
 
 func historyView(h *tarnv1.ShareHistory) view[*tarnv1.HistoryState] {
@@ -51,7 +51,7 @@ func historyView(h *tarnv1.ShareHistory) view[*tarnv1.HistoryState] {
 	return view[*tarnv1.HistoryState]{id: taken, list: []column[*tarnv1.HistoryState]{
 		{"TIME", taken},
 		{"CHANGED", func(s *tarnv1.HistoryState) string { return bytesText(s.GetChangedBytes()) }},
-		{"MADE BY", short(makerText)},
+		{"MADE BY", truncated(makerText)},
 		{"REPLICAS", holders},
 		{"IN .zfs/snapshot", (*tarnv1.HistoryState).GetName},
 	}}
@@ -64,7 +64,8 @@ func makerText(s *tarnv1.HistoryState) string {
 	return strings.ReplaceAll(enumText(s.GetMaker()), "_", " ")
 }
 
-// placeText names a replica as SHARE/HOST and SHARE/ZONE do.
+// placeText returns the name of a replica's host, or its zone if the host is not visible, as used in
+// SHARE/HOST and SHARE/ZONE.
 func placeText(r interface {
 	GetHost() string
 	GetAvailabilityZone() string
@@ -73,8 +74,9 @@ func placeText(r interface {
 	return cmp.Or(host, r.GetAvailabilityZone())
 }
 
-// tellGaps says which states are not listed, and fails when no host has answered.
-func (a *app) tellGaps(h *tarnv1.ShareHistory) error {
+// reportGaps prints to stderr which replicas' states are missing from the list. It returns an error if
+// no host answered.
+func (a *app) reportGaps(h *tarnv1.ShareHistory) error {
 	answered := false
 	for _, r := range h.GetReplicas() {
 		answered = answered || r.GetError() == ""
@@ -90,14 +92,16 @@ func (a *app) tellGaps(h *tarnv1.ShareHistory) error {
 	return nil
 }
 
-// tellState says which state a command took for a TIME.
-func (a *app) tellState(asked moment, taken *timestamppb.Timestamp) {
+// reportChosenState prints to stderr which past state was selected for a TIME argument, if one was
+// given.
+func (a *app) reportChosenState(asked moment, taken *timestamppb.Timestamp) {
 	if asked.Timestamp != nil {
 		fmt.Fprintf(a.stderr, "the newest state at or before %s is the one of %s\n", localText(asked.Timestamp), localText(taken))
 	}
 }
 
-// historiesText says how far back each replica of a share reaches.
+// historiesText returns one line per replica of a share, with its retention policy and the extent of
+// its history.
 func historiesText(s *tarnv1.Share) string {
 	var lines []string
 	for _, h := range s.GetHistories() {
@@ -117,7 +121,7 @@ func extentText(e *tarnv1.HistoryExtent) string {
 	if e.GetStates() == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%s back to %s, in %s", counted(int(e.GetStates()), "state"), localText(e.GetSince()), bytesText(e.GetBytes()))
+	return fmt.Sprintf("%s back to %s, in %s", plural(int(e.GetStates()), "state"), localText(e.GetSince()), bytesText(e.GetBytes()))
 }
 
 func originText(s *tarnv1.Share) string {
@@ -127,7 +131,8 @@ func originText(s *tarnv1.Share) string {
 	return s.GetOrigin().GetShareId() + " at " + localText(s.GetOrigin().GetTakenAt())
 }
 
-// checkKeep refuses a retention policy that cannot be read; "" is none.
+// checkKeep returns a usage error if policy is not a valid retention policy. An empty policy is
+// accepted.
 func checkKeep(flag, policy string) error {
 	if _, err := extraspec.ParseKeep(policy); err != nil && policy != "" {
 		return usage("%s %w", flag, err)
@@ -135,10 +140,11 @@ func checkKeep(flag, policy string) error {
 	return nil
 }
 
-// shareKeep is the value of --keep that gives a replica its share's policy again.
+// shareKeep is the value of --keep that resets a replica to its share's retention policy.
 const shareKeep = "share"
 
-// setKeep gives a replica a retention policy. A person is asked before states are removed by it.
+// setKeep sets a replica's retention policy. On a terminal it asks for confirmation if the policy
+// would remove snapshots.
 func (a *app) setKeep(ctx context.Context, r *tarnv1.Replica, policy string, yes bool) (*tarnv1.Replica, error) {
 	if strings.EqualFold(policy, shareKeep) {
 		policy = ""
@@ -146,7 +152,7 @@ func (a *app) setKeep(ctx context.Context, r *tarnv1.Replica, policy string, yes
 	if err := checkKeep("--keep", policy); err != nil {
 		return nil, err
 	}
-	if a.asks(yes) {
+	if a.willAsk(yes) {
 		if err := a.confirmKeep(ctx, r, policy); err != nil {
 			return nil, err
 		}

@@ -15,13 +15,13 @@ import (
 type hostCmd struct {
 	List     hostList     `cmd:"" help:"List storage hosts."`
 	Show     hostShow     `cmd:"" help:"Show one host."`
-	Enable   hostEnable   `cmd:"" help:"Let new replicas come again."`
-	Disable  hostDisable  `cmd:"" help:"No new replicas; those there stay."`
-	Drain    hostDrain    `cmd:"" help:"Move every replica elsewhere."`
-	Failover hostFailover `cmd:"" help:"Take over every share that a lost host served."`
-	Replace  hostReplace  `cmd:"" help:"Let another host take the place of one that is lost or retired."`
-	Remove   hostRemove   `cmd:"" help:"Forget a host that is lost, or has no replicas."`
-	Orphans  hostOrphans  `cmd:"" help:"Data of replicas that are no replicas any more; operators only."`
+	Enable   hostEnable   `cmd:"" help:"Allow new replicas on a host again."`
+	Disable  hostDisable  `cmd:"" help:"Place no new replicas on a host. Its existing replicas stay."`
+	Drain    hostDrain    `cmd:"" help:"Move all replicas of a host to other hosts."`
+	Failover hostFailover `cmd:"" help:"Fail over every share that a lost host served."`
+	Replace  hostReplace  `cmd:"" help:"Replace a lost or retired host with another host."`
+	Remove   hostRemove   `cmd:"" help:"Remove a host that is lost or has no replicas from the cluster."`
+	Orphans  hostOrphans  `cmd:"" help:"Datasets on hosts that no longer belong to a replica; operators only."`
 }
 
 var hostView = view[*tarnv1.Host]{
@@ -60,7 +60,8 @@ var hostView = view[*tarnv1.Host]{
 	},
 }
 
-// hostStateText tells of agents that do not answer or cannot register, too.
+// hostStateText returns a host's state, and also shows if its agent is unreachable or was refused
+// registration.
 func hostStateText(h *tarnv1.Host) string {
 	switch {
 	case h.GetUnreachableAt() != nil && h.GetState() == tarnv1.HostState_HOST_STATE_UP && h.GetRefused() == nil:
@@ -81,7 +82,8 @@ func refusedText(h *tarnv1.Host) string {
 	return "at " + stampText(r.GetAt()) + ": " + r.GetReason()
 }
 
-// fenceText is what ends a host's leases, and if that is out of order, why.
+// fenceText returns a host's fence class, with the weaker class now in effect and the reason if
+// fencing is impaired.
 func fenceText(h *tarnv1.Host) string {
 	text, now := enumText(h.GetFenceClass()), h.GetFenceClassNow()
 	if now != tarnv1.FenceClass_FENCE_CLASS_UNSPECIFIED && now < h.GetFenceClass() {
@@ -93,7 +95,8 @@ func fenceText(h *tarnv1.Host) string {
 	return text
 }
 
-// anotherLifeText tells of a copy of the host that runs beside it.
+// anotherLifeText returns a notice if a clone of the host's machine was seen running under the same
+// identity.
 func anotherLifeText(h *tarnv1.Host) string {
 	if h.GetAnotherLifeAt() == nil {
 		return ""
@@ -101,7 +104,8 @@ func anotherLifeText(h *tarnv1.Host) string {
 	return "a copy of this machine has stopped serving; last heard of " + stampText(h.GetAnotherLifeAt())
 }
 
-// heldText says which settings of a host's configuration wait, and for what.
+// heldText lists the configured settings of a host that are not in effect yet, each with the step that
+// must come first.
 func heldText(h *tarnv1.Host) string {
 	var lines []string
 	for _, s := range h.GetHeldSettings() {
@@ -123,9 +127,9 @@ func poolNames(h *tarnv1.Host, separator string) string {
 
 type hostList struct {
 	watchFlags
-	Stale            bool   `help:"Let any node answer from its own state."`
-	AvailabilityZone string `name:"availability-zone" aliases:"zone,az" help:"Zone."`
-	State            string `help:"up or down."`
+	Stale            bool   `help:"Let any node answer from its local state, which may be out of date."`
+	AvailabilityZone string `name:"availability-zone" aliases:"zone,az" help:"List only this availability zone."`
+	State            string `help:"List only hosts in this state: up or down."`
 }
 
 func (c *hostList) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -141,7 +145,7 @@ func (c *hostList) Run(ctx context.Context, a *app, api *client.Client) error {
 			return err
 		}
 		list := answer.GetHosts()
-		if !a.Quiet { // those have no id that another command takes
+		if !a.Quiet { // refused hosts have no id that other commands accept
 			list = append(list, answer.GetRefusedHosts()...)
 		}
 		return hostView.printList(a, w, list)
@@ -149,7 +153,7 @@ func (c *hostList) Run(ctx context.Context, a *app, api *client.Client) error {
 }
 
 type hostArg struct {
-	Host string `arg:"" help:"Name or id."`
+	Host string `arg:"" help:"Name or id of the host."`
 }
 
 type hostShow struct {
@@ -169,12 +173,12 @@ func (c *hostEnable) Run(ctx context.Context, a *app, api *client.Client) error 
 		return err
 	}
 	h, err := api.Hosts.EnableHost(ctx, &tarnv1.GetRequest{Id: id})
-	return hostView.answer(a, h, err)
+	return hostView.printAnswer(a, h, err)
 }
 
 type hostDisable struct {
 	hostArg
-	Reason string `help:"Shown to people." default:"disabled by an operator"`
+	Reason string `help:"Reason, which tarn host show displays." default:"disabled by an operator"`
 }
 
 func (c *hostDisable) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -183,15 +187,15 @@ func (c *hostDisable) Run(ctx context.Context, a *app, api *client.Client) error
 		return err
 	}
 	h, err := api.Hosts.DisableHost(ctx, &tarnv1.DisableHostRequest{Id: id, Reason: c.Reason})
-	return hostView.answer(a, h, err)
+	return hostView.printAnswer(a, h, err)
 }
 
 type hostDrain struct {
 	waitFlags
 	hostArg
-	Reason       string `help:"Shown to people." default:"drained by an operator"`
-	EndAddresses bool   `help:"Also move shares into a subnet to which their service address cannot follow."`
-	DryRun       bool   `help:"Only print what the drain would wait for."`
+	Reason       string `help:"Reason, which tarn host show displays." default:"drained by an operator"`
+	EndAddresses bool   `help:"Also move shares into a subnet where they lose their service address."`
+	DryRun       bool   `help:"Print the conditions that would block the drain, and change nothing."`
 }
 
 func (c *hostDrain) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -213,7 +217,7 @@ func (c *hostDrain) Run(ctx context.Context, a *app, api *client.Client) error {
 
 func (a *app) awaitDrained(ctx context.Context, flags waitFlags, h *tarnv1.Host) (*tarnv1.Host, error) {
 	total := max(h.GetReplicaCount(), 1)
-	a.goesOn("the drain goes on", "`tarn host enable "+h.GetName()+"` stops it, the same command goes on waiting")
+	a.setPending("the drain goes on", "`tarn host enable "+h.GetName()+"` stops it, the same command goes on waiting")
 	err := a.await(ctx, flags, "drain of "+h.GetName(), func(ctx context.Context) (progress, error) {
 		var err error
 		if h, err = a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: h.GetId()}); err != nil {
@@ -234,7 +238,8 @@ type hostRemove struct {
 	yesFlag
 }
 
-// confirmForgotten tells of data that a host alone has and that nobody lists when it is removed.
+// confirmForgotten warns and asks for confirmation if the host has orphans or divergent copies. They
+// may be the only copies of their data, and tarn stops listing them once the host is removed.
 func (c *hostRemove) confirmForgotten(ctx context.Context, a *app, id string) error {
 	orphans, err := a.api.Replicas.ListUnknownReplicas(ctx, &tarnv1.ListUnknownReplicasRequest{})
 	if err != nil {
@@ -259,7 +264,7 @@ func (c *hostRemove) confirmForgotten(ctx context.Context, a *app, id string) er
 		return nil
 	}
 	fmt.Fprintf(a.stderr, "host %s keeps %s that may be nowhere else, in `tarn host orphans list` and `tarn replica divergent list --all` for as long as it is not removed\n",
-		c.Host, counted(n, "dataset"))
+		c.Host, plural(n, "dataset"))
 	return a.confirm(ctx, c.Yes, "This removes the host; what is on its disks stays there.")
 }
 
@@ -271,7 +276,7 @@ func (c *hostRemove) Run(ctx context.Context, a *app, api *client.Client) error 
 	if err := c.confirmForgotten(ctx, a, id); err != nil {
 		return err
 	}
-	if err := c.dropLost(ctx, a, id); err != nil {
+	if err := c.deleteLostReplicas(ctx, a, id); err != nil {
 		return err
 	}
 	_, err = api.Hosts.RemoveHost(ctx, &tarnv1.GetRequest{Id: id})
@@ -308,8 +313,8 @@ type poolCmd struct {
 
 type poolList struct {
 	watchFlags
-	Stale     bool   `help:"Let any node answer from its own state."`
-	ShareType string `help:"Only pools that a share of this type could go to."`
+	Stale     bool   `help:"Let any node answer from its local state, which may be out of date."`
+	ShareType string `help:"List only pools that can hold a share of this type."`
 }
 
 func (c *poolList) Run(ctx context.Context, a *app, api *client.Client) error {

@@ -18,15 +18,15 @@ import (
 type hostFailover struct {
 	hostArg
 	yesFlag
-	Reason           string         `help:"Kept in the audit log and with each loss report." placeholder:"WHY"`
-	MaxLoss          *time.Duration `help:"Leave shares alone whose best replica was further behind than this when the host fell silent." placeholder:"DURATION"`
-	AttestHostIsDown bool           `help:"I have made sure that the host is off. Audited."`
-	DryRun           bool           `help:"Only print what would become of each share."`
-	Timeout          time.Duration  `help:"How long to wait until the shares are taken over." default:"10m"`
+	Reason           string         `help:"Reason, which is recorded in the audit log and in each loss report." placeholder:"WHY"`
+	MaxLoss          *time.Duration `help:"Skip shares whose best replica lagged by more than this when the host stopped responding." placeholder:"DURATION"`
+	AttestHostIsDown bool           `help:"Attest that you have made sure that the host is off. This is recorded in the audit log."`
+	DryRun           bool           `help:"Print the plan for each share, and change nothing."`
+	Timeout          time.Duration  `help:"How long to wait until the shares have failed over." default:"10m"`
 }
 
-// Run takes over every share that a lost host served. Which are left follows from the
-// state alone, so that a second run goes on where the first was interrupted.
+// Run fails over every share that a lost host served. The remaining shares are derived from the
+// cluster's state, so a second run resumes an interrupted one.
 func (c *hostFailover) Run(ctx context.Context, a *app, api *client.Client) error {
 	lost, err := api.Hosts.PreviewFailover(ctx, &tarnv1.PreviewFailoverRequest{Id: c.Host})
 	if err != nil {
@@ -41,22 +41,22 @@ func (c *hostFailover) Run(ctx context.Context, a *app, api *client.Client) erro
 		return err
 	}
 	if len(plan.going) > 0 {
-		if err := c.agreed(ctx, a, plan); err != nil {
+		if err := c.requireConsent(ctx, a, plan); err != nil {
 			return err
 		}
 		if err := c.takeOver(ctx, a, plan); err != nil {
 			return err
 		}
 	}
-	return plan.summary(a)
+	return plan.summarize(a)
 }
 
-// failoverPlan is what was shown, and so what is agreed to.
+// failoverPlan is the plan that is printed, and to which the user consents.
 type failoverPlan struct {
 	lost *tarnv1.PreviewFailoverResponse
-	// going are the shares that a replica can take over.
+	// going lists the shares that have a replica which can take over.
 	going []*tarnv1.ShareFailover
-	// stays says by share why it was left alone, or what its promotion was answered.
+	// stays maps a share's id to the reason why it was skipped, or to the error of its promotion.
 	stays map[string]string
 }
 
@@ -78,7 +78,7 @@ func (c *hostFailover) plan(lost *tarnv1.PreviewFailoverResponse) *failoverPlan 
 var shareFailoverView = view[*tarnv1.ShareFailover]{
 	id: (*tarnv1.ShareFailover).GetShareId,
 	list: []column[*tarnv1.ShareFailover]{
-		{"SHARE", short((*tarnv1.ShareFailover).GetShareName)},
+		{"SHARE", truncated((*tarnv1.ShareFailover).GetShareName)},
 		{"PROJECT", (*tarnv1.ShareFailover).GetProjectId},
 		{"GOES TO", func(s *tarnv1.ShareFailover) string {
 			if s.GetObstacle() != "" {
@@ -101,11 +101,11 @@ func failoverLoss(s *tarnv1.ShareFailover) string {
 		return ""
 	}
 	text := "the last " + durationText(s.GetBehind())
-	if l := s.GetLoss(); l.GetLastContact() == nil { // it may have been off for most of that time
+	if l := s.GetLoss(); l.GetLastContact() == nil { // the host may have been off for most of that time
 		text = "what was written after " + stampText(l.GetKeptCreatedAt())
 	}
 	if n := len(s.GetLoss().GetLostSnapshots()); n > 0 {
-		text += ", " + counted(n, "snapshot")
+		text += ", " + plural(n, "snapshot")
 	}
 	return text
 }
@@ -122,11 +122,11 @@ func (p *failoverPlan) print(a *app, attested bool) error {
 		return shareFailoverView.printMachineList(a, nil)
 	}
 	if len(p.going) == 0 {
-		fmt.Fprintf(a.stderr, ", and nothing can take its %s over\n", counted(len(p.lost.GetShares()), "share"))
+		fmt.Fprintf(a.stderr, ", and nothing can take its %s over\n", plural(len(p.lost.GetShares()), "share"))
 		return shareFailoverView.printList(a, a.stdout, p.lost.GetShares())
 	}
 	fmt.Fprintf(a.stderr, ". Force takes over %d of its %s %s; what they took after the host was last heard of is lost as well.\n",
-		len(p.going), counted(len(p.lost.GetShares()), "share"), takeoverTime(p.lost, attested))
+		len(p.going), plural(len(p.lost.GetShares()), "share"), takeoverTime(p.lost, attested))
 	return shareFailoverView.printList(a, a.stdout, p.lost.GetShares())
 }
 
@@ -143,7 +143,8 @@ func takeoverTime(lost *tarnv1.PreviewFailoverResponse, attested bool) string {
 	return "in about " + lost.GetTakeoverIn().AsDuration().Round(time.Second).String()
 }
 
-// printMachineList prints a list for programs only: people have read that there is nothing.
+// printMachineList prints a list in JSON or YAML format only. In table format the caller has already
+// reported that the list is empty.
 func (v view[T]) printMachineList(a *app, items []T) error {
 	if a.Output == "table" {
 		return nil
@@ -151,9 +152,10 @@ func (v view[T]) printMachineList(a *app, items []T) error {
 	return v.printList(a, a.stdout, items)
 }
 
-// agreed makes sure that somebody has agreed to what was printed. In a script that takes
-// --yes: what is lost here cannot be had back by repeating a command.
-func (c *hostFailover) agreed(ctx context.Context, a *app, p *failoverPlan) error {
+// requireConsent returns an error unless the user agrees to the printed plan and gives a reason.
+// Unlike other commands it requires --yes in scripts, because the lost writes cannot be recovered by
+// repeating a command.
+func (c *hostFailover) requireConsent(ctx context.Context, a *app, p *failoverPlan) error {
 	name := p.lost.GetHostName()
 	again := "tarn host failover " + name
 	if c.MaxLoss != nil {
@@ -163,7 +165,7 @@ func (c *hostFailover) agreed(ctx context.Context, a *app, p *failoverPlan) erro
 		return fail(exitRefused, "nothing was done: host %s may still be writing, for nothing on it ends a lease", name).
 			next("switch it off, then `%s --reason WHY --attest-host-is-down`", again)
 	}
-	person := a.asks(false)
+	person := a.willAsk(false)
 	if person && c.Reason == "" {
 		var err error
 		if c.Reason, err = a.ask(ctx, "Why, for the audit log and the loss reports: "); err != nil {
@@ -173,16 +175,16 @@ func (c *hostFailover) agreed(ctx context.Context, a *app, p *failoverPlan) erro
 	if c.Reason == "" || !c.Yes && !person {
 		return fail(exitRefused, "nothing was done yet").next("`%s --yes --reason WHY` takes the shares over", again)
 	}
-	return a.confirm(ctx, c.Yes, "This takes %s over and loses what is printed above.", counted(len(p.going), "share"))
+	return a.confirm(ctx, c.Yes, "This takes %s over and loses what is printed above.", plural(len(p.going), "share"))
 }
 
-// promotionsAtOnce bounds the calls that are under way together.
+// promotionsAtOnce limits the number of concurrent PromoteReplica calls.
 const promotionsAtOnce = 16
 
-// takeOver promotes everything that can go and waits until the host serves none of it.
+// takeOver starts the promotions of the plan and waits until none of them is running.
 func (c *hostFailover) takeOver(ctx context.Context, a *app, p *failoverPlan) error {
 	again := "`tarn host failover " + p.lost.GetHostName() + "` goes on with what is left"
-	a.goesOn("the shares that were begun are taken over all the same", again)
+	a.setPending("the shares that were begun are taken over all the same", again)
 	answers := make([]error, len(p.going))
 	var group errgroup.Group
 	group.SetLimit(promotionsAtOnce)
@@ -199,7 +201,7 @@ func (c *hostFailover) takeOver(ctx context.Context, a *app, p *failoverPlan) er
 	}
 	for i, err := range answers {
 		if err != nil {
-			p.stays[p.going[i].GetShareId()] = sentence(err)
+			p.stays[p.going[i].GetShareId()] = errorText(err)
 		}
 	}
 	return a.await(ctx, waitFlags{Timeout: c.Timeout}, "failover of "+p.lost.GetHostName(), func(ctx context.Context) (progress, error) {
@@ -207,7 +209,7 @@ func (c *hostFailover) takeOver(ctx context.Context, a *app, p *failoverPlan) er
 		if err != nil {
 			return progress{}, err
 		}
-		if len(p.lost.GetLostPools()) > 0 && len(lost.GetLostPools()) == 0 { // the pool is back: all of the host's shares are listed
+		if len(p.lost.GetLostPools()) > 0 && len(lost.GetLostPools()) == 0 { // the pool is back, so the preview lists all shares of the host
 			lost.Shares = slices.DeleteFunc(lost.GetShares(), func(s *tarnv1.ShareFailover) bool { return !slices.ContainsFunc(p.lost.GetShares(), sameShare(s)) })
 			lost.LostPools = p.lost.GetLostPools()
 		}
@@ -220,8 +222,8 @@ func sameShare(a *tarnv1.ShareFailover) func(*tarnv1.ShareFailover) bool {
 	return func(b *tarnv1.ShareFailover) bool { return a.GetShareId() == b.GetShareId() }
 }
 
-// promote begins a promotion that keeps exactly what was printed, or repeats the one that
-// runs, under its number.
+// promote starts a forced promotion whose consent covers exactly the printed loss. If a promotion is
+// already running, it repeats the request with that operation's id.
 func (c *hostFailover) promote(ctx context.Context, api *client.Client, s *tarnv1.ShareFailover) error {
 	consent := &tarnv1.Consent{Reason: c.Reason, HeadGuid: s.GetLoss().GetKeptGuid()}
 	for _, lost := range s.GetLoss().GetLostSnapshots() {
@@ -233,8 +235,8 @@ func (c *hostFailover) promote(ctx context.Context, api *client.Client, s *tarnv
 	return err
 }
 
-// left are the shares that were to go and that the host still has.
-func (p *failoverPlan) left() []*tarnv1.ShareFailover {
+// remaining returns the planned shares whose active replica is still on the lost host.
+func (p *failoverPlan) remaining() []*tarnv1.ShareFailover {
 	there := make(map[string]*tarnv1.ShareFailover)
 	for _, s := range p.lost.GetShares() {
 		there[s.GetShareId()] = s
@@ -248,15 +250,15 @@ func (p *failoverPlan) left() []*tarnv1.ShareFailover {
 	return out
 }
 
-// progress counts what is under way. A share whose promotion has ended without a change is
-// not waited for.
+// progress reports how many shares have been taken over. It is done when no promotion is running, even
+// if one ended without changing the owner.
 func (p *failoverPlan) progress() progress {
-	left := p.left()
+	left := p.remaining()
 	running := slices.DeleteFunc(slices.Clone(left), func(s *tarnv1.ShareFailover) bool { return s.GetOpId() == "" })
 	over := len(p.going) - len(left)
 	out := progress{
 		done: len(running) == 0, fraction: float64(over) / float64(len(p.going)),
-		text: fmt.Sprintf("%d of %s taken over", over, counted(len(p.going), "share")),
+		text: fmt.Sprintf("%d of %s taken over", over, plural(len(p.going), "share")),
 	}
 	if len(running) > 0 {
 		out.text += "; " + printable(running[0].GetShareName()) + " waits for " + running[0].GetWaitingFor()
@@ -264,14 +266,15 @@ func (p *failoverPlan) progress() progress {
 	return out
 }
 
-// summary says which shares did not go, and ends with an error if there are any.
-func (p *failoverPlan) summary(a *app) error {
+// summarize prints the outcome. It returns an error that lists the shares which were not taken over,
+// if there are any.
+func (p *failoverPlan) summarize(a *app) error {
 	a.left = unfinished{}
 	var lines []string
 	for _, s := range p.lost.GetShares() {
 		why := cmp.Or(p.stays[s.GetShareId()], s.GetObstacle(),
 			"its promotion ended without a change; `tarn message list --resource "+s.GetReplicaId()+"` says why")
-		lines = append(lines, "  "+printable(short((*tarnv1.ShareFailover).GetShareName)(s))+": "+printable(why))
+		lines = append(lines, "  "+printable(truncated((*tarnv1.ShareFailover).GetShareName)(s))+": "+printable(why))
 	}
 	if len(lines) == 0 && len(p.going) == 0 {
 		return nil
@@ -284,12 +287,12 @@ func (p *failoverPlan) summary(a *app) error {
 		fmt.Fprintf(a.stderr, "host %s serves no share any more; what it has alone is kept aside when it returns\n", p.lost.GetHostName())
 		return nil
 	}
-	return fail(exitRefused, "%s of host %s not taken over:\n%s", counted(len(lines), "share"), p.lost.GetHostName(), strings.Join(lines, "\n")).
+	return fail(exitRefused, "%s of host %s not taken over:\n%s", plural(len(lines), "share"), p.lost.GetHostName(), strings.Join(lines, "\n")).
 		next("the same command tries again; what stays is served again when the host is back")
 }
 
-// counted is a number with its noun.
-func counted(n int, noun string) string {
+// plural returns n followed by noun, with an "s" unless n is 1.
+func plural(n int, noun string) string {
 	if n == 1 {
 		return "1 " + noun
 	}

@@ -16,13 +16,13 @@ import (
 type hostReplace struct {
 	hostArg
 	yesFlag
-	By               string        `required:"" help:"The host that takes its place, or HOST#POOL." placeholder:"HOST"`
-	AttestHostIsDown bool          `help:"I have made sure that the host is off. Audited."`
+	By               string        `required:"" help:"Replacement host, as HOST or HOST#POOL." placeholder:"HOST"`
+	AttestHostIsDown bool          `help:"Attest that you have made sure that the host is off. This is recorded in the audit log."`
 	Timeout          time.Duration `help:"How long to wait for each step." default:"24h"`
 }
 
-// Run gives the new host a replica for each one of the old host, and removes that. What is left to
-// do follows from the state, so that it can be repeated.
+// Run creates a replica on the new host for each replica of the old host, then removes the old host.
+// The remaining work is derived from the cluster's state, so the command can be repeated.
 func (c *hostReplace) Run(ctx context.Context, a *app, api *client.Client) error {
 	old, err := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: c.Host})
 	if err != nil {
@@ -48,12 +48,13 @@ func (c *hostReplace) Run(ctx context.Context, a *app, api *client.Client) error
 	return (&hostRemove{hostArg{old.GetName()}, c.yesFlag}).Run(ctx, a, api)
 }
 
-// begin keeps new replicas off the host, and takes its shares over if it is lost.
+// begin asks for confirmation, fails the old host's shares over if it is silent, and disables it. lost
+// is true if the whole host is silent, and not only a pool.
 func (c *hostReplace) begin(ctx context.Context, a *app, old *tarnv1.Host) (lost bool, err error) {
 	preview, err := a.api.Hosts.PreviewFailover(ctx, &tarnv1.PreviewFailoverRequest{Id: old.GetId()})
 	if err == nil {
 		err = a.confirm(ctx, c.Yes, "This makes the %s of %s anew on %s, deletes the old ones, and removes %[2]s with its control-plane node.",
-			counted(int(old.GetReplicaCount()), "replica"), old.GetName(), c.By)
+			plural(int(old.GetReplicaCount()), "replica"), old.GetName(), c.By)
 	}
 	reason := "is replaced by " + c.By
 	if err == nil && preview.GetSilent() && len(preview.GetShares()) > 0 {
@@ -65,7 +66,8 @@ func (c *hostReplace) begin(ctx context.Context, a *app, old *tarnv1.Host) (lost
 	return preview.GetSilent() && len(preview.GetLostPools()) == 0, err
 }
 
-// moveAll begins all copies, and lets each old replica go when its successor is in sync.
+// moveAll creates all new replicas at once, and deletes each old replica when its replacement is in
+// sync.
 func (c *hostReplace) moveAll(ctx context.Context, a *app, old, by *tarnv1.Host, pool string, lost bool) error {
 	leaving, err := a.replicasOn(ctx, old)
 	if err != nil {
@@ -73,12 +75,12 @@ func (c *hostReplace) moveAll(ctx context.Context, a *app, old, by *tarnv1.Host,
 	}
 	next := make([]*tarnv1.Replica, len(leaving))
 	for i, r := range leaving {
-		if next[i], err = a.replicaOn(ctx, &tarnv1.CreateReplicaRequest{ShareId: r.GetShareId(), Keep: r.GetKeep()}, by, pool); err != nil {
+		if next[i], err = a.ensureReplicaOn(ctx, &tarnv1.CreateReplicaRequest{ShareId: r.GetShareId(), Keep: r.GetKeep()}, by, pool); err != nil {
 			return fmt.Errorf("share %s: %w", r.GetShareId(), err)
 		}
 	}
 	for i, r := range leaving {
-		a.goesOn("the copies are made all the same", "the same command goes on with what is left")
+		a.setPending("the copies are made all the same", "the same command goes on with what is left")
 		if err := c.move(ctx, a, r, next[i], lost); err != nil {
 			return err
 		}
@@ -104,7 +106,7 @@ func (c *hostReplace) move(ctx context.Context, a *app, old, next *tarnv1.Replic
 			return err
 		}
 	}
-	if why := olderSnapshots(old, next); why != "" && !lost {
+	if why := olderHistoryReason(old, next); why != "" && !lost {
 		return fail(exitRefused, "replica %s %s, and may have older snapshots that no other replica has", old.GetId(), why).
 			next("`tarn replica unmanage %s --wait` keeps them, `tarn replica delete %[1]s --wait` destroys them; then repeat the command", old.GetId())
 	}
@@ -112,7 +114,7 @@ func (c *hostReplace) move(ctx context.Context, a *app, old, next *tarnv1.Replic
 	return err
 }
 
-func olderSnapshots(r, successor *tarnv1.Replica) string {
+func olderHistoryReason(r, successor *tarnv1.Replica) string {
 	has, gets := r.GetObserved().GetHistory(), successor.GetObserved().GetHistory()
 	switch {
 	case r.GetManagedFrom() != "":
@@ -129,11 +131,11 @@ func olderSnapshots(r, successor *tarnv1.Replica) string {
 func (a *app) awaitEmpty(ctx context.Context, h *tarnv1.Host, timeout time.Duration) error {
 	return a.await(ctx, waitFlags{Timeout: timeout}, "host "+h.GetName(), func(ctx context.Context) (progress, error) {
 		now, err := a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: h.GetId()})
-		return progress{done: now.GetReplicaCount() == 0, text: counted(int(now.GetReplicaCount()), "replica") + " left", fraction: -1}, err
+		return progress{done: now.GetReplicaCount() == 0, text: plural(int(now.GetReplicaCount()), "replica") + " left", fraction: -1}, err
 	})
 }
 
-// replicasOn are those of all projects.
+// replicasOn returns the replicas of all projects on host h.
 func (a *app) replicasOn(ctx context.Context, h *tarnv1.Host) (all []*tarnv1.Replica, err error) {
 	for req := (&tarnv1.ListReplicasRequest{AllProjects: true, Host: h.GetName()}); ; {
 		page, err := a.api.Replicas.ListReplicas(ctx, req)
@@ -144,8 +146,9 @@ func (a *app) replicasOn(ctx context.Context, h *tarnv1.Host) (all []*tarnv1.Rep
 	}
 }
 
-// replicaOn returns the replica that a share has on a host, and creates it if there is none. pool may be "".
-func (a *app) replicaOn(ctx context.Context, req *tarnv1.CreateReplicaRequest, h *tarnv1.Host, pool string) (*tarnv1.Replica, error) {
+// ensureReplicaOn returns the replica of req's share on host h, and creates it if there is none. An
+// empty pool means any pool.
+func (a *app) ensureReplicaOn(ctx context.Context, req *tarnv1.CreateReplicaRequest, h *tarnv1.Host, pool string) (*tarnv1.Replica, error) {
 	have, err := a.api.Replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{AllProjects: true, ShareId: req.GetShareId()})
 	if err != nil {
 		return nil, err
@@ -159,8 +162,8 @@ func (a *app) replicaOn(ctx context.Context, req *tarnv1.CreateReplicaRequest, h
 	return a.api.Replicas.CreateReplica(ctx, req)
 }
 
-// removeNodeOf removes the control-plane node on a host's machine, if a takeover has left it out.
-// With member it is removed in any case.
+// removeNodeOf removes the control-plane node on the machine of host h if a takeover has excluded that
+// node. If member is set, it also removes a node that is still a Raft member.
 func (a *app) removeNodeOf(ctx context.Context, h *tarnv1.Host, member bool) error {
 	s, err := a.api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{})
 	id := ""
@@ -182,8 +185,9 @@ func (a *app) removeNodeOf(ctx context.Context, h *tarnv1.Host, member bool) err
 	return nil
 }
 
-// dropLost deletes the copies of a host that is down, which cannot be drained of them.
-func (c *hostRemove) dropLost(ctx context.Context, a *app, id string) error {
+// deleteLostReplicas force-deletes the secondaries of a host that is down and so cannot be drained. It
+// then removes the host's control-plane node if a takeover has excluded it.
+func (c *hostRemove) deleteLostReplicas(ctx context.Context, a *app, id string) error {
 	h, err := a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: id})
 	if err != nil || h.GetState() != tarnv1.HostState_HOST_STATE_DOWN {
 		return err
@@ -204,11 +208,11 @@ func (c *hostRemove) dropLost(ctx context.Context, a *app, id string) error {
 }
 
 func (c *hostRemove) confirmLost(ctx context.Context, a *app, replicas []*tarnv1.Replica) error {
-	what := counted(len(replicas), "replica")
+	what := plural(len(replicas), "replica")
 	switch {
 	case slices.ContainsFunc(replicas, func(r *tarnv1.Replica) bool { return r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE }):
 		return fail(exitRefused, "host %s is down, and has active replicas", c.Host).next("`tarn host failover %s` takes their shares over", c.Host)
-	case !c.Yes && !a.asks(false):
+	case !c.Yes && !a.willAsk(false):
 		return fail(exitRefused, "host %s is down, and has %s", c.Host, what).
 			next("`tarn host replace %s --by HOST` makes them anew; `tarn host remove %[1]s --yes` goes on without them", c.Host)
 	}

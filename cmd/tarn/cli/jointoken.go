@@ -12,17 +12,17 @@ import (
 )
 
 type tokenCmd struct {
-	Create tokenCreate `cmd:"" help:"Create a join token; it is shown once."`
-	List   tokenList   `cmd:"" help:"List the tokens that can be used, or were."`
-	Revoke tokenRevoke `cmd:"" help:"Withdraw a token that was not used."`
+	Create tokenCreate `cmd:"" help:"Create a join token. It is shown only once."`
+	List   tokenList   `cmd:"" help:"List usable and used join tokens."`
+	Revoke tokenRevoke `cmd:"" help:"Revoke an unused join token."`
 }
 
 type tokenCreate struct {
-	Role        string        `arg:"" enum:"agent,control,client" help:"agent, control or client."`
-	TTL         time.Duration `name:"ttl" help:"How long it can be used." default:"1h"`
-	ForProject  string        `help:"Clients: their project."`
-	ProjectRole string        `help:"Clients: member or reader." enum:"member,reader," default:""`
-	Returning   string        `help:"Agents and control nodes that were installed anew: the host (name or id) or node (id) that gets its identity back." placeholder:"NODE"`
+	Role        string        `arg:"" enum:"agent,control,client" help:"Role that the token grants: agent, control or client."`
+	TTL         time.Duration `name:"ttl" help:"How long the token is valid." default:"1h"`
+	ForProject  string        `help:"For the role client: the client's project."`
+	ProjectRole string        `help:"For the role client: the role in the project, member or reader." enum:"member,reader," default:""`
+	Returning   string        `help:"For a reinstalled machine: the host (name or id) or control-plane node (id) whose identity it gets back." placeholder:"NODE"`
 	secretFlags
 }
 
@@ -69,7 +69,7 @@ func (c *tokenList) Run(ctx context.Context, a *app, api *client.Client) error {
 }
 
 type tokenRevoke struct {
-	ID string `arg:"" help:"From tarn operator token list."`
+	ID string `arg:"" help:"Id of the token, from tarn operator token list."`
 }
 
 func (c *tokenRevoke) Run(ctx context.Context, a *app, api *client.Client) error {

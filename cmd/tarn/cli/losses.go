@@ -9,7 +9,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// lossesText says what forced promotions lost that nobody has acknowledged, and where it is.
+// lossesText describes a share's unacknowledged losses from forced promotions, and where the lost data
+// are kept.
 func lossesText(s *tarnv1.Share) string {
 	var lines []string
 	for _, l := range s.GetLosses() {
@@ -30,7 +31,7 @@ func lossText(l *tarnv1.Loss) string {
 	switch d := l.GetDivergentCopy(); {
 	case d == nil:
 		return text + "; replica " + l.GetReplicaId() + " has it, and puts it aside when its host is back; if it is deleted before, `tarn host orphans list` has it"
-	case d.GetGuid() == 0: // not for people of the project
+	case d.GetGuid() == 0: // the GUID is hidden from project members
 		return text + "; it is kept aside, and an operator can read it"
 	default:
 		return text + fmt.Sprintf("; it is kept aside: tarn replica divergent show %d", d.GetGuid())
@@ -38,7 +39,7 @@ func lossText(l *tarnv1.Loss) string {
 }
 
 type shareAcknowledgeLoss struct {
-	Shares []string `arg:"" name:"share" help:"Names or ids."`
+	Shares []string `arg:"" name:"share" help:"Names or ids of the shares."`
 }
 
 func (c *shareAcknowledgeLoss) Run(ctx context.Context, a *app, api *client.Client) error {

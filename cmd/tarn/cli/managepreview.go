@@ -25,7 +25,7 @@ var previewView = view[*tarnv1.ManagePreview]{
 		{"Off for now", func(p *tarnv1.ManagePreview) string {
 			return strings.Join(p.GetFinding().GetSuspendedProperties(), ", ")
 		}},
-		{"Goes on", goesOnText},
+		{"Goes on", resumeText},
 	},
 }
 
@@ -37,8 +37,9 @@ func previewSnapshots(p *tarnv1.ManagePreview) string {
 	return fmt.Sprintf("%d, the newest %s of %s", f.GetSnapshots(), f.GetNewestSnapshot(), stampText(f.GetNewestCreatedAt()))
 }
 
-// goesOnText says what a copy would be sent.
-func goesOnText(p *tarnv1.ManagePreview) string {
+// resumeText describes from which snapshot replication to an existing copy would resume, and how much
+// it would send.
+func resumeText(p *tarnv1.ManagePreview) string {
 	b := p.GetBase()
 	from := fmt.Sprintf("from %s of %s", b.GetBase(), stampText(b.GetBaseCreatedAt()))
 	switch b.GetKind() {
@@ -57,13 +58,14 @@ func goesOnText(p *tarnv1.ManagePreview) string {
 	return from
 }
 
-// foreseen prints what would happen; an obstacle is a failure.
-func (a *app) foreseen(p *tarnv1.ManagePreview, err error) error {
+// printPreview prints the preview of an adoption. It returns err if that is set, and an error if the
+// preview has an obstacle.
+func (a *app) printPreview(p *tarnv1.ManagePreview, err error) error {
 	if err != nil {
 		return err
 	}
 	o := p.GetFinding().GetObstacle()
-	// Of a dataset that is not there, only that can be said.
+	// If the dataset does not exist, the table would be empty: print only the obstacle.
 	if there := p.GetFinding().GetRenamedBelow() != ""; there || a.Output != "table" {
 		if err := previewView.printOne(a, a.stdout, p); err != nil {
 			return err
@@ -75,12 +77,12 @@ func (a *app) foreseen(p *tarnv1.ManagePreview, err error) error {
 	return nil
 }
 
-func (c *replicaCreate) foresee(ctx context.Context, a *app, shareID string) error {
+func (c *replicaCreate) preview(ctx context.Context, a *app, shareID string) error {
 	if c.FromDataset == "" {
 		return usage("--dry-run needs --from-dataset: other replicas are placed and filled")
 	}
 	p, err := a.api.Replicas.ManageReplicaPreview(ctx, &tarnv1.ManageReplicaPreviewRequest{
 		ShareId: shareID, OnlyHost: c.OnlyHost, FromDataset: c.FromDataset, MaxWait: c.wait(),
 	})
-	return a.foreseen(p, err)
+	return a.printPreview(p, err)
 }

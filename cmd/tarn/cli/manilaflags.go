@@ -2,24 +2,25 @@ package cli
 
 import "strings"
 
-// Flags of Manila's commands work here, too, as hidden aliases of tarn's own. What has no
-// flag here is told its place.
+// The flags of Manila's commands are accepted as hidden aliases of tarn's flags. Where no alias is
+// possible, the error message shows tarn's syntax.
 
-// nameFlag is the name of what is made, which is an argument here.
+// nameFlag accepts Manila's --name for commands that take the name as a positional argument.
 type nameFlag struct {
-	Named string `name:"name" hidden:"" help:"The same as the argument."`
+	Named string `name:"name" hidden:"" help:"Alternative to the name argument."`
 }
 
-// either returns the name that was given, whichever way.
-func (f nameFlag) either(argument string) (string, error) {
+// resolveName returns the name from the argument or from --name. Giving both is an error.
+func (f nameFlag) resolveName(argument string) (string, error) {
 	if f.Named != "" && argument != "" {
 		return "", usage("the name is given twice, %q and %q", argument, f.Named)
 	}
 	return argument + f.Named, nil
 }
 
-// ourWay is the advice to who wrote a command as for Manila, where no alias can help.
-func ourWay(err error, command string) string {
+// usageHint returns the hint for a parse error: tarn's syntax if the command was written in Manila's
+// syntax, otherwise the command's --help.
+func usageHint(err error, command string) string {
 	switch {
 	case strings.HasPrefix(err.Error(), "unknown flag") && strings.Contains(command, " reset-"):
 		return "the new state is the last argument: tarn " + command + "NAME STATE"

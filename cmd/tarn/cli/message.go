@@ -41,8 +41,8 @@ var messageView = view[*tarnv1.UserMessage]{
 type messageList struct {
 	pageFlags
 	watchFlags
-	Resource     string `aliases:"resource-id" help:"Only about this id."`
-	ResourceType string `help:"SHARE, SHARE_REPLICA, SHARE_SNAPSHOT or ACCESS_RULE."`
+	Resource     string `aliases:"resource-id" help:"List only messages about the resource with this id."`
+	ResourceType string `help:"List only messages about this type of resource: SHARE, SHARE_REPLICA, SHARE_SNAPSHOT or ACCESS_RULE."`
 }
 
 func (c *messageList) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -60,16 +60,16 @@ func (c *messageList) Run(ctx context.Context, a *app, api *client.Client) error
 }
 
 type messageShow struct {
-	Message string `arg:"" help:"Id."`
+	Message string `arg:"" help:"Id of the message."`
 }
 
 func (c *messageShow) Run(ctx context.Context, a *app, api *client.Client) error {
 	m, err := api.Messages.GetMessage(ctx, &tarnv1.GetRequest{Id: c.Message})
-	return messageView.answer(a, m, err)
+	return messageView.printAnswer(a, m, err)
 }
 
 type messageDelete struct {
-	Messages []string `arg:"" help:"Ids."`
+	Messages []string `arg:"" help:"Ids of the messages."`
 }
 
 func (c *messageDelete) Run(ctx context.Context, a *app, api *client.Client) error {

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// moment is a TIME on the command line.
+// moment is the value of a TIME argument. Its Timestamp is nil if the argument was not given.
 type moment struct{ *timestamppb.Timestamp }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
@@ -27,7 +27,8 @@ func (m *moment) UnmarshalText(text []byte) error {
 
 var errMoment = errors.New("is not a time such as '2026-12-26 14:00' (local time), 2026-12-26T14:00:00Z or '3h ago'")
 
-// parseMoment reads RFC 3339, a date and a time in the zone of now, or a span before now.
+// parseMoment parses an RFC 3339 time, a date and time in the time zone of now, "now", or a span such
+// as "3h ago".
 func parseMoment(text string, now time.Time) (time.Time, error) {
 	text = strings.Join(strings.Fields(text), " ")
 	if strings.EqualFold(text, "now") {
@@ -55,7 +56,8 @@ func parseMoment(text string, now time.Time) (time.Time, error) {
 	return time.Time{}, errMoment
 }
 
-// inZone returns the one moment at which the clocks of a zone show wall, which is given as UTC.
+// inZone returns the instant at which clocks in zone show the date and time of wall, which is given in
+// UTC. It fails if a daylight-saving change skips or repeats that time.
 func inZone(wall time.Time, zone *time.Location) (time.Time, error) {
 	var found []time.Time
 	for _, near := range []time.Time{wall.AddDate(0, 0, -1), wall.AddDate(0, 0, 1)} {
@@ -85,7 +87,7 @@ var spanUnits = map[time.Duration][]string{
 	7 * 24 * time.Hour: {"w", "week", "weeks"},
 }
 
-// parseSpan reads spans such as "3h", "1h30m" and "2 days".
+// parseSpan parses durations such as "3h", "1h30m" and "2 days".
 func parseSpan(text string) (time.Duration, error) {
 	var hours float64
 	for text != "" {
@@ -97,7 +99,7 @@ func parseSpan(text string) (time.Duration, error) {
 		if unit == 0 {
 			return 0, fmt.Errorf("has the unit %q, which is unknown or ambiguous; write s, m for minutes, h, d or w", part[2])
 		}
-		n, _ := strconv.ParseFloat(part[1], 64) // the pattern has checked it
+		n, _ := strconv.ParseFloat(part[1], 64) // spanPart has validated the number
 		hours, text = hours+n*unit.Hours(), text[len(part[0]):]
 	}
 	if hours > 100*366*24 {
@@ -115,5 +117,5 @@ func unitOf(word string) time.Duration {
 	return 0
 }
 
-// localText prints a time so that it can be compared with the clock on the wall, and given back as a TIME.
+// localText formats a time in the local zone, in a form that is valid as a TIME argument.
 func localText(t *timestamppb.Timestamp) string { return t.AsTime().Local().Format(time.RFC3339) }

@@ -15,7 +15,7 @@ func mountsText(locations []*tarnv1.ExportLocation) string {
 	return eachLocation(locations, mountText)
 }
 
-// eachLocation has a line for each that there is something to say of.
+// eachLocation returns text(l) for each export location, one per line, and skips empty results.
 func eachLocation(locations []*tarnv1.ExportLocation, text func(*tarnv1.ExportLocation) string) string {
 	var lines []string
 	for _, l := range locations {
@@ -26,8 +26,8 @@ func eachLocation(locations []*tarnv1.ExportLocation, text func(*tarnv1.ExportLo
 	return strings.Join(lines, "\n")
 }
 
-// mountText is the command with which a client mounts a location; "" where the host does not
-// say how, or serves it to nobody over NFS.
+// mountText returns the command that mounts an export location. It returns "" if the host reports no
+// mount options, for example because it does not export the share over NFS.
 func mountText(l *tarnv1.ExportLocation) string {
 	if l.MountOptions == nil {
 		return ""
@@ -39,7 +39,7 @@ func mountText(l *tarnv1.ExportLocation) string {
 	return command + shellWord(l.GetPath()) + " /mnt"
 }
 
-// shellWord quotes what a shell could take for anything but one plain word.
+// shellWord quotes s for a POSIX shell unless it consists of safe characters only.
 func shellWord(s string) string {
 	plain := func(r rune) bool {
 		return unicode.IsLetter(r) || unicode.IsDigit(r) || strings.ContainsRune("@%+:,./_-", r)

@@ -12,8 +12,7 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// gib is a size as people write it, in whole GiB: 10, 1G, 1GiB, 2T. As ZFS does, it takes
-// all units for binary ones.
+// gib is a size argument in whole GiB, written as 10, 1G, 1GiB or 2T. As in ZFS, all units are binary.
 type gib int64
 
 var sizeText = regexp.MustCompile(`(?i)^([+-]?\d+(?:\.\d+)?) ?(?:([KMGTP])(?:I?B)?)?$`)
@@ -34,7 +33,7 @@ func (g *gib) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// decimals makes all numbers decimal: 010 is ten, and 0x10 is none.
+// decimals makes kong parse integers in base 10: 010 is ten, and 0x10 is an error.
 func decimals() kong.Option {
 	return kong.OptionFunc(func(k *kong.Kong) error {
 		for _, kind := range []reflect.Kind{reflect.Int, reflect.Int32, reflect.Int64, reflect.Uint32, reflect.Uint64} {

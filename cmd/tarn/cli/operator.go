@@ -13,15 +13,15 @@ type operatorCmd struct {
 	State stateCmd `cmd:"" name:"snapshot" help:"Backups of the control plane's state."`
 	Audit auditCmd `cmd:"" help:"The cluster's audit log."`
 
-	Gossip gossipCmd `cmd:"" help:"The key of the gossip ring."`
+	Gossip gossipCmd `cmd:"" help:"The encryption key of the gossip ring."`
 }
 
 type raftCmd struct {
 	List   raftList   `cmd:"" help:"List Raft servers."`
-	Add    raftAdd    `cmd:"" help:"Add a server; it becomes a voter when it has caught up."`
-	Remove raftRemove `cmd:"" help:"Remove a server."`
+	Add    raftAdd    `cmd:"" help:"Add a Raft server. It becomes a voter when it has caught up."`
+	Remove raftRemove `cmd:"" help:"Remove a Raft server."`
 
-	Recover raftRecover `cmd:"" help:"Go on from one stopped survivor when the majority is lost for good."`
+	Recover raftRecover `cmd:"" help:"Rebuild the cluster from one stopped, surviving node after the majority is permanently lost."`
 }
 
 var raftView = view[*tarnv1.RaftServer]{
@@ -54,8 +54,8 @@ func (c *raftList) Run(ctx context.Context, a *app, api *client.Client) error {
 }
 
 type raftAdd struct {
-	ID      string `arg:"" help:"The server's id, from its data directory."`
-	Address string `arg:"" help:"host:port."`
+	ID      string `arg:"" help:"Id of the Raft server, from its data directory."`
+	Address string `arg:"" help:"Address of the Raft server, as host:port."`
 }
 
 func (c *raftAdd) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -67,7 +67,7 @@ func (c *raftAdd) Run(ctx context.Context, a *app, api *client.Client) error {
 }
 
 type raftRemove struct {
-	ID string `arg:"" help:"The server's id."`
+	ID string `arg:"" help:"Id of the Raft server."`
 }
 
 func (c *raftRemove) Run(ctx context.Context, a *app, api *client.Client) error {

@@ -9,11 +9,12 @@ import (
 )
 
 type raftRecover struct {
-	Config      string `arg:"" name:"config" help:"controlplane.toml of the stopped survivor." type:"path"`
-	LostForGood bool   `help:"The majority is lost for good, and this node knows the most of those that are left."`
+	Config      string `arg:"" name:"config" help:"controlplane.toml of the stopped, surviving node." type:"path"`
+	LostForGood bool   `help:"Confirm that the majority is permanently lost, and that this node has the newest log of all survivors."`
 }
 
-// Run tells what the node knows; only with the flag it changes anything.
+// Run prints the last Raft entry and the members of a stopped node. Only with --lost-for-good does it
+// make that node the sole member.
 func (c *raftRecover) Run(ctx context.Context, a *app) error {
 	cfg, err := controlplane.LoadConfig(c.Config)
 	if err != nil {
@@ -38,12 +39,12 @@ func (c *raftRecover) Run(ctx context.Context, a *app) error {
 	return nil
 }
 
-// survivor is a stopped node as programs read it.
+// survivor describes a stopped node in JSON and YAML output.
 type survivor struct {
 	NodeID    string           `json:"node_id"`
 	LastTerm  uint64           `json:"last_term"`
 	LastIndex uint64           `json:"last_index"`
-	Members   []survivorMember `json:"members"` // as it last knew them
+	Members   []survivorMember `json:"members"` // from the node's last Raft configuration
 }
 
 type survivorMember struct {

@@ -12,13 +12,13 @@ import (
 )
 
 type hostOrphans struct {
-	List  orphansList  `cmd:"" help:"List data of replicas that hosts have and that are no replicas any more."`
-	Adopt unknownAdopt `cmd:"" help:"Make one a replica of its share again, as it lies there."`
-	Purge orphansPurge `cmd:"" help:"Destroy one for good."`
+	List  orphansList  `cmd:"" help:"List orphans: datasets on hosts that no longer belong to a replica."`
+	Adopt unknownAdopt `cmd:"" help:"Make an orphan a replica of its share again, with its current data."`
+	Purge orphansPurge `cmd:"" help:"Destroy an orphan permanently."`
 }
 
 type orphansList struct {
-	Host string `arg:"" optional:"" help:"Name or id; all hosts if left out."`
+	Host string `arg:"" optional:"" help:"Name or id of the host. Defaults to all hosts."`
 	watchFlags
 }
 
@@ -46,9 +46,9 @@ func (c *orphansList) Run(ctx context.Context, a *app, api *client.Client) error
 
 type orphansPurge struct {
 	waitFlags
-	Replica string `arg:"" help:"Id, as listed."`
-	Reason  string `required:"" help:"Why these data may go; kept with the order."`
-	Yes     bool   `help:"Do not ask."`
+	Replica string `arg:"" help:"Id of the replica, as the list command prints it."`
+	Reason  string `required:"" help:"Reason for destroying the data. It is recorded with the request."`
+	Yes     bool   `help:"Do not ask for confirmation."`
 }
 
 func (c *orphansPurge) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -83,7 +83,8 @@ func (c *orphansPurge) Run(ctx context.Context, a *app, api *client.Client) erro
 	return nil
 }
 
-// findUnknown returns what is listed of a replica; nil if nothing is.
+// findUnknown returns the entry for replicaID in the list of unknown replicas, or nil if it is not
+// listed.
 func findUnknown(ctx context.Context, api *client.Client, replicaID string) (*tarnv1.UnknownReplica, error) {
 	found, err := api.Replicas.ListUnknownReplicas(ctx, &tarnv1.ListUnknownReplicasRequest{})
 	if err != nil {

@@ -14,13 +14,13 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// column is one column of a list, or one line of a single record.
+// column is one column of a list, or one row in the display of a single record.
 type column[T any] struct {
 	head string
 	cell func(T) string
 }
 
-// view says how records of one kind are printed.
+// view defines how records of one kind are printed.
 type view[T proto.Message] struct {
 	id     func(T) string
 	list   []column[T]
@@ -59,7 +59,7 @@ func (v view[T]) printOne(a *app, w io.Writer, item T) error {
 	}
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for i, col := range cols {
-		// A cell of several lines continues under itself.
+		// The further lines of a multi-line value get no label.
 		for j, line := range strings.Split(printableLines(col.cell(item)), "\n") {
 			label := strings.ToLower(cols[i].head)
 			if j > 0 {
@@ -71,19 +71,20 @@ func (v view[T]) printOne(a *app, w io.Writer, item T) error {
 	return tw.Flush()
 }
 
-// answer prints the record with which a call was answered, or passes its error on.
-func (v view[T]) answer(a *app, item T, err error) error {
+// printAnswer prints the record that a call returned, or returns the call's error.
+func (v view[T]) printAnswer(a *app, item T, err error) error {
 	if err != nil {
 		return err
 	}
 	return v.printOne(a, a.stdout, item)
 }
 
-// widestName is how much of a name lists show, in characters; ids and -o json tell more.
+// widestName is the longest name that lists show in full, in characters. -o json never truncates.
 const widestName = 40
 
-// short cuts a name that people gave, so that it does not widen the whole list.
-func short[T any](name func(T) string) func(T) string {
+// truncated wraps a cell function and cuts its result to widestName, so that one long name does not
+// widen the whole list.
+func truncated[T any](name func(T) string) func(T) string {
 	return func(item T) string {
 		text := []rune(name(item))
 		if len(text) <= widestName {
@@ -109,11 +110,11 @@ func cells[T any](cols []column[T], item T) []string {
 	return out
 }
 
-// printable is one line of text that neither moves the terminal's cursor, nor breaks columns, nor
-// changes the direction of writing.
+// printable returns s as one line that is safe for a terminal: control characters, line separators and
+// bidirectional overrides become "?". It returns "-" for an empty string.
 func printable(s string) string { return printableLines(strings.ReplaceAll(s, "\n", " ")) }
 
-// printableLines is printable for a text of several lines.
+// printableLines is like printable but keeps newlines.
 func printableLines(s string) string {
 	if s == "" {
 		return "-"
@@ -126,10 +127,10 @@ func printableLines(s string) string {
 	}, s)
 }
 
-// printMachine prints a message, or a slice of them, as JSON or YAML with the
-// names of the .proto files.
+// printMachine prints a value as JSON or YAML, as --output selects. Protobuf messages and slices of
+// them use the field names of the .proto files.
 func printMachine(a *app, w io.Writer, value any) error {
-	data, err := machine(value)
+	data, err := encodeJSON(value)
 	if err != nil {
 		return err
 	}
@@ -149,7 +150,7 @@ func printMachine(a *app, w io.Writer, value any) error {
 	return err
 }
 
-func machine(value any) ([]byte, error) {
+func encodeJSON(value any) ([]byte, error) {
 	if m, ok := value.(proto.Message); ok {
 		return marshal(m)
 	}
@@ -191,13 +192,14 @@ func marshal(m proto.Message) ([]byte, error) {
 	return data, nil
 }
 
-// result is what a command without a record to show has done.
+// result is the JSON or YAML output of a command that has no record to show.
 type result struct {
 	ID     string `json:"id"`
 	Result string `json:"result"`
 }
 
-// printResult prints a result; those for programs are kept until printResults.
+// printResult reports a completed action: the id with --quiet, otherwise the formatted text. For JSON
+// and YAML it buffers the result until printResults.
 func (a *app) printResult(id, format string, args ...any) {
 	switch {
 	case a.Quiet:
@@ -209,7 +211,7 @@ func (a *app) printResult(id, format string, args ...any) {
 	}
 }
 
-// printResults ends a command: its results are one list, however many there are.
+// printResults prints the buffered results as one list. It is called once, when the command ends.
 func (a *app) printResults() error {
 	if len(a.results) == 0 {
 		return nil

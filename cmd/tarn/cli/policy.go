@@ -12,14 +12,14 @@ import (
 )
 
 type policyCmd struct {
-	Test policyTest `cmd:"" help:"May somebody do something, and which rule says so?"`
+	Test policyTest `cmd:"" help:"Test whether a user may perform an action, and show the rule that decides."`
 }
 
 type policyTest struct {
-	Who    string `arg:"" help:"Name or id of a user; or reader, member, operator, with /UUID for the holder of a certificate."`
-	Action string `arg:"" help:"As in share:delete; tarn config policy lists them."`
-	In     string `help:"In this project; users of a project are asked about their own." placeholder:"PROJECT"`
-	File   string `help:"By the rules of this policy.yaml, not by those that hold." type:"existingfile"`
+	Who    string `arg:"" help:"Name or id of a user, or a role: reader, member or operator. Append /UUID to a role for the holder of a certificate."`
+	Action string `arg:"" help:"Action, such as share:delete. tarn config policy lists all actions."`
+	In     string `help:"Project in which the action happens. A project's users are tested in their own project." placeholder:"PROJECT"`
+	File   string `help:"Test against this policy.yaml instead of the rules in effect." type:"existingfile"`
 }
 
 func (c *policyTest) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -61,7 +61,7 @@ func (c *policyTest) Run(ctx context.Context, a *app, api *client.Client) error 
 	return nil
 }
 
-// printChanges says how a policy.yaml differs from the built-in rules.
+// printChanges prints how a policy.yaml differs from the built-in rules.
 func (a *app) printChanges(path string) error {
 	changes, err := controlplane.CheckPolicy(path)
 	if err != nil || a.Output != "table" || a.Quiet {

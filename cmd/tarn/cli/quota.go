@@ -15,19 +15,19 @@ import (
 )
 
 type quotaCmd struct {
-	Show  quotaShow  `cmd:"" help:"Show limits and use."`
+	Show  quotaShow  `cmd:"" help:"Show limits and usage."`
 	Set   quotaSet   `cmd:"" help:"Set limits; operators only."`
-	Reset quotaReset `cmd:"" help:"Return to the defaults; operators only."`
+	Reset quotaReset `cmd:"" help:"Reset the limits to the defaults; operators only."`
 }
 
 type quotaTarget struct {
-	ProjectID string `arg:"" optional:"" name:"project" help:"Project id; your own if left out, 'defaults' for the class defaults."`
-	User      string `help:"Narrow to a user of the project."`
-	ShareType string `help:"Narrow to a share type."`
+	ProjectID string `arg:"" optional:"" name:"project" help:"Project id, or 'defaults' for the default limits. Defaults to your own project."`
+	User      string `help:"Select the quota of this user in the project."`
+	ShareType string `help:"Select the quota for this share type."`
 }
 
 func (t *quotaTarget) request(ctx context.Context, a *app) (*tarnv1.GetQuotaRequest, error) {
-	id, err := optional(ctx, t.ShareType, a.shareType)
+	id, err := optionalID(ctx, t.ShareType, a.shareType)
 	return &tarnv1.GetQuotaRequest{ProjectId: t.ProjectID, UserId: t.User, ShareTypeId: id}, err
 }
 
@@ -69,13 +69,13 @@ func (a *app) printQuotaSet(w io.Writer, set *tarnv1.QuotaSet) error {
 
 type quotaSet struct {
 	quotaTarget
-	Shares            *int64 `help:"Number of shares; -1 is unlimited, here and below."`
-	Gigabytes         *gib   `help:"Sum of share sizes, as in 10 (GiB), 500G or 2T."`
-	Snapshots         *int64 `help:"Number of snapshots."`
-	SnapshotGigabytes *gib   `help:"Sum of snapshot sizes."`
-	ShareReplicas     *int64 `help:"Number of replicas."`
-	ReplicaGigabytes  *gib   `help:"Sum of replica sizes."`
-	PerShareGigabytes *gib   `help:"Largest size of one share."`
+	Shares            *int64 `help:"Maximum number of shares. For every limit, -1 means unlimited."`
+	Gigabytes         *gib   `help:"Maximum total size of shares, such as 10 (GiB), 500G or 2T."`
+	Snapshots         *int64 `help:"Maximum number of snapshots."`
+	SnapshotGigabytes *gib   `help:"Maximum total size of snapshots."`
+	ShareReplicas     *int64 `help:"Maximum number of replicas."`
+	ReplicaGigabytes  *gib   `help:"Maximum total size of replicas."`
+	PerShareGigabytes *gib   `help:"Maximum size of one share."`
 }
 
 func (c *quotaSet) limits() map[string]int64 {

@@ -10,21 +10,21 @@ import (
 )
 
 type replicaCmd struct {
-	Create            replicaCreate         `cmd:"" help:"Add a replica; the scheduler spreads by zone first."`
+	Create            replicaCreate         `cmd:"" help:"Add a replica to a share. The scheduler prefers a zone that has none yet."`
 	List              replicaList           `cmd:"" help:"List replicas with their lag."`
 	Show              replicaShow           `cmd:"" help:"Show one replica."`
 	Promote           replicaPromote        `cmd:"" help:"Make a replica the active one."`
-	CancelPromotion   replicaCancel         `cmd:"" help:"Give writes back to the old active replica of a share."`
-	Resync            replicaResync         `cmd:"" help:"Bring everything that is written now, and compare all; operators only."`
-	Set               replicaSet            `cmd:"" help:"Set metadata, or a retention policy of its own."`
-	Unset             replicaUnset          `cmd:"" help:"Remove metadata."`
-	ResetState        replicaResetState     `cmd:"" help:"Set the status by hand; operators only."`
-	ResetReplicaState replicaResetReplState `cmd:"" help:"Set the replica state by hand; operators only."`
-	Delete            replicaDelete         `cmd:"" help:"Delete replicas; never the last active one."`
-	Unknown           replicaUnknown        `cmd:"" help:"After a restore: replicas that hosts have and the state does not know."`
-	Divergent         replicaDivergent      `cmd:"" help:"Data kept aside when the histories of replicas forked."`
-	Unmanage          replicaUnmanage       `cmd:"" help:"Give a secondary's dataset back; operators only."`
-	ExportLocation    replicaExportLocation `cmd:"" help:"Where clients mount a replica."`
+	CancelPromotion   replicaCancel         `cmd:"" help:"Cancel a share's promotion, so that the previous active replica takes writes again."`
+	Resync            replicaResync         `cmd:"" help:"Compare a replica's snapshots with its source again, and send it the latest writes; operators only."`
+	Set               replicaSet            `cmd:"" help:"Set a replica's metadata or retention policy."`
+	Unset             replicaUnset          `cmd:"" help:"Remove metadata keys."`
+	ResetState        replicaResetState     `cmd:"" help:"Overwrite the status manually; operators only."`
+	ResetReplicaState replicaResetReplState `cmd:"" help:"Overwrite the replica state manually; operators only."`
+	Delete            replicaDelete         `cmd:"" help:"Delete replicas. The last active replica cannot be deleted."`
+	Unknown           replicaUnknown        `cmd:"" help:"Replicas that exist on hosts but not in the control plane's state, after a restore."`
+	Divergent         replicaDivergent      `cmd:"" help:"Data that were set aside when the histories of replicas forked."`
+	Unmanage          replicaUnmanage       `cmd:"" help:"Remove a secondary replica from tarn and keep its dataset; operators only."`
+	ExportLocation    replicaExportLocation `cmd:"" help:"Paths at which clients mount a replica."`
 }
 
 var replicaView = view[*tarnv1.Replica]{
@@ -67,7 +67,8 @@ var replicaView = view[*tarnv1.Replica]{
 	},
 }
 
-// keyText says whether an encrypted replica's host has the key, and where it looks.
+// keyText describes whether the host of an encrypted replica has the key, and names the key file if it
+// does not.
 func keyText(o *tarnv1.ReplicaObservation) string {
 	switch o.GetKeyState() {
 	case tarnv1.KeyState_KEY_STATE_AVAILABLE:
@@ -147,20 +148,20 @@ func divergentText(r *tarnv1.Replica) string {
 
 type replicaCreate struct {
 	waitFlags
-	Share            string   `arg:"" help:"Name or id."`
-	AvailabilityZone string   `name:"availability-zone" aliases:"zone,az" help:"Zone, --zone for short; spread by zone if left out." placeholder:"ZONE"`
-	Property         []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata; repeatable."`
-	OnlyHost         string   `help:"This host, or HOST#POOL; operators only."`
-	FromDataset      string   `help:"Go on with this dataset there, replicated before tarn; operators only." placeholder:"DATASET"`
-	Keep             string   `help:"Retention policy of this replica, in place of the share's; operators only." placeholder:"POLICY"`
-	NoHistory        bool     `help:"Send the present files and users' snapshots only, without the share's history."`
-	DryRun           bool     `help:"With --from-dataset: ask both hosts what would happen; nothing is changed."`
+	Share            string   `arg:"" help:"Name or id of the share."`
+	AvailabilityZone string   `name:"availability-zone" aliases:"zone,az" help:"Availability zone of the replica. By default the scheduler spreads replicas over zones." placeholder:"ZONE"`
+	Property         []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata to set; repeatable."`
+	OnlyHost         string   `help:"Place it on this host, given as HOST or HOST#POOL; operators only."`
+	FromDataset      string   `help:"Adopt this dataset on the host, which another tool has replicated, and continue from it; operators only." placeholder:"DATASET"`
+	Keep             string   `help:"Retention policy of this replica, instead of the share's; operators only." placeholder:"POLICY"`
+	NoHistory        bool     `help:"Send only the current files and users' snapshots, without the share's history."`
+	DryRun           bool     `help:"With --from-dataset: ask both hosts whether the dataset can be adopted, and change nothing."`
 	maxWaitFlags
-	ID string `name:"id" key:"" help:"Idempotency key, a UUID; minted if left out."`
+	ID string `name:"id" key:"" help:"UUID that makes the request idempotent. Generated by default."`
 }
 
 func (c *replicaCreate) Run(ctx context.Context, a *app, api *client.Client) error {
-	metadata, err := pairs("--property", c.Property)
+	metadata, err := parsePairs("--property", c.Property)
 	if err != nil {
 		return err
 	}
@@ -169,7 +170,7 @@ func (c *replicaCreate) Run(ctx context.Context, a *app, api *client.Client) err
 		return err
 	}
 	if c.DryRun {
-		return c.foresee(ctx, a, shareID)
+		return c.preview(ctx, a, shareID)
 	}
 	r, err := api.Replicas.CreateReplica(ctx, &tarnv1.CreateReplicaRequest{
 		Id: c.ID, ShareId: shareID, AvailabilityZone: c.AvailabilityZone, OnlyHost: c.OnlyHost, Metadata: metadata,
@@ -179,7 +180,7 @@ func (c *replicaCreate) Run(ctx context.Context, a *app, api *client.Client) err
 		return err
 	}
 	if c.Wait {
-		a.goesOn("the replica is made all the same", "`tarn replica delete "+r.GetId()+"` takes it back")
+		a.setPending("the replica is made all the same", "`tarn replica delete "+r.GetId()+"` takes it back")
 		if r, err = a.awaitInSync(ctx, c.waitFlags, r.GetId()); err != nil {
 			return err
 		}
@@ -196,7 +197,7 @@ func (a *app) awaitInSync(ctx context.Context, flags waitFlags, id string) (repl
 		}
 		status := replica.GetStatus()
 		if status == tarnv1.Status_STATUS_MANAGE_STARTING || status == tarnv1.Status_STATUS_MANAGE_ERROR {
-			return obstacle(status, replica)
+			return manageProgress(status, replica)
 		}
 		p, err := statusProgress(status)
 		if err != nil {
@@ -227,11 +228,11 @@ func syncProgress(p progress, r *tarnv1.Replica) progress {
 type replicaList struct {
 	pageFlags
 	watchFlags
-	Share            string `aliases:"share-id" help:"Only of this share."`
-	Host             string `help:"Host name or id; operators only."`
-	ReplicaState     string `help:"active, in_sync, out_of_sync or error."`
-	Status           string `help:"Status, as printed."`
-	AvailabilityZone string `name:"availability-zone" aliases:"zone,az" help:"Zone."`
+	Share            string `aliases:"share-id" help:"List only those of this share (name or id)."`
+	Host             string `help:"List only replicas on this host (name or id); operators only."`
+	ReplicaState     string `help:"List only this replica state: active, in_sync, out_of_sync or error."`
+	Status           string `help:"List only this status, such as available."`
+	AvailabilityZone string `name:"availability-zone" aliases:"zone,az" help:"List only this availability zone."`
 }
 
 func (c *replicaList) request(ctx context.Context, a *app) (*tarnv1.ListReplicasRequest, error) {
@@ -247,7 +248,7 @@ func (c *replicaList) request(ctx context.Context, a *app) (*tarnv1.ListReplicas
 		Consistency: c.consistency(), AllProjects: c.All, Host: c.Host,
 		ReplicaState: state, Status: status, AvailabilityZone: c.AvailabilityZone,
 	}
-	req.ShareId, err = optional(ctx, c.Share, a.share)
+	req.ShareId, err = optionalID(ctx, c.Share, a.share)
 	return req, err
 }
 
@@ -265,7 +266,7 @@ func (c *replicaList) Run(ctx context.Context, a *app, api *client.Client) error
 
 type replicaShow struct {
 	watchFlags
-	Replica string `arg:"" help:"Id, SHARE/ZONE, SHARE/HOST or SHARE/active."`
+	Replica string `arg:"" help:"Replica, as id, SHARE/ZONE, SHARE/HOST or SHARE/active."`
 }
 
 func (c *replicaShow) Run(ctx context.Context, a *app, api *client.Client) error {

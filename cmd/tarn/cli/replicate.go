@@ -24,33 +24,35 @@ import (
 
 type replicateCmd struct {
 	yesFlag
-	Dataset   string        `arg:"" help:"Full name, as pool/dataset."`
-	To        string        `required:"" help:"Host that keeps the copy, or HOST#POOL. Without a pool: the one of the same name, or else the emptiest." placeholder:"HOST"`
-	From      string        `help:"Host that has the dataset; this machine, or the only other host, if left out." placeholder:"HOST"`
+	Dataset   string        `arg:"" help:"Full name of the dataset, such as pool/dataset."`
+	To        string        `required:"" help:"Host for the copy, as HOST or HOST#POOL. The pool defaults to the one with the source pool's name, else to the one with most free space." placeholder:"HOST"`
+	From      string        `help:"Host that has the dataset. Defaults to this machine, or to the only other host." placeholder:"HOST"`
 	Allow     []string      `help:"Address or prefix of NFS clients that may write; repeatable." placeholder:"PREFIX"`
-	Copy      string        `help:"The copy that is there already, or none; found by its snapshots if left out." placeholder:"DATASET"`
-	Name      string        `help:"Name of the share; the dataset's last part if left out."`
-	Type      string        `help:"Share type; one with a readable copy at most a minute behind if left out."`
-	Keep      string        `help:"Retention policy, or none; if left out, the type's, or else 15m:all,2h:5m,48h:1h,30d:1d." placeholder:"POLICY"`
-	KeepCopy  string        `help:"Retention policy of the copy, if it differs." placeholder:"POLICY"`
-	NoHistory bool          `help:"Send the present files only, without the snapshots that the dataset has."`
-	DryRun    bool          `help:"Only print what would be done."`
+	Copy      string        `help:"Existing copy on the target host, or none. By default it is found by its snapshots." placeholder:"DATASET"`
+	Name      string        `help:"Name of the share. Defaults to the last component of the dataset's name."`
+	Type      string        `help:"Share type. Defaults to a type with a readable copy that lags by at most a minute."`
+	Keep      string        `help:"Retention policy, or none. Defaults to the type's policy, else to 15m:all,2h:5m,48h:1h,30d:1d." placeholder:"POLICY"`
+	KeepCopy  string        `help:"Retention policy of the copy, if it differs from the share's." placeholder:"POLICY"`
+	NoHistory bool          `help:"Send only the current files, without the dataset's existing snapshots."`
+	DryRun    bool          `help:"Print the plan, and change nothing."`
 	Timeout   time.Duration `help:"How long to wait for the copy." default:"24h"`
 
-	// pool is that of --to, or of the plan.
+	// pool is the copy's pool, from --to or from choosePool.
 	pool string
 }
 
-// The share types that setup and replicate make.
+// These are the share types that setup and replicate create.
 const (
 	replicatedType = "replicated"
 	unlimitedType  = "replicated-no-quota"
 )
 
-// defaultKeep is the retention policy of a share that replicate makes.
+// defaultKeep is the retention policy of a share that replicate creates, unless --keep or the share
+// type sets one.
 const defaultKeep = "15m:all,2h:5m,48h:1h,30d:1d"
 
-// ensureType makes one of those types unless it exists.
+// ensureType returns the share type replicatedType or unlimitedType, and creates it if it does not
+// exist.
 func (a *app) ensureType(ctx context.Context, name string) (*tarnv1.ShareType, error) {
 	if t, err := a.shareType(ctx, name); exitCode(err) != exitNotFound {
 		return t, err
@@ -70,7 +72,8 @@ func typeSpecs(name string) (map[string]string, error) {
 	return specs, err
 }
 
-// Run can be repeated: it goes on with the share that the dataset has become.
+// Run adopts the dataset as a share and creates its copy. It can be repeated: if the dataset is
+// already a share, it continues with that share.
 func (c *replicateCmd) Run(ctx context.Context, a *app, api *client.Client) error {
 	if err := c.check(); err != nil {
 		return err
@@ -93,10 +96,11 @@ func (c *replicateCmd) Run(ctx context.Context, a *app, api *client.Client) erro
 		return err
 	}
 	s, err := api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: id})
-	return shareView.answer(a, s, err)
+	return shareView.printAnswer(a, s, err)
 }
 
-// check refuses what would fail when the dataset has been taken over.
+// check validates the arguments up front, so that a mistake is not found only after the dataset has
+// been adopted.
 func (c *replicateCmd) check() error {
 	c.Dataset = strings.TrimSuffix(c.Dataset, "/")
 	if strings.HasPrefix(c.Dataset, "/") {
@@ -121,7 +125,7 @@ func (c *replicateCmd) hosts(ctx context.Context, api *client.Client) (from, to 
 	if err != nil {
 		return nil, nil, err
 	}
-	local, _ := agent.LoadConfig(install.AgentFile) // this machine need not be a host
+	local, _ := agent.LoadConfig(install.AgentFile) // fails if this machine is not a storage host
 	others := slices.DeleteFunc(all.GetHosts(), func(h *tarnv1.Host) bool { return h.GetId() == to.GetId() })
 	for _, h := range others {
 		if name := cmp.Or(c.From, local.Name); name == h.GetName() || name == h.GetId() || name == "" && len(others) == 1 {
@@ -131,7 +135,7 @@ func (c *replicateCmd) hosts(ctx context.Context, api *client.Client) (from, to 
 	return nil, nil, usage("which host has %s? It has to be another one than %s", c.Dataset, to.GetName()).next("give --from with a name of `tarn host list`")
 }
 
-// shareOf is the share that the dataset has become; "" if there is none.
+// shareOf returns the id of the share that was adopted from the dataset, or "" if there is none.
 func (c *replicateCmd) shareOf(ctx context.Context, a *app, from *tarnv1.Host) (string, error) {
 	replicas, err := a.replicasOn(ctx, from)
 	for _, r := range replicas {
@@ -147,7 +151,8 @@ func (c *replicateCmd) shareOf(ctx context.Context, a *app, from *tarnv1.Host) (
 	return "", err
 }
 
-// manage says what will happen, and begins to take the dataset over.
+// manage prints the plan, asks for confirmation and starts the adoption of the dataset. A dry run
+// returns an empty id.
 func (c *replicateCmd) manage(ctx context.Context, a *app, from, to *tarnv1.Host) (shareID string, err error) {
 	req := &tarnv1.ManageShareRequest{
 		Dataset: c.Dataset, Host: from.GetName(), ShareType: cmp.Or(c.Type, replicatedType), Name: cmp.Or(c.Name, path.Base(c.Dataset)), ShareProto: "NFS",
@@ -164,11 +169,11 @@ func (c *replicateCmd) manage(ctx context.Context, a *app, from, to *tarnv1.Host
 		return "", err
 	}
 	var specs map[string]string
-	if t, err := a.shareType(ctx, req.GetShareType()); err == nil { // replicate makes its own types later
+	if t, err := a.shareType(ctx, req.GetShareType()); err == nil { // a type of replicate's own may not exist yet
 		specs = t.GetExtraSpecs()
 	}
-	c.tell(a.stderr, req, p)
-	if c.tellHistory(a.stderr, c.policy(specs), int(p.GetFinding().GetSnapshots())); c.DryRun {
+	c.printPlan(a.stderr, req, p)
+	if c.printHistoryPlan(a.stderr, c.policy(specs), int(p.GetFinding().GetSnapshots())); c.DryRun {
 		return "", nil
 	}
 	err = a.confirm(ctx, c.Yes, "Stop what replicates it now, such as the cron job of syncoid.")
@@ -182,7 +187,8 @@ func (c *replicateCmd) manage(ctx context.Context, a *app, from, to *tarnv1.Host
 	return s.GetId(), err
 }
 
-// preview asks both hosts; an obstacle is an error.
+// preview asks both hosts whether the dataset and its copy can be adopted. It returns any obstacle as
+// an error.
 func (c *replicateCmd) preview(ctx context.Context, a *app, req *tarnv1.ManageShareRequest, to *tarnv1.Host) (*tarnv1.ManagePreview, error) {
 	ask := &tarnv1.ManageSharePreviewRequest{Share: req, MaxWait: durationpb.New(20 * time.Second)}
 	var err error
@@ -211,8 +217,8 @@ func (c *replicateCmd) preview(ctx context.Context, a *app, req *tarnv1.ManageSh
 	return p, nil
 }
 
-// previewType sees to it that the hosts can be asked for a share type. A dry run makes none: it returns
-// the extra specs of the type that is missing.
+// previewType makes sure that the preview has a share type, and creates replicatedType if necessary. A
+// dry run creates nothing and returns the extra specs of the missing type instead.
 func (c *replicateCmd) previewType(ctx context.Context, a *app) (map[string]string, error) {
 	if c.Type != "" {
 		return nil, nil
@@ -227,7 +233,8 @@ func (c *replicateCmd) previewType(ctx context.Context, a *app) (map[string]stri
 	return typeSpecs(replicatedType)
 }
 
-// previewCopy looks at the copy that was named, before the original is touched.
+// previewCopy previews the dataset given with --copy before the original is changed. A copy with no
+// snapshot in common with the original gets an obstacle.
 func (c *replicateCmd) previewCopy(ctx context.Context, a *app, req *tarnv1.ManageSharePreviewRequest, original *tarnv1.ManageFinding) (*tarnv1.ManageFinding, error) {
 	ask := proto.CloneOf(req)
 	ask.Share.Dataset, ask.Share.Host = c.Copy, c.To
@@ -239,10 +246,10 @@ func (c *replicateCmd) previewCopy(ctx context.Context, a *app, req *tarnv1.Mana
 	return found, err
 }
 
-func (c *replicateCmd) tell(w io.Writer, req *tarnv1.ManageShareRequest, p *tarnv1.ManagePreview) {
+func (c *replicateCmd) printPlan(w io.Writer, req *tarnv1.ManageShareRequest, p *tarnv1.ManagePreview) {
 	found := p.GetFinding()
 	fmt.Fprintf(w, "%s on %s (%s, %s) becomes the share %s, of type %s:\n",
-		c.Dataset, req.GetHost(), bytesText(found.GetUsedBytes()), counted(int(found.GetSnapshots()), "snapshot"), req.GetName(), req.GetShareType())
+		c.Dataset, req.GetHost(), bytesText(found.GetUsedBytes()), plural(int(found.GetSnapshots()), "snapshot"), req.GetName(), req.GetShareType())
 	fmt.Fprintf(w, "  it is unmounted, renamed to %s/ID, and mounted at %s; NFS clients have to mount it again\n", found.GetRenamedBelow(), cmp.Or(found.GetMountpoint(), "that name"))
 	if req.GetShareType() == unlimitedType {
 		fmt.Fprintln(w, "  it gets no quota")
@@ -264,12 +271,12 @@ func (c *replicateCmd) tell(w io.Writer, req *tarnv1.ManageShareRequest, p *tarn
 	}
 }
 
-// policy is the retention policy of a new share whose type has these extra specs.
+// policy returns the retention policy of a new share whose type has the given extra specs.
 func (c *replicateCmd) policy(specs map[string]string) string {
 	return cmp.Or(c.Keep, specs["tarn:keep"], defaultKeep)
 }
 
-func (c *replicateCmd) tellHistory(w io.Writer, policy string, snapshots int) {
+func (c *replicateCmd) printHistoryPlan(w io.Writer, policy string, snapshots int) {
 	copied, to := cmp.Or(c.KeepCopy, policy), c.To+"#"+c.pool
 	fmt.Fprintf(w, "  it keeps %s\n", policyText(policy))
 	if c.KeepCopy != "" {
@@ -287,7 +294,7 @@ func (c *replicateCmd) tellHistory(w io.Writer, policy string, snapshots int) {
 	}
 }
 
-// policyText puts a retention policy into words.
+// policyText describes a retention policy in words.
 func policyText(policy string) string {
 	var rules []string
 	for rule := range strings.SplitSeq(strings.ReplaceAll(policy, " ", ""), ",") {
@@ -303,8 +310,8 @@ func policyText(policy string) string {
 	return "the history " + policy + " (" + strings.Join(rules, ", ") + ")"
 }
 
-// keepHistory gives the share its retention policy, and allows reverts. A share that has its copy
-// already changes only as --keep says.
+// keepHistory sets the share's retention policy and enables reverts. If the share already has a copy
+// or its own revert setting, it is changed only if --keep was given.
 func (c *replicateCmd) keepHistory(ctx context.Context, a *app, s *tarnv1.Share) error {
 	req := &tarnv1.SetShareSpecsRequest{Id: s.GetId(), ExtraSpecs: map[string]string{}}
 	fresh := !s.GetHasReplicas() && !slices.Contains(s.GetOwnSpecKeys(), "revert_to_snapshot_support")
@@ -328,13 +335,14 @@ func (c *replicateCmd) copyDataset() string {
 	return c.Copy
 }
 
-// serve waits until the dataset is a share, and lets its clients in.
+// serve waits until the dataset is a share, sets its retention policy, and adds the access rules of
+// --allow.
 func (c *replicateCmd) serve(ctx context.Context, a *app, id string) error {
 	flags := waitFlags{Timeout: c.Timeout}
 	s, err := a.awaitManaged(ctx, flags, &tarnv1.Share{Id: id, Name: cmp.Or(c.Name, path.Base(c.Dataset))})
 	if err != nil {
 		again := "the same command with --copy " + cmp.Or(c.Copy, "none") + " lets clients in and makes the copy; `tarn share unmanage " + id + "` gives up"
-		a.goesOn("the host takes the dataset over all the same", again)
+		a.setPending("the host takes the dataset over all the same", again)
 		return fail(exitCode(err), "%w", err).next("when the cause is gone, %s", again)
 	}
 	if err := c.keepHistory(ctx, a, s); err != nil {
@@ -353,7 +361,7 @@ func (c *replicateCmd) serve(ctx context.Context, a *app, id string) error {
 }
 
 func (c *replicateCmd) copy(ctx context.Context, a *app, id string, to *tarnv1.Host) error {
-	r, err := a.replicaOn(ctx, &tarnv1.CreateReplicaRequest{ShareId: id, FromDataset: c.copyDataset(), Keep: c.KeepCopy, NoHistory: c.NoHistory}, to, c.pool)
+	r, err := a.ensureReplicaOn(ctx, &tarnv1.CreateReplicaRequest{ShareId: id, FromDataset: c.copyDataset(), Keep: c.KeepCopy, NoHistory: c.NoHistory}, to, c.pool)
 	if err != nil {
 		return fmt.Errorf("the share is served, and has no copy yet: %w", err)
 	}
@@ -362,7 +370,7 @@ func (c *replicateCmd) copy(ctx context.Context, a *app, id string, to *tarnv1.H
 			return err
 		}
 	}
-	a.goesOn("the copy is made all the same", "the same command goes on waiting")
+	a.setPending("the copy is made all the same", "the same command goes on waiting")
 	_, err = a.awaitInSync(ctx, waitFlags{Timeout: c.Timeout}, r.GetId())
 	return err
 }

@@ -10,7 +10,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// found is one record that a name could mean, and what tells it from the others.
+// found is a record that matches a name. detail distinguishes it from other matches in an error
+// message.
 type found[T any] struct {
 	record T
 	detail string
@@ -19,7 +20,7 @@ type found[T any] struct {
 // identified is a record with an id.
 type identified interface{ GetId() string }
 
-// pick makes one record of what was found under a name.
+// pick returns the only record in all. It fails if the name ref matched no record or several.
 func pick[T identified](noun, ref string, all []found[T]) (T, error) {
 	var none T
 	switch len(all) {
@@ -35,7 +36,7 @@ func pick[T identified](noun, ref string, all []found[T]) (T, error) {
 	return none, fail(exitUsage, "%s %q is ambiguous:\n%s", noun, ref, strings.Join(lines, "\n")).next("give the id")
 }
 
-// asID gives the canonical form when ref is a UUID.
+// asID returns ref in canonical form and true if ref is a UUID.
 func asID(ref string) (string, bool) {
 	if len(ref) != 36 {
 		return "", false
@@ -44,14 +45,14 @@ func asID(ref string) (string, bool) {
 	return id.String(), err == nil
 }
 
-// target is a record that a command acts on, and what it was called there.
+// target is a record that a command acts on, with the name or id that the user gave for it.
 type target[T identified] struct {
 	ref    string
 	record T
 }
 
-// resolveAll finds all that a command names before it acts on the first, so that one
-// wrong name changes nothing. What is named twice is there once.
+// resolveAll resolves all refs before a command acts on the first, so that one wrong name changes
+// nothing. A record that is named twice is returned once.
 func resolveAll[T identified](ctx context.Context, refs []string, find func(context.Context, string) (T, error)) ([]target[T], error) {
 	var all []target[T]
 	seen := map[string]bool{}
@@ -71,8 +72,8 @@ func resolveAll[T identified](ctx context.Context, refs []string, find func(cont
 	return all, nil
 }
 
-// optional returns the id of what a flag names, and none if the flag was left out.
-func optional[T identified](ctx context.Context, ref string, find func(context.Context, string) (T, error)) (string, error) {
+// optionalID returns the id of the record that a flag names, or "" if the flag was not given.
+func optionalID[T identified](ctx context.Context, ref string, find func(context.Context, string) (T, error)) (string, error) {
 	if ref == "" {
 		return "", nil
 	}
@@ -80,7 +81,8 @@ func optional[T identified](ctx context.Context, ref string, find func(context.C
 	return record.GetId(), err
 }
 
-// idOf is for calls that say themselves when there is no such id.
+// idOf resolves a name to an id. It returns a UUID without a lookup, so the caller's next RPC has to
+// report an unknown id.
 func idOf[T identified](ctx context.Context, ref string, find func(context.Context, string) (T, error)) (string, error) {
 	if id, ok := asID(ref); ok {
 		return id, nil
@@ -89,12 +91,12 @@ func idOf[T identified](ctx context.Context, ref string, find func(context.Conte
 	return record.GetId(), err
 }
 
-// share returns the share that a name or an id means.
+// share returns the share with the given name or id.
 func (a *app) share(ctx context.Context, ref string) (*tarnv1.Share, error) {
 	return a.shareAmong(ctx, ref, false)
 }
 
-// deletedShare returns the softly deleted share that a name means; an id means any.
+// deletedShare returns the soft-deleted share with the given name, or any share with the given id.
 func (a *app) deletedShare(ctx context.Context, ref string) (*tarnv1.Share, error) {
 	return a.shareAmong(ctx, ref, true)
 }
@@ -104,7 +106,7 @@ func (a *app) shareAmong(ctx context.Context, ref string, deleted bool) (*tarnv1
 		return a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: id})
 	}
 	if ref == "" {
-		return nil, nobody("share")
+		return nil, emptyNameError("share")
 	}
 	answer, err := a.api.Shares.ListShares(ctx, &tarnv1.ListSharesRequest{Name: ref, IsSoftDeleted: deleted})
 	if err != nil {
@@ -120,23 +122,25 @@ func (a *app) shareAmong(ctx context.Context, ref string, deleted bool) (*tarnv1
 	return pick("share", ref, all)
 }
 
-// nobody refuses an empty name: to a list it would mean all there are.
-func nobody(noun string) error { return usage("the name of the %s is empty", noun).next(unsetHint) }
+// emptyNameError returns the error for an empty name, which as a list filter would match every record.
+func emptyNameError(noun string) error {
+	return usage("the name of the %s is empty", noun).next(unsetHint)
+}
 
-// unsetHint is the usual cause of an empty name.
+// unsetHint points to the usual cause of an empty name.
 const unsetHint = "look whether a variable in the command is not set"
 
 func (a *app) shareID(ctx context.Context, ref string) (string, error) {
 	return idOf(ctx, ref, a.share)
 }
 
-// snapshot returns the snapshot that a name or an id means.
+// snapshot returns the snapshot with the given name or id.
 func (a *app) snapshot(ctx context.Context, ref string) (*tarnv1.Snapshot, error) {
 	if id, ok := asID(ref); ok {
 		return a.api.Snapshots.GetSnapshot(ctx, &tarnv1.GetRequest{Id: id})
 	}
 	if ref == "" {
-		return nil, nobody("snapshot")
+		return nil, emptyNameError("snapshot")
 	}
 	answer, err := a.api.Snapshots.ListSnapshots(ctx, &tarnv1.ListSnapshotsRequest{Name: ref})
 	if err != nil {
@@ -153,7 +157,7 @@ func (a *app) snapshotID(ctx context.Context, ref string) (string, error) {
 	return idOf(ctx, ref, a.snapshot)
 }
 
-// shareType and host let the server resolve: its Get takes names.
+// shareType returns the share type with the given name or id. The server resolves names.
 func (a *app) shareType(ctx context.Context, ref string) (*tarnv1.ShareType, error) {
 	return a.api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: ref})
 }
@@ -171,7 +175,8 @@ func (a *app) hostID(ctx context.Context, ref string) (string, error) {
 	return h.GetId(), err
 }
 
-// replica takes an id, or SHARE/WHERE with WHERE a zone, a host, a pool or "active".
+// replica returns the replica that ref names: an id, or SHARE/WHERE, where WHERE is a zone, a host, a
+// pool or "active".
 func (a *app) replica(ctx context.Context, ref string) (*tarnv1.Replica, error) {
 	if id, ok := asID(ref); ok {
 		return a.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: id})
@@ -187,8 +192,8 @@ func (a *app) replica(ctx context.Context, ref string) (*tarnv1.Replica, error) 
 	return a.replicaBySlash(ctx, ref)
 }
 
-// replicaBySlash tries every slash from the right: shares and zones may have some in
-// their names.
+// replicaBySlash resolves SHARE/WHERE. It tries to split ref at every slash, because the names of
+// shares and zones may contain slashes.
 func (a *app) replicaBySlash(ctx context.Context, ref string) (*tarnv1.Replica, error) {
 	var all []found[*tarnv1.Replica]
 	var noShare error

@@ -20,8 +20,8 @@ import (
 
 type restoreCmd struct {
 	yesFlag
-	File string `arg:"" help:"A backup, such as the newest in /var/lib/tarn/backups." type:"path"`
-	CA   string `name:"ca" help:"Directory with ca.pem and ca.key; this node's own if left out." type:"path" placeholder:"DIR"`
+	File string `arg:"" help:"Backup file, such as the newest in /var/lib/tarn/backups." type:"path"`
+	CA   string `name:"ca" help:"Directory with ca.pem and ca.key. Defaults to this node's PKI directory." type:"path" placeholder:"DIR"`
 }
 
 func (c *restoreCmd) Run(ctx context.Context, a *app) error {
@@ -52,7 +52,8 @@ func (c *restoreCmd) Run(ctx context.Context, a *app) error {
 	return nil
 }
 
-// restore leaves the node stopped with the state of the backup, or running with what it had.
+// restore replaces the node's state with the backup and leaves the node stopped. If that fails, it
+// starts the node again.
 func (c *restoreCmd) restore(ctx context.Context, a *app, cfg controlplane.Config) error {
 	ca, err := identity.LoadCA(cmp.Or(c.CA, cfg.PKIDir))
 	if err != nil {
@@ -62,12 +63,12 @@ func (c *restoreCmd) restore(ctx context.Context, a *app, cfg controlplane.Confi
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // only read
+	defer func() { _ = f.Close() }() // opened read-only
 	summary, err := backup.Check(f)
 	if err != nil {
 		return stateFailure(c.File, err)
 	}
-	if c.CA == "" && !slices.ContainsFunc(summary.Servers, func(s backup.Server) bool { return s.ID == idIn(cfg.PKIDir) }) {
+	if c.CA == "" && !slices.ContainsFunc(summary.Servers, func(s backup.Server) bool { return s.ID == certificateID(cfg.PKIDir) }) {
 		return usage("the backup does not know this node, so it may be of another authority").next("give --ca with the %s of that cluster, or a copy of it", install.NodePKI)
 	}
 	if err := a.confirm(ctx, c.Yes, "This sets the control plane back to %s. The data of shares stay as they are.", summary.TakenAt.Format(time.RFC3339)); err != nil {
@@ -85,7 +86,8 @@ func (c *restoreCmd) restore(ctx context.Context, a *app, cfg controlplane.Confi
 	return nil
 }
 
-// restoreAgent gives the agent the identity that its host has in the backup, and a new session.
+// restoreAgent issues the agent a certificate with the host id from the backup, and restarts it with a
+// new session.
 func (a *app) restoreAgent(ctx context.Context, d daemons) error {
 	api, err := a.client()
 	if err != nil {
@@ -97,7 +99,7 @@ func (a *app) restoreAgent(ctx context.Context, d daemons) error {
 	}
 	ca, err := identity.LoadCA(d.node.PKIDir)
 	if err == nil {
-		err = install.Issue(ca, d.agent.PKIDir, identity.Subject{Role: identity.RoleAgent, ID: cmp.Or(h.GetId(), idIn(d.agent.PKIDir))}, "")
+		err = install.Issue(ca, d.agent.PKIDir, identity.Subject{Role: identity.RoleAgent, ID: cmp.Or(h.GetId(), certificateID(d.agent.PKIDir))}, "")
 	}
 	if err != nil {
 		return err
@@ -105,13 +107,14 @@ func (a *app) restoreAgent(ctx context.Context, d daemons) error {
 	return errors.Join(install.Own(d.agent.PKIDir, d.agent.DataDir), agent.ForgetHost(d.agent.DataDir), install.Start(ctx, install.AgentUnit))
 }
 
-// replaceState restores beside the node's state first, so that a refusal changes nothing.
+// replaceState restores the backup into a temporary directory and then swaps it with the node's state,
+// so that a refused backup changes nothing. It returns the directory that holds the old state.
 func replaceState(ctx context.Context, ca *identity.CA, cfg controlplane.Config, f io.ReadSeeker) (aside string, err error) {
 	next := cfg
 	if next.DataDir, err = os.MkdirTemp(cfg.DataDir, "restore-"); err != nil {
 		return "", err
 	}
-	defer os.RemoveAll(next.DataDir) //nolint:errcheck // nothing reads it
+	defer os.RemoveAll(next.DataDir) //nolint:errcheck // a leftover directory is harmless
 	next.PKIDir = next.DataDir
 	if err = install.IssueNode(ca, next); err == nil {
 		_, err = controlplane.Restore(ctx, next, f)

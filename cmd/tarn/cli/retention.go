@@ -12,9 +12,9 @@ import (
 )
 
 type shareRetention struct {
-	Share  string  `arg:"" help:"Name or id."`
-	DryRun bool    `help:"List every snapshot: what retention would remove now, and why the others stay."`
-	Keep   *string `help:"With --dry-run: try this policy, as in tarn:keep, instead of each replica's; none keeps the newest only." placeholder:"POLICY"`
+	Share  string  `arg:"" help:"Name or id of the share."`
+	DryRun bool    `help:"List every snapshot, with whether retention would remove it now or why it is kept."`
+	Keep   *string `help:"With --dry-run: evaluate this policy (in the syntax of tarn:keep) instead of each replica's; none keeps only the newest snapshots." placeholder:"POLICY"`
 	maxWaitFlags
 }
 
@@ -33,7 +33,7 @@ func (c *shareRetention) Run(ctx context.Context, a *app, api *client.Client) er
 	if err := c.print(a, found); err != nil {
 		return err
 	}
-	return a.answered(found)
+	return a.reportSilentHosts(found)
 }
 
 func (c *shareRetention) print(a *app, found *tarnv1.ShareRetention) error {
@@ -53,8 +53,9 @@ func (c *shareRetention) print(a *app, found *tarnv1.ShareRetention) error {
 	return retentionView.printList(a, a.stdout, found.GetReplicas())
 }
 
-// answered says which hosts did not, and fails when none did.
-func (a *app) answered(found *tarnv1.ShareRetention) error {
+// reportSilentHosts prints warnings about hosts that did not answer, truncated their list or distrust
+// their clock. It returns an error if no host answered.
+func (a *app) reportSilentHosts(found *tarnv1.ShareRetention) error {
 	silent := 0
 	for _, r := range found.GetReplicas() {
 		if r.GetPreview() == nil {
@@ -106,7 +107,7 @@ func oldestText(r *tarnv1.ReplicaRetention) string {
 	return ""
 }
 
-// keptText counts snapshots by what keeps them first.
+// keptText counts the retained snapshots by the first reason for which each is kept.
 func keptText(r *tarnv1.ReplicaRetention) string {
 	counts := map[string]int{}
 	var order []string
@@ -127,7 +128,7 @@ func keptText(r *tarnv1.ReplicaRetention) string {
 	return strings.Join(parts, ", ")
 }
 
-// placedVerdict is one snapshot of one replica.
+// placedVerdict is retention's verdict on one snapshot, with the host or zone of its replica.
 type placedVerdict struct {
 	*tarnv1.RetentionVerdict
 	place string
@@ -150,7 +151,8 @@ var verdictView = view[placedVerdict]{
 	},
 }
 
-// verdicts lists all snapshots, or those alone that go.
+// verdicts returns the verdicts on all snapshots or, if going is set, only on those that retention
+// would remove.
 func verdicts(found *tarnv1.ShareRetention, going bool) []placedVerdict {
 	var all []placedVerdict
 	for _, r := range found.GetReplicas() {

@@ -11,9 +11,9 @@ import (
 type shareRevert struct {
 	waitFlags
 	yesFlag
-	Share    string `arg:"" help:"Name or id."`
-	Snapshot string `arg:"" optional:"" help:"Name or id of its latest snapshot."`
-	To       moment `help:"Go back to the state of this time instead: RFC 3339, '2026-12-26 14:00' in local time, or '3h ago'." placeholder:"TIME"`
+	Share    string `arg:"" help:"Name or id of the share."`
+	Snapshot string `arg:"" optional:"" help:"Name or id of the share's latest snapshot."`
+	To       moment `help:"Revert to the state at this time instead of a snapshot: RFC 3339, '2026-12-26 14:00' in local time, or '3h ago'." placeholder:"TIME"`
 }
 
 func (c *shareRevert) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -37,7 +37,7 @@ func (c *shareRevert) Run(ctx context.Context, a *app, api *client.Client) error
 		return err
 	}
 	if lineage := s.GetFencing().GetLineage(); len(lineage) > 0 {
-		a.tellState(c.To, lineage[len(lineage)-1].GetBaseTakenAt())
+		a.reportChosenState(c.To, lineage[len(lineage)-1].GetBaseTakenAt())
 	}
 	if c.Wait {
 		if s, err = c.await(ctx, a, s); err != nil {
@@ -47,7 +47,8 @@ func (c *shareRevert) Run(ctx context.Context, a *app, api *client.Client) error
 	return shareView.printOne(a, a.stdout, s)
 }
 
-// request also names the target, for a person who is asked.
+// request builds the revert request, and a description of the target state for the confirmation
+// prompt.
 func (c *shareRevert) request(ctx context.Context, a *app, shareID string) (req *tarnv1.RevertShareRequest, target string, err error) {
 	req = &tarnv1.RevertShareRequest{Id: shareID, At: c.To.Timestamp}
 	if c.Snapshot != "" {
@@ -55,7 +56,7 @@ func (c *shareRevert) request(ctx context.Context, a *app, shareID string) (req 
 		req.SnapshotId = snap.GetId()
 		return req, "snapshot " + printable(cmp.Or(snap.GetName(), snap.GetId())) + ", taken " + stampText(snap.GetTakenAt()), err
 	}
-	if !a.asks(c.Yes) {
+	if !a.willAsk(c.Yes) {
 		return req, "", nil
 	}
 	h, err := a.api.Shares.GetShareHistory(ctx, &tarnv1.GetShareHistoryRequest{Id: shareID, At: req.GetAt()})
@@ -65,10 +66,11 @@ func (c *shareRevert) request(ctx context.Context, a *app, shareID string) (req 
 	return req, target, err
 }
 
-// await waits for the end of a revert. A failover in between may have undone it.
+// await waits for the end of a revert. It fails if the epoch changed meanwhile, because a failover may
+// have undone the revert.
 func (c *shareRevert) await(ctx context.Context, a *app, s *tarnv1.Share) (*tarnv1.Share, error) {
-	a.goesOn("the share is reverted all the same", "`tarn share show "+s.GetId()+"` says when")
-	a.held = heldUp{share: s.GetId(), by: active}
+	a.setPending("the share is reverted all the same", "`tarn share show "+s.GetId()+"` says when")
+	a.held = blockingHost{share: s.GetId(), by: isActive}
 	end, err := awaitAvailable(ctx, a, c.waitFlags, "share "+c.Share, s.GetId(), a.api.Shares.GetShare)
 	if err == nil && end.GetFencing().GetEpoch() != s.GetFencing().GetEpoch() {
 		err = fail(exitFailure, "the revert was interrupted, and share %s may have the data from before", c.Share).
@@ -77,8 +79,8 @@ func (c *shareRevert) await(ctx context.Context, a *app, s *tarnv1.Share) (*tarn
 	return end, err
 }
 
-// snapshotOf returns the snapshot of a share that a name or an id means. Other shares may
-// have some of the same name.
+// snapshotOf returns the snapshot with the given name or id. A name is looked up in this share only,
+// since other shares may use it too.
 func (a *app) snapshotOf(ctx context.Context, shareID, ref string) (*tarnv1.Snapshot, error) {
 	if _, ok := asID(ref); ok || ref == "" {
 		return a.snapshot(ctx, ref)

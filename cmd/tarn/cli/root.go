@@ -15,7 +15,7 @@ type globals struct {
 	Config  string `help:"Client configuration (client.toml)." env:"TARN_CONFIG" placeholder:"FILE"`
 	Project string `help:"Project to work in; operators only." env:"TARN_PROJECT" placeholder:"ID"`
 	Output  string `short:"o" help:"Output format: ${enum}." enum:"table,json,yaml" default:"table"`
-	Because string `help:"Why, for the audit log." placeholder:"TEXT"`
+	Because string `help:"Reason for the command, which is recorded in the audit log." placeholder:"TEXT"`
 	Quiet   bool   `short:"q" help:"Print ids only."`
 	Verbose bool   `short:"v" help:"Log each call's attempts to stderr."`
 }
@@ -24,55 +24,55 @@ type globals struct {
 type root struct {
 	globals
 
-	Setup     setupCmd     `cmd:"" help:"Make this machine a server of a new cluster, or of one that exists."`
-	Doctor    doctorCmd    `cmd:"" help:"Check this machine, and say what mends each finding."`
-	Replicate replicateCmd `cmd:"" help:"Serve a dataset that exists, and keep a copy of it on another server."`
-	Takeover  takeoverCmd  `cmd:"" help:"Go on without a server that is off, as in: tarn takeover --s1-is-off."`
-	Restore   restoreCmd   `cmd:"" help:"Start the control plane again from a backup, on this machine."`
+	Setup     setupCmd     `cmd:"" help:"Set this machine up as a server of a new or an existing cluster."`
+	Doctor    doctorCmd    `cmd:"" help:"Check this machine, and print a fix for each problem."`
+	Replicate replicateCmd `cmd:"" help:"Serve an existing dataset, and keep a copy of it on another server."`
+	Takeover  takeoverCmd  `cmd:"" help:"Fail over from a server that is off, as in: tarn takeover --s1-is-off."`
+	Restore   restoreCmd   `cmd:"" help:"Restore the control plane from a backup, on this machine."`
 
-	ShareType shareTypeCmd `cmd:"" help:"Named sets of extra specs that placement and replication follow."`
+	ShareType shareTypeCmd `cmd:"" help:"Named sets of extra specs that control placement and replication."`
 	Share     shareCmd     `cmd:"" help:"File shares."`
-	Replica   replicaCmd   `cmd:"" help:"Copies of a share in other places."`
+	Replica   replicaCmd   `cmd:"" help:"Copies of a share on other pools or hosts."`
 	Snapshot  snapshotCmd  `cmd:"" help:"Snapshots of a share, on all its replicas."`
-	Access    accessCmd    `cmd:"" help:"Who may reach a share."`
+	Access    accessCmd    `cmd:"" help:"Rules for which clients may access a share."`
 	Lock      lockCmd      `cmd:"" help:"Protect shares and access rules against deletion."`
 	Quota     quotaCmd     `cmd:"" help:"Limits of projects, users and share types."`
-	Message   messageCmd   `cmd:"" help:"Why something asynchronous failed."`
-	Events    eventsCmd    `cmd:"" help:"What has changed, and with --follow what changes."`
+	Message   messageCmd   `cmd:"" help:"Messages that explain why a background operation failed."`
+	Events    eventsCmd    `cmd:"" help:"List recent changes, or print them as they happen with --follow."`
 
-	AddressPool  addressPoolCmd  `cmd:"" help:"Addresses that follow shares from host to host."`
-	ShareNetwork shareNetworkCmd `cmd:"" help:"Networks of tenants."`
+	AddressPool  addressPoolCmd  `cmd:"" help:"Pools of service addresses, which move with a share from host to host."`
+	ShareNetwork shareNetworkCmd `cmd:"" help:"Tenants' networks in which shares are served."`
 	ShareServer  shareServerCmd  `cmd:"" help:"The NFS servers that hosts run in share networks."`
 
 	Host             hostCmd     `cmd:"" help:"Storage hosts."`
-	Pool             poolCmd     `cmd:"" help:"Pools as the scheduler sees them."`
+	Pool             poolCmd     `cmd:"" help:"Storage pools, as the scheduler sees them."`
 	AvailabilityZone zoneCmd     `cmd:"" name:"availability-zone" help:"Availability zones."`
 	User             userCmd     `cmd:"" help:"Users with a token, and revoked certificates."`
-	Policy           policyCmd   `cmd:"" help:"What people may do."`
-	Operator         operatorCmd `cmd:"" help:"The cluster's own administration."`
-	Status           statusCmd   `cmd:"" help:"Is every share where it should be, and how far behind?"`
-	Check            checkCmd    `cmd:"" help:"For Nagios, Icinga and cron: exit code 0, 1 (warning), 2 (critical) or 3 (unknown). With -q it prints nothing if all is well."`
+	Policy           policyCmd   `cmd:"" help:"Rules for which users may perform which actions."`
+	Operator         operatorCmd `cmd:"" help:"Administration of the control plane."`
+	Status           statusCmd   `cmd:"" help:"Show the health of the cluster, its shares and their replication lag."`
+	Check            checkCmd    `cmd:"" help:"Check the cluster for Nagios, Icinga or cron. Exit codes: 0 (OK), 1 (warning), 2 (critical), 3 (unknown). With -q it prints nothing if all is well."`
 
 	Pki  pkiCmd  `cmd:"" help:"An offline certificate authority."`
-	Join joinCmd `cmd:"" help:"Turn a join token into certificate files."`
+	Join joinCmd `cmd:"" help:"Exchange a join token for certificate files."`
 
 	Controlplane controlplaneCmd `cmd:"" help:"Run a control-plane node."`
 	Agent        agentCmd        `cmd:"" help:"Run the agent of a storage host."`
-	Deadman      deadmanCmd      `cmd:"" hidden:"" help:"End the service of datasets whose lease ran out; started by the agent."`
-	Helper       helperCmd       `cmd:"" help:"What takes root's rights, for an agent that has none."`
+	Deadman      deadmanCmd      `cmd:"" hidden:"" help:"Stop serving datasets whose lease has expired. The agent starts this process."`
+	Helper       helperCmd       `cmd:"" help:"Run the root process that performs privileged operations for an unprivileged agent."`
 	Conf         configCmd       `cmd:"" name:"config" help:"Configuration files."`
 
-	Dev        devCmd        `cmd:"" help:"A cluster of real processes on this machine."`
-	Demo       demoCmd       `cmd:"" help:"Walk through what tarn does, checking every step."`
-	Runbook    runbookCmd    `cmd:"" help:"Print what to do about an alert."`
+	Dev        devCmd        `cmd:"" help:"Run a cluster of real processes on this machine, for experiments."`
+	Demo       demoCmd       `cmd:"" help:"Demonstrate tarn on a local cluster, and verify every step."`
+	Runbook    runbookCmd    `cmd:"" help:"Print the instructions for handling an alert."`
 	Version    versionCmd    `cmd:"" help:"Print the version; tarn --version does the same."`
 	Completion completionCmd `cmd:"" help:"Print a shell completion script."`
-	Complete   completeCmd   `cmd:"" name:"__complete" hidden:"" help:"Print candidates for a command line."`
+	Complete   completeCmd   `cmd:"" name:"__complete" hidden:"" help:"Print the completions for a command line."`
 }
 
 const description = `tarn replicates file shares between ZFS storage hosts.
 
-Names or ids are accepted everywhere. A replica can be given as SHARE/ZONE, SHARE/HOST or SHARE/active.
+Objects that have a name can be given by name or by id. A replica can be given as SHARE/ZONE, SHARE/HOST or SHARE/active.
 Exit codes: 0 done, 1 failed, 2 wrong usage or invalid value, 3 not found, 4 refused, 5 unavailable or timed out, 6 not allowed, 130 interrupted.`
 
 // Run executes one command line and returns its exit code. args excludes the program's name; env has
@@ -115,10 +115,10 @@ func run(ctx context.Context, args []string, a *app) int {
 		return exited
 	}
 	if err != nil && commandPath(parsed, err) == "check " { // kong's exit code 2 would mean CRITICAL to a monitoring system
-		return a.report(a.unknown(err))
+		return a.report(a.reportUnknown(err))
 	}
 	if err != nil {
-		return a.report(usage("%w", err).next("%s", ourWay(err, commandPath(parsed, err))))
+		return a.report(usage("%w", err).next("%s", usageHint(err, commandPath(parsed, err))))
 	}
 	if err := refuseEmpty(parsed); err != nil {
 		return a.report(err)
@@ -140,7 +140,7 @@ func run(ctx context.Context, args []string, a *app) int {
 		err = untold
 	}
 	if err != nil {
-		return a.report(a.early(ctx, err))
+		return a.report(a.explainEarlyExit(ctx, err))
 	}
 	return exitOK
 }
@@ -148,7 +148,7 @@ func run(ctx context.Context, args []string, a *app) int {
 // expandShorthands rewrites the two forms that the grammar does not describe: a leading --version,
 // and takeover's --NAME-is-off. As a global flag, --version would be a flag of every command.
 func expandShorthands(args []string) []string {
-	args = offFlags(args)
+	args = expandOffFlags(args)
 	if len(args) > 0 && args[0] == "--version" {
 		args[0] = "version"
 	}

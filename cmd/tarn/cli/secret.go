@@ -9,11 +9,11 @@ import (
 	"tarn/controlplane/identity"
 )
 
-// maxSecret bounds what is read as a token, in bytes.
+// maxSecret is the most that readSecret reads, in bytes.
 const maxSecret = 4096
 
-// readSecret reads a token from a file, or from standard input for "-": whatever stands in
-// an argument can be seen by everybody on the machine.
+// readSecret reads a token from a file, or from stdin if path is "-". Tokens are read this way because
+// every user of the machine can see a process's arguments.
 func (a *app) readSecret(path string) (string, error) {
 	in := a.stdin
 	if path != "-" {
@@ -38,7 +38,7 @@ func (a *app) warnLoose(paths ...string) {
 	}
 }
 
-// warn says something that does not keep the command from being done, once.
+// warn prints a warning to stderr, once for each distinct text. It is safe for concurrent use.
 func (a *app) warn(text string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -48,12 +48,12 @@ func (a *app) warn(text string) {
 	}
 }
 
-// secretFlags say where a token goes that is shown once.
+// secretFlags choose where a new token is written. The cluster returns a token only once.
 type secretFlags struct {
-	TokenFile string `help:"Write the token there, for its owner alone, and not to standard output." type:"path" placeholder:"FILE"`
+	TokenFile string `help:"Write the token to this file, readable only by its owner, instead of to standard output." type:"path" placeholder:"FILE"`
 }
 
-// printSecret prints a token, or writes it into its file.
+// printSecret writes a token to the file of --token-file, or else to stdout.
 func (f secretFlags) printSecret(a *app, token string) error {
 	if f.TokenFile == "" {
 		fmt.Fprintln(a.stdout, token)

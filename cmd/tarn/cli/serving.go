@@ -4,7 +4,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// servedWord says whether clients reach a share.
+// servedWord returns a short answer, for lists, to whether clients can reach a share.
 func servedWord(s *tarnv1.Serving) string {
 	switch s.GetState() {
 	case tarnv1.ServingState_SERVING_STATE_SERVED:
@@ -17,7 +17,7 @@ func servedWord(s *tarnv1.Serving) string {
 	return "unknown"
 }
 
-// servedText says why not, too, and since when.
+// servedText is like servedWord, but adds the reason and since when the share has not been served.
 func servedText(share *tarnv1.Share) string {
 	s := share.GetServing()
 	text := servedWord(s)

@@ -15,26 +15,26 @@ import (
 
 type setupCmd struct {
 	yesFlag
-	Pool          []string `xor:"storage" help:"ZFS pool for shares and copies; repeatable. On a server that is set up: add it." placeholder:"POOL"`
-	Witness       bool     `xor:"storage" help:"With --join: a control-plane node without storage."`
+	Pool          []string `xor:"storage" help:"ZFS pool for shares and copies; repeatable. On a server that is already set up, adds the pool." placeholder:"POOL"`
+	Witness       bool     `xor:"storage" help:"With --join: run only a control-plane node, without storage."`
 	Join          string   `xor:"mode" help:"Join the cluster that printed this token; - reads it from standard input." placeholder:"TOKEN"`
-	Rejoin        string   `xor:"mode" help:"Come back after a long time off, a new installation, or a restore elsewhere." placeholder:"TOKEN"`
-	Invite        bool     `xor:"mode" help:"Print the command for the next machine."`
-	Leave         bool     `xor:"mode" help:"End tarn on this machine, and give every dataset back under its name; copies become read-only. It needs no cluster."`
-	Returning     string   `help:"With --invite: the host that comes back." placeholder:"HOST"`
-	Lost          string   `help:"With --invite, after a takeover: this server will never run again as it is." placeholder:"NAME"`
-	Name          string   `help:"Name of this server; its host name if left out."`
-	Address       string   `help:"Address under which others reach it; found if left out. On a machine that is set up: change it."`
-	Zone          string   `help:"Its availability zone; its name if left out."`
-	NFS           string   `name:"nfs" help:"NFS server: kernel, ganesha or none; what is installed if left out." enum:"kernel,ganesha,none," default:""`
+	Rejoin        string   `xor:"mode" help:"Rejoin the cluster with this token, after a long outage, a reinstallation, or a restore on another machine." placeholder:"TOKEN"`
+	Invite        bool     `xor:"mode" help:"Print the setup command for the next machine."`
+	Leave         bool     `xor:"mode" help:"Stop tarn on this machine and give every dataset its original name back. Copies become read-only. Needs no cluster."`
+	Returning     string   `help:"With --invite: the existing host that will rejoin." placeholder:"HOST"`
+	Lost          string   `help:"With --invite, after a takeover: declare that this server will never run again with its old state." placeholder:"NAME"`
+	Name          string   `help:"Name of this server. Defaults to its host name."`
+	Address       string   `help:"Address at which other machines reach this server. Detected by default. On a server that is already set up, changes the address."`
+	Zone          string   `help:"Availability zone of this server. Defaults to its name."`
+	NFS           string   `name:"nfs" help:"NFS server: kernel, ganesha or none. Defaults to the installed one." enum:"kernel,ganesha,none," default:""`
 	Cluster       string   `help:"Name of a new cluster." default:"tarn"`
-	Interface     string   `xor:"mode" help:"On a server that is set up: allow service addresses on this network interface." placeholder:"NAME"`
+	Interface     string   `xor:"mode" help:"On a server that is already set up: allow service addresses on this network interface." placeholder:"NAME"`
 	Tag           []string `help:"With --interface: the name of an address pool, or a subnet's tag; repeatable."`
-	ShareNetworks bool     `help:"With --interface: allow share servers, too, on any VLAN."`
-	DryRun        bool     `help:"Check the machine and print what would be done."`
+	ShareNetworks bool     `help:"With --interface: also allow share servers, on any VLAN."`
+	DryRun        bool     `help:"Check the machine and print the steps, and change nothing."`
 }
 
-// step is one change of this machine.
+// step is one change to this machine: its description, and the function that makes it.
 type step struct {
 	text string
 	do   func(context.Context) error
@@ -68,13 +68,14 @@ func (c *setupCmd) Run(ctx context.Context, a *app) error {
 		if err != nil {
 			return err
 		}
-		return c.carryOut(ctx, a, steps)
+		return c.runStepsAndDoctor(ctx, a, steps)
 	}
 	fmt.Fprintf(a.stderr, "this machine is set up, by the files in %s; nothing is changed. `tarn setup --invite` adds another\n", install.ConfigDir)
 	return (&doctorCmd{}).Run(ctx, a)
 }
 
-// invitation is zero for a machine that founds a cluster.
+// invitation parses the token of --join or --rejoin. It returns the zero value if this machine founds
+// a new cluster.
 func (c *setupCmd) invitation(a *app) (i install.Invitation, err error) {
 	text := cmp.Or(c.Join, c.Rejoin)
 	if text == "" {
@@ -93,12 +94,13 @@ func (c *setupCmd) invitation(a *app) (i install.Invitation, err error) {
 
 const inviteHint = "`tarn setup --invite` on a server of the cluster prints a new one"
 
-// serverName matches what can stand in a flag, a zone and a file.
+// serverName matches names that are safe in a flag, as a zone name and in a configuration file.
 var serverName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_.-]{0,62}$`)
 
-// server is what the flags and the machine say.
+// server returns the validated settings of this server, from the flags, the invitation and the
+// machine's defaults.
 func (c *setupCmd) server(ctx context.Context, i install.Invitation) (install.Server, error) {
-	host, _ := os.Hostname() // without one --name is asked for
+	host, _ := os.Hostname() // an empty name fails below, with the hint to give --name
 	host, _, _ = strings.Cut(host, ".")
 	s := install.Server{
 		Name: cmp.Or(i.Returning, c.Name, host), Pools: slices.Compact(slices.Sorted(slices.Values(c.Pool))), Join: i.Addresses, Node: i.Host == "" || i.Node != "",
@@ -117,7 +119,7 @@ func (c *setupCmd) server(ctx context.Context, i install.Invitation) (install.Se
 	return s, nil
 }
 
-// install sets up a new machine. After a failure the same command goes on.
+// install sets up a new machine. After a failure, repeating the command resumes the installation.
 func (c *setupCmd) install(ctx context.Context, a *app, i install.Invitation) error {
 	s, err := c.server(ctx, i)
 	if err != nil {
@@ -125,7 +127,7 @@ func (c *setupCmd) install(ctx context.Context, a *app, i install.Invitation) er
 	}
 	found := s.Check(ctx)
 	wrong := len(problemsOf(found)) > 0
-	if wrong || c.DryRun { // else the doctor says it at the end
+	if wrong || c.DryRun { // otherwise the doctor prints the findings at the end
 		writeFindings(a.stderr, found)
 	}
 	if wrong {
@@ -135,21 +137,21 @@ func (c *setupCmd) install(ctx context.Context, a *app, i install.Invitation) er
 	if err != nil {
 		return err
 	}
-	if err := c.carryOut(ctx, a, steps); err != nil || c.DryRun || !s.Node || len(i.Addresses) > 1 {
+	if err := c.runStepsAndDoctor(ctx, a, steps); err != nil || c.DryRun || !s.Node || len(i.Addresses) > 1 {
 		return err
 	}
 	return a.printInvitation(ctx, "")
 }
 
-// carryOut takes the steps, and ends with the doctor.
-func (c *setupCmd) carryOut(ctx context.Context, a *app, steps []step) error {
-	if err := c.takeSteps(ctx, a, steps); err != nil || c.DryRun {
+// runStepsAndDoctor runs the steps and then, unless this is a dry run, the doctor.
+func (c *setupCmd) runStepsAndDoctor(ctx context.Context, a *app, steps []step) error {
+	if err := c.runSteps(ctx, a, steps); err != nil || c.DryRun {
 		return err
 	}
 	return (&doctorCmd{}).Run(ctx, a)
 }
 
-func (c *setupCmd) takeSteps(ctx context.Context, a *app, steps []step) error {
+func (c *setupCmd) runSteps(ctx context.Context, a *app, steps []step) error {
 	for _, s := range steps {
 		if c.DryRun {
 			fmt.Fprintln(a.stdout, "would", strings.ReplaceAll(strings.TrimSpace(s.text), "\n", "\n    "))

@@ -12,7 +12,8 @@ import (
 	"tarn/cmd/tarn/install"
 )
 
-// addInterface adds an [[interface]] for the tags that are new, and gives the helpers the rights for it.
+// addInterface adds an [[interface]] table for the new tags to agent.toml, and permits the helper and
+// the dead-man to change the network.
 func (c *setupCmd) addInterface(ctx context.Context, a *app) error {
 	d, err := readDaemons()
 	switch {
@@ -30,7 +31,7 @@ func (c *setupCmd) addInterface(ctx context.Context, a *app) error {
 	if err != nil {
 		return fail(exitRefused, "%w", err).next("correct the flags, or edit %s", install.AgentFile)
 	}
-	return c.carryOut(ctx, a, append(steps, step{"let the helper and the dead-man change the network", install.AllowEndpoints}, a.startAgent()))
+	return c.runStepsAndDoctor(ctx, a, append(steps, step{"let the helper and the dead-man change the network", install.AllowEndpoints}, a.startAgent()))
 }
 
 func (c *setupCmd) interfaceSteps(cfg agent.Config) ([]step, error) {

@@ -11,13 +11,14 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// invite prints the command for another machine. While a node is awaited that can only be this one.
+// invite prints the setup command for another machine. After a takeover it refuses until the excluded
+// server is back, unless --returning or --lost is given.
 func (c *setupCmd) invite(ctx context.Context, a *app) error {
 	api, err := a.client()
 	if err != nil {
 		return err
 	}
-	s, err := (&statusCmd{}).ask(ctx, api)
+	s, err := (&statusCmd{}).fetchStatus(ctx, api)
 	switch other := s.GetNode().GetOther(); {
 	case other.GetSaidOffAt() == nil || c.Returning != "":
 	case strings.EqualFold(c.Lost, other.GetName()):
@@ -32,14 +33,14 @@ func (c *setupCmd) invite(ctx context.Context, a *app) error {
 	return a.printInvitation(ctx, c.Returning)
 }
 
-// invite makes the tokens for another machine. It gets a control-plane node unless four run: the
-// fourth may replace one of three.
+// invite creates the join tokens for another machine. It includes a token for a control-plane node
+// unless four nodes are running: a fourth is allowed so that it can replace one of three.
 func (a *app) invite(ctx context.Context, returning string) (i install.Invitation, err error) {
 	api, err := a.client()
 	if err != nil {
 		return i, err
 	}
-	s, err := (&statusCmd{}).ask(ctx, api)
+	s, err := (&statusCmd{}).fetchStatus(ctx, api)
 	if err != nil {
 		return i, err
 	}
@@ -50,7 +51,7 @@ func (a *app) invite(ctx context.Context, returning string) (i install.Invitatio
 		h, err = api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: returning})
 		i.Returning = h.GetName()
 	}
-	if running := slices.DeleteFunc(s.GetRaftServers(), silentNode); err != nil || len(running) >= 4 {
+	if running := slices.DeleteFunc(s.GetRaftServers(), isSilent); err != nil || len(running) >= 4 {
 		return i, err
 	}
 	node, err := api.Operator.CreateJoinToken(ctx, &tarnv1.CreateJoinTokenRequest{Role: "control"})
@@ -58,7 +59,7 @@ func (a *app) invite(ctx context.Context, returning string) (i install.Invitatio
 	return i, err
 }
 
-func silentNode(s *tarnv1.RaftServer) bool {
+func isSilent(s *tarnv1.RaftServer) bool {
 	return !s.GetLeader() && (s.GetLastContact() == nil || s.GetLastContact().AsDuration() > 10*time.Second)
 }
 

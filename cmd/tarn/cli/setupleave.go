@@ -16,10 +16,10 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// leave ends tarn on this machine, and gives every replica back as a plain dataset. It needs no cluster,
-// and no configuration. After a failure the same command goes on.
+// leave stops tarn on this machine and turns every replica back into a plain dataset. It needs neither
+// a cluster nor a configuration. After a failure the command can be repeated.
 func (c *setupCmd) leave(ctx context.Context, a *app) error {
-	d, _ := readDaemons() // a damaged configuration must not block the way out
+	d, _ := readDaemons() // a damaged configuration must not prevent leaving
 	pools, err := d.pools(ctx)
 	if err != nil {
 		return err
@@ -27,8 +27,8 @@ func (c *setupCmd) leave(ctx context.Context, a *app) error {
 	if err := c.agreeToLeave(ctx, a, pools); err != nil {
 		return err
 	}
-	return c.takeSteps(ctx, a, []step{
-		{"tell the cluster, if it answers", func(ctx context.Context) error { a.sayGoodbye(ctx, d); return nil }},
+	return c.runSteps(ctx, a, []step{
+		{"tell the cluster, if it answers", func(ctx context.Context) error { a.leaveCluster(ctx, d); return nil }},
 		{"stop and disable tarn's units", install.StopAll},
 		{"give the datasets back", func(ctx context.Context) error {
 			return withDeparture(ctx, pools, func(d *agent.Departure) error { return d.Run(ctx) })
@@ -37,7 +37,7 @@ func (c *setupCmd) leave(ctx context.Context, a *app) error {
 	})
 }
 
-// pools are those of the agent, or without one all that are imported.
+// pools returns the agent's pools, or all imported pools if there is no agent configuration.
 func (d daemons) pools(ctx context.Context) (names []string, err error) {
 	if d.agent == nil {
 		return install.ImportedPools(ctx)
@@ -59,7 +59,8 @@ func withDeparture(ctx context.Context, pools []string, use func(*agent.Departur
 	return errors.Join(use(d), d.Close())
 }
 
-// agreeToLeave prints the plan, and refuses while programs have files open.
+// agreeToLeave prints the plan and asks for confirmation. It fails while programs have files open in
+// the datasets.
 func (c *setupCmd) agreeToLeave(ctx context.Context, a *app, pools []string) error {
 	err := withDeparture(ctx, pools, func(d *agent.Departure) error {
 		printDeparture(a.stdout, d)
@@ -98,17 +99,18 @@ func printDeparture(w io.Writer, d *agent.Departure) {
 	}
 }
 
-// sayGoodbye takes this machine's node out of the vote, so that the others keep their majority.
-func (a *app) sayGoodbye(ctx context.Context, d daemons) {
+// leaveCluster removes this machine's node from the Raft configuration, so that the other nodes keep
+// their majority. A failure is only printed.
+func (a *app) leaveCluster(ctx context.Context, d daemons) {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
 	api, err := a.client()
 	var s *tarnv1.ClusterStatus
 	if err == nil {
-		s, err = (&statusCmd{}).ask(ctx, api)
+		s, err = (&statusCmd{}).fetchStatus(ctx, api)
 	}
 	if err == nil && d.node != nil && len(s.GetRaftServers()) > 1 {
-		if id := idIn(d.node.PKIDir); slices.ContainsFunc(s.GetRaftServers(), func(m *tarnv1.RaftServer) bool { return m.GetId() == id }) {
+		if id := certificateID(d.node.PKIDir); slices.ContainsFunc(s.GetRaftServers(), func(m *tarnv1.RaftServer) bool { return m.GetId() == id }) {
 			_, err = api.Operator.RemoveRaftServer(ctx, &tarnv1.RemoveRaftServerRequest{Id: id})
 		}
 	}

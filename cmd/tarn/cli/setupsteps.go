@@ -22,7 +22,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// installation is the set-up of a new machine. Each step can be repeated.
+// installation holds the parameters for setting up a new machine. Each of its steps is idempotent.
 type installation struct {
 	*app
 	server     install.Server
@@ -30,17 +30,17 @@ type installation struct {
 	cluster    string
 }
 
-func (n *installation) founds() bool { return n.invitation.Host == "" }
+func (n *installation) foundsCluster() bool { return n.invitation.Host == "" }
 
 func (n *installation) steps(ctx context.Context) ([]step, error) {
 	s := n.server
-	all := []step{{"get certificates from " + strings.Join(s.Join, ", "), n.identities}}
-	if n.founds() {
+	all := []step{{"get certificates from " + strings.Join(s.Join, ", "), n.obtainCertificates}}
+	if n.foundsCluster() {
 		all[0].text = "make the authority of cluster " + n.cluster + ", and certificates"
 	}
 	if s.Node {
 		all = append(all,
-			step{"make root an operator: " + install.ClientFile, n.access},
+			step{"make root an operator: " + install.ClientFile, n.grantAccess},
 			writeStep(install.NodeFile, s.NodeConfig()), n.startNode(),
 			step{"start tarn-backup.timer", func(ctx context.Context) error { return install.Start(ctx, "tarn-backup.timer") }})
 	}
@@ -50,10 +50,10 @@ func (n *installation) steps(ctx context.Context) ([]step, error) {
 			return nil, err
 		}
 		all = append(all, step{"prepare the NFS server: " + s.NFS, s.PrepareNFS}, writeStep(install.AgentFile, text),
-			step{"look for replicas of an earlier installation", recall}, n.startAgent())
+			step{"look for replicas of an earlier installation", recallReplicas}, n.startAgent())
 	}
-	if n.founds() {
-		all = append(all, step{"make the share type " + replicatedType + ", and lift the quotas of the project default", n.defaults})
+	if n.foundsCluster() {
+		all = append(all, step{"make the share type " + replicatedType + ", and lift the quotas of the project default", n.createDefaults})
 	}
 	return append(all, step{"check the result", func(context.Context) error { return os.Remove(install.BegunFile) }}), nil
 }
@@ -62,7 +62,7 @@ func writeStep(file, text string) step {
 	return step{"write " + file + "\n" + text, func(context.Context) error { return install.Write(file, text, 0o644) }}
 }
 
-func recall(ctx context.Context) error {
+func recallReplicas(ctx context.Context) error {
 	d, err := readDaemons()
 	if err != nil {
 		return err
@@ -73,10 +73,10 @@ func recall(ctx context.Context) error {
 
 func hasIdentity(dir string) bool { return install.Exists(filepath.Join(dir, identity.CertFile)) }
 
-// begin notes which cluster the set-up is for. Certificates of another attempt must not be taken
-// along: two clusters would have one authority.
+// begin records the authority of the cluster that this setup is for. It fails if the machine has
+// certificates from a setup for another cluster, since two clusters must not share an authority.
 func (n *installation) begin() error {
-	token, _ := identity.ParseToken(n.invitation.Host) // none for a new cluster
+	token, _ := identity.ParseToken(n.invitation.Host) // there is no token for a new cluster
 	mine := "authority " + token.CAHash + "\n"
 	if before, _ := os.ReadFile(install.BegunFile); string(before) != mine && (hasIdentity(install.NodePKI) || hasIdentity(install.AgentPKI)) {
 		return fail(exitRefused, "this machine has certificates of another set-up").
@@ -85,26 +85,26 @@ func (n *installation) begin() error {
 	return install.Write(install.BegunFile, mine, 0o644)
 }
 
-// identities gets the certificates that the machine lacks.
-func (n *installation) identities(ctx context.Context) error {
+// obtainCertificates issues or requests the certificates that the machine lacks.
+func (n *installation) obtainCertificates(ctx context.Context) error {
 	if err := n.begin(); err != nil {
 		return err
 	}
 	var err error
-	if n.founds() {
-		err = n.found()
+	if n.foundsCluster() {
+		err = n.createAuthority()
 	}
 	if i := n.invitation; err == nil && n.server.Node && !install.Exists(filepath.Join(install.NodePKI, identity.CAKeyFile)) {
-		err = redeem(ctx, joinCmd{Token: i.Node, Address: i.Addresses, Dir: install.NodePKI, idFlags: idFlags{DataDir: install.NodeDir}})
+		err = redeemToken(ctx, joinCmd{Token: i.Node, Address: i.Addresses, Dir: install.NodePKI, idFlags: idFlags{DataDir: install.NodeDir}})
 	}
 	if i := n.invitation; err == nil && len(n.server.Pools) > 0 && !hasIdentity(install.AgentPKI) {
-		err = redeem(ctx, joinCmd{Token: i.Host, Address: i.Addresses, Dir: install.AgentPKI})
+		err = redeemToken(ctx, joinCmd{Token: i.Host, Address: i.Addresses, Dir: install.AgentPKI})
 	}
 	return errors.Join(err, install.Own(install.NodeDir, install.NodeDir), install.Own(install.AgentDir, install.AgentDir))
 }
 
-// redeem is `tarn join` without its output.
-func redeem(ctx context.Context, join joinCmd) error {
+// redeemToken runs `tarn join` and discards its output.
+func redeemToken(ctx context.Context, join joinCmd) error {
 	err := join.Run(ctx, newApp(nil, nil, io.Discard, io.Discard))
 	if exitCode(err) == exitNotAllowed {
 		return fail(exitNotAllowed, "the token was used, or is older than an hour").next(inviteHint)
@@ -112,7 +112,7 @@ func redeem(ctx context.Context, join joinCmd) error {
 	return err
 }
 
-func (n *installation) found() error {
+func (n *installation) createAuthority() error {
 	ca, err := identity.LoadCA(install.NodePKI)
 	if errors.Is(err, os.ErrNotExist) {
 		ca, err = identity.NewCA(n.cluster)
@@ -126,25 +126,26 @@ func (n *installation) found() error {
 	return install.Issue(ca, install.AgentPKI, identity.Subject{Role: identity.RoleAgent, ID: uuid.NewString()}, n.server.Address)
 }
 
-// access makes root an operator. As one it then checks that the cluster has room for this machine.
-func (n *installation) access(ctx context.Context) error {
-	if err := install.GiveAccess(n.server.Nodes()); err != nil || n.founds() {
+// grantAccess gives root an operator's certificate. When joining, it then checks that the host's name
+// is unused and removes a stale node at this address.
+func (n *installation) grantAccess(ctx context.Context) error {
+	if err := install.GiveAccess(n.server.Nodes()); err != nil || n.foundsCluster() {
 		return err
 	}
 	api, err := n.client()
 	if err != nil {
 		return err
 	}
-	if h, err := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: n.server.Name}); err == nil && h.GetId() != idIn(install.AgentPKI) {
+	if h, err := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: n.server.Name}); err == nil && h.GetId() != certificateID(install.AgentPKI) {
 		return fail(exitRefused, "the cluster has a host %s already, at %s", h.GetName(), h.GetAddress()).next("repeat the command with --name NAME")
 	}
-	_, err = makeRoom(ctx, api, idIn(install.NodePKI), n.server.NodeAddress())
+	_, err = removeStaleNode(ctx, api, certificateID(install.NodePKI), n.server.NodeAddress())
 	return err
 }
 
-// makeRoom removes the node that an earlier installation had at this address, and reports whether
-// the node of this id is a member.
-func makeRoom(ctx context.Context, api *client.Client, id, address string) (member bool, err error) {
+// removeStaleNode reports whether the node id is a Raft member. If it is not, it removes the node that
+// an earlier installation left at address.
+func removeStaleNode(ctx context.Context, api *client.Client, id, address string) (member bool, err error) {
 	s, err := api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{})
 	earlier := ""
 	if other := s.GetNode().GetOther(); other.GetSaidOffAt() != nil && (other.GetAddress() == address || other.GetId() == id) {
@@ -154,7 +155,7 @@ func makeRoom(ctx context.Context, api *client.Client, id, address string) (memb
 		if m.GetId() == id {
 			return true, nil
 		}
-		if m.GetAddress() == address && silentNode(m) {
+		if m.GetAddress() == address && isSilent(m) {
 			earlier = m.GetId()
 		}
 	}
@@ -164,8 +165,8 @@ func makeRoom(ctx context.Context, api *client.Client, id, address string) (memb
 	return false, err
 }
 
-// idIn is the id of the certificate in dir; "" if there is none.
-func idIn(dir string) string {
+// certificateID returns the id in the certificate in dir, or "" if there is none.
+func certificateID(dir string) string {
 	m, err := identity.LoadMaterial(dir)
 	if err != nil {
 		return ""
@@ -173,8 +174,9 @@ func idIn(dir string) string {
 	return m.Identity().ID
 }
 
-// defaults lets the first share be made, whatever its size.
-func (n *installation) defaults(ctx context.Context) error {
+// createDefaults creates the default share type and lifts the default project's quotas, so that a
+// first share of any size can be created.
+func (n *installation) createDefaults(ctx context.Context) error {
 	api, err := n.client()
 	if err != nil {
 		return err
@@ -192,7 +194,8 @@ func (n *installation) defaults(ctx context.Context) error {
 	return err
 }
 
-// start starts a unit anew and waits until missing says nothing.
+// start returns a step that restarts a systemd unit and waits until it is ready. missing returns the
+// reason why the unit is not ready yet, or "".
 func (a *app) start(unit string, missing func(context.Context) string) step {
 	return step{"start " + unit, func(ctx context.Context) error {
 		if err := install.Start(ctx, unit); err != nil {
@@ -209,7 +212,8 @@ func (a *app) start(unit string, missing func(context.Context) string) step {
 	}}
 }
 
-// startNode waits until the node votes: only then can it take over.
+// startNode returns a step that restarts the control-plane node and waits until it is a voter. Only a
+// voter can take over.
 func (a *app) startNode() step {
 	return a.start(install.NodeUnit, func(ctx context.Context) string {
 		cfg, err := controlplane.LoadConfig(install.NodeFile)
@@ -227,7 +231,7 @@ func (a *app) startNode() step {
 		}
 		switch {
 		case err != nil:
-			return sentence(err)
+			return errorText(err)
 		case node.GetWaitsFor() != "":
 			return "waits for a leader, who has to reach " + cfg.Advertise
 		case !slices.ContainsFunc(node.GetMembers(), votes):

@@ -11,33 +11,33 @@ import (
 )
 
 type shareCmd struct {
-	Create          shareCreate          `cmd:"" help:"Create a share: empty, from a snapshot, or from the past of another share."`
+	Create          shareCreate          `cmd:"" help:"Create a share: empty, from a snapshot, or from a past state of another share."`
 	List            shareList            `cmd:"" help:"List shares."`
 	Show            shareShow            `cmd:"" help:"Show one share."`
 	Extend          shareExtend          `cmd:"" help:"Make a share larger."`
-	Shrink          shareShrink          `cmd:"" help:"Make a share smaller, where its data fit."`
-	Set             shareSet             `cmd:"" help:"Change name, description, visibility, metadata, or what the share is promised."`
-	Unset           shareUnset           `cmd:"" help:"Remove metadata."`
-	Delete          shareDelete          `cmd:"" help:"Delete shares, for good or softly."`
-	Restore         shareRestore         `cmd:"" help:"Bring softly deleted shares back."`
-	Revert          shareRevert          `cmd:"" help:"Take a share back to a time, or to its latest snapshot."`
+	Shrink          shareShrink          `cmd:"" help:"Make a share smaller, if its data fit into the new size."`
+	Set             shareSet             `cmd:"" help:"Change a share's name, description, visibility, metadata or extra specs."`
+	Unset           shareUnset           `cmd:"" help:"Remove metadata keys."`
+	Delete          shareDelete          `cmd:"" help:"Delete shares permanently, or recoverably with --soft."`
+	Restore         shareRestore         `cmd:"" help:"Restore shares that were deleted with --soft."`
+	Revert          shareRevert          `cmd:"" help:"Revert a share to a past time, or to its latest snapshot."`
 	History         shareHistory         `cmd:"" help:"List the past states of a share."`
-	Retention       shareRetention       `cmd:"" help:"Which replication snapshots stay on each replica, and why."`
-	Manage          shareManage          `cmd:"" help:"Take over a dataset that is there, with its snapshots; operators only."`
-	Unmanage        shareUnmanage        `cmd:"" help:"Give a share's dataset back; operators only."`
-	AcknowledgeLoss shareAcknowledgeLoss `cmd:"" help:"Say that you have seen what a forced promotion lost."`
-	ResetState      shareResetState      `cmd:"" help:"Set the status by hand; operators only."`
-	ExportLocation  shareExportLocation  `cmd:"" help:"Where clients mount a share."`
+	Retention       shareRetention       `cmd:"" help:"Show which replication snapshots each replica keeps, and why."`
+	Manage          shareManage          `cmd:"" help:"Adopt an existing dataset as a share, with its snapshots; operators only."`
+	Unmanage        shareUnmanage        `cmd:"" help:"Remove a share from tarn and keep its dataset; operators only."`
+	AcknowledgeLoss shareAcknowledgeLoss `cmd:"" help:"Acknowledge the data loss of a forced promotion."`
+	ResetState      shareResetState      `cmd:"" help:"Overwrite the status manually; operators only."`
+	ExportLocation  shareExportLocation  `cmd:"" help:"Paths at which clients mount a share."`
 }
 
 var shareView = view[*tarnv1.Share]{
 	id: (*tarnv1.Share).GetId,
 	list: []column[*tarnv1.Share]{
 		{"ID", (*tarnv1.Share).GetId},
-		{"NAME", short((*tarnv1.Share).GetName)},
+		{"NAME", truncated((*tarnv1.Share).GetName)},
 		{"SIZE", func(s *tarnv1.Share) string { return fmt.Sprintf("%d GiB", s.GetSizeGib()) }},
 		{"STATUS", func(s *tarnv1.Share) string { return enumText(s.GetStatus()) }},
-		{"TYPE", short((*tarnv1.Share).GetShareTypeName)},
+		{"TYPE", truncated((*tarnv1.Share).GetShareTypeName)},
 		{"REPLICATION", func(s *tarnv1.Share) string { return enumText(s.GetReplicationType()) }},
 		{"ZONE", (*tarnv1.Share).GetAvailabilityZone},
 		{"HOST", (*tarnv1.Share).GetHost},
@@ -90,24 +90,24 @@ type shareCreate struct {
 	waitFlags
 	clientSpecs
 	nameFlag
-	Name             string   `arg:"" optional:"" help:"Name; need not be unique."`
-	Size             *gib     `help:"Size, as in 10 (GiB), 500G or 2T; with --snapshot at least the snapshot's. Required without --from." placeholder:"GIB"`
-	Type             string   `aliases:"share-type,share_type" help:"Share type; the default type if left out." placeholder:"TYPE"`
+	Name             string   `arg:"" optional:"" help:"Name of the share. It need not be unique."`
+	Size             *gib     `help:"Size, such as 10 (GiB), 500G or 2T; with --snapshot, at least the snapshot's size. Required unless --from is given." placeholder:"GIB"`
+	Type             string   `aliases:"share-type,share_type" help:"Share type. Without this flag, the default type is used." placeholder:"TYPE"`
 	Protocol         string   `help:"Share protocol." default:"NFS"`
-	Description      string   `help:"Free text."`
-	AvailabilityZone string   `name:"availability-zone" aliases:"zone,az" help:"Where the first replica goes; --zone for short." placeholder:"ZONE"`
-	Snapshot         string   `aliases:"snapshot-id" help:"Start from this snapshot."`
-	From             string   `and:"past" help:"Start as a clone of this share's state at --at; type and size default to its own." placeholder:"SHARE"`
-	At               moment   `and:"past" help:"With --from: RFC 3339, '2026-12-26 14:00' in local time, or '3h ago'." placeholder:"TIME"`
-	Property         []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata; repeatable."`
-	Public           bool     `help:"Readable by every project."`
-	Spec             []string `short:"e" aliases:"extra-spec" sep:"none" placeholder:"KEY=VALUE" help:"Extra spec for this share alone, in place of its type's; repeatable."`
-	ShareNetwork     string   `help:"Name or id; for a type with driver_handles_share_servers=true." placeholder:"NETWORK"`
-	OnlyHost         string   `help:"This host, or HOST#POOL; operators only."`
-	ID               string   `name:"id" key:"" help:"Idempotency key, a UUID; minted if left out."`
+	Description      string   `help:"Description, as free text."`
+	AvailabilityZone string   `name:"availability-zone" aliases:"zone,az" help:"Availability zone of the first replica." placeholder:"ZONE"`
+	Snapshot         string   `aliases:"snapshot-id" help:"Create the share from this snapshot."`
+	From             string   `and:"past" help:"Create the share as a clone of this share's state at the time --at. Type and size default to those of the source." placeholder:"SHARE"`
+	At               moment   `and:"past" help:"With --from: the time of the state, as RFC 3339, '2026-12-26 14:00' in local time, or '3h ago'." placeholder:"TIME"`
+	Property         []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata to set; repeatable."`
+	Public           bool     `help:"Make the share visible to every project."`
+	Spec             []string `short:"e" aliases:"extra-spec" sep:"none" placeholder:"KEY=VALUE" help:"Extra spec that overrides the share type for this share; repeatable."`
+	ShareNetwork     string   `help:"Name or id of the share network, for a type with driver_handles_share_servers=true." placeholder:"NETWORK"`
+	OnlyHost         string   `help:"Place it on this host, given as HOST or HOST#POOL; operators only."`
+	ID               string   `name:"id" key:"" help:"UUID that makes the request idempotent. Generated by default."`
 }
 
-// Validate is called by the parser.
+// Validate is called by kong after parsing. It requires --size unless --from is given.
 func (c *shareCreate) Validate() error {
 	if c.Size == nil && c.From == "" {
 		return errors.New("missing flags: --size=GIB")
@@ -116,11 +116,11 @@ func (c *shareCreate) Validate() error {
 }
 
 func (c *shareCreate) request(ctx context.Context, a *app) (*tarnv1.CreateShareRequest, error) {
-	metadata, err := pairs("--property", c.Property)
+	metadata, err := parsePairs("--property", c.Property)
 	if err != nil {
 		return nil, err
 	}
-	if c.Name, err = c.either(c.Name); err != nil {
+	if c.Name, err = c.resolveName(c.Name); err != nil {
 		return nil, err
 	}
 	req := &tarnv1.CreateShareRequest{
@@ -128,13 +128,13 @@ func (c *shareCreate) request(ctx context.Context, a *app) (*tarnv1.CreateShareR
 		AvailabilityZone: c.AvailabilityZone, Metadata: metadata, IsPublic: c.Public, OnlyHost: c.OnlyHost, ShareNetwork: c.ShareNetwork,
 		At: c.At.Timestamp,
 	}
-	if req.FromShareId, err = optional(ctx, c.From, a.share); err != nil {
+	if req.FromShareId, err = optionalID(ctx, c.From, a.share); err != nil {
 		return nil, err
 	}
-	if req.ExtraSpecs, err = c.with(c.Spec); err != nil {
+	if req.ExtraSpecs, err = c.mergeSpecs(c.Spec); err != nil {
 		return nil, err
 	}
-	req.SnapshotId, err = optional(ctx, c.Snapshot, a.snapshot)
+	req.SnapshotId, err = optionalID(ctx, c.Snapshot, a.snapshot)
 	return req, err
 }
 
@@ -147,9 +147,9 @@ func (c *shareCreate) Run(ctx context.Context, a *app, api *client.Client) error
 	if err != nil {
 		return err
 	}
-	a.tellState(c.At, s.GetOrigin().GetTakenAt())
+	a.reportChosenState(c.At, s.GetOrigin().GetTakenAt())
 	if c.Wait {
-		a.goesOn("the share is made all the same", "`tarn share delete "+s.GetId()+"` takes it back")
+		a.setPending("the share is made all the same", "`tarn share delete "+s.GetId()+"` takes it back")
 		if s, err = awaitAvailable(ctx, a, c.waitFlags, "share "+cmp.Or(s.GetName(), s.GetId()), s.GetId(), api.Shares.GetShare); err != nil {
 			return err
 		}
@@ -157,7 +157,8 @@ func (c *shareCreate) Run(ctx context.Context, a *app, api *client.Client) error
 	return shareView.printOne(a, a.stdout, s)
 }
 
-// awaitAvailable waits for status available.
+// awaitAvailable polls a record until its status is available, and returns it. An error status ends
+// the wait with an error.
 func awaitAvailable[T interface{ GetStatus() tarnv1.Status }](ctx context.Context, a *app, flags waitFlags, what, id string, get func(context.Context, *tarnv1.GetRequest) (T, error)) (record T, err error) {
 	err = a.await(ctx, flags, what, func(ctx context.Context) (progress, error) {
 		if record, err = get(ctx, &tarnv1.GetRequest{Id: id}); err != nil {
@@ -175,21 +176,21 @@ func awaitAvailable[T interface{ GetStatus() tarnv1.Status }](ctx context.Contex
 type shareList struct {
 	pageFlags
 	watchFlags
-	Name             string   `help:"Exact name."`
-	NameContains     string   `help:"Part of the name."`
-	Status           string   `help:"Status, as printed."`
-	Type             string   `aliases:"share-type,share_type" help:"Share type."`
-	Snapshot         string   `aliases:"snapshot-id" help:"Created from this snapshot."`
-	AvailabilityZone string   `name:"availability-zone" aliases:"zone,az" help:"Zone of the active replica."`
-	Host             string   `help:"Host; operators only."`
-	Property         []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata that must match; repeatable."`
-	Public           bool     `help:"Also the public shares of other projects."`
-	Deleted          bool     `help:"Only softly deleted shares, which are left out otherwise."`
-	Sort             string   `help:"created_at, name or size_gib; - before it sorts down." placeholder:"KEY"`
+	Name             string   `help:"List only those with exactly this name."`
+	NameContains     string   `help:"List only shares whose name contains this text."`
+	Status           string   `help:"List only this status, such as available."`
+	Type             string   `aliases:"share-type,share_type" help:"List only shares of this share type."`
+	Snapshot         string   `aliases:"snapshot-id" help:"List only shares that were created from this snapshot."`
+	AvailabilityZone string   `name:"availability-zone" aliases:"zone,az" help:"List only shares whose active replica is in this zone."`
+	Host             string   `help:"List only shares on this host; operators only."`
+	Property         []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"List only shares with this metadata; repeatable."`
+	Public           bool     `help:"Include the public shares of other projects."`
+	Deleted          bool     `help:"List only soft-deleted shares, which are otherwise hidden."`
+	Sort             string   `help:"Sort by created_at, name or size_gib. A leading - reverses the order." placeholder:"KEY"`
 }
 
 func (c *shareList) request(ctx context.Context, a *app) (*tarnv1.ListSharesRequest, error) {
-	metadata, err := pairs("--property", c.Property)
+	metadata, err := parsePairs("--property", c.Property)
 	if err != nil {
 		return nil, err
 	}
@@ -202,10 +203,10 @@ func (c *shareList) request(ctx context.Context, a *app) (*tarnv1.ListSharesRequ
 		AvailabilityZone: c.AvailabilityZone, Host: c.Host, Metadata: metadata, Sort: c.Sort,
 		IsSoftDeleted: c.Deleted, WithPublic: c.Public,
 	}
-	if req.ShareTypeId, err = optional(ctx, c.Type, a.shareType); err != nil {
+	if req.ShareTypeId, err = optionalID(ctx, c.Type, a.shareType); err != nil {
 		return nil, err
 	}
-	req.SnapshotId, err = optional(ctx, c.Snapshot, a.snapshot)
+	req.SnapshotId, err = optionalID(ctx, c.Snapshot, a.snapshot)
 	return req, err
 }
 
@@ -223,7 +224,7 @@ func (c *shareList) Run(ctx context.Context, a *app, api *client.Client) error {
 
 type shareShow struct {
 	watchFlags
-	Share string `arg:"" help:"Name or id."`
+	Share string `arg:"" help:"Name or id of the share."`
 }
 
 func (c *shareShow) Run(ctx context.Context, a *app, api *client.Client) error {

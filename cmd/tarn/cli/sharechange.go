@@ -9,8 +9,8 @@ import (
 
 type resizeArgs struct {
 	waitFlags
-	Share string `arg:"" help:"Name or id."`
-	Size  gib    `arg:"" help:"New size, as in 10 (GiB), 500G or 2T."`
+	Share string `arg:"" help:"Name or id of the share."`
+	Size  gib    `arg:"" help:"New size, such as 10 (GiB), 500G or 2T."`
 }
 
 type resizeCall func(context.Context, *tarnv1.ResizeShareRequest) (*tarnv1.Share, error)
@@ -25,8 +25,8 @@ func (c *resizeArgs) resize(ctx context.Context, a *app, call resizeCall) error 
 		return err
 	}
 	if c.Wait {
-		a.goesOn("the size is changed all the same", "`tarn share show "+id+"` says when")
-		a.held = heldUp{share: id, by: active}
+		a.setPending("the size is changed all the same", "`tarn share show "+id+"` says when")
+		a.held = blockingHost{share: id, by: isActive}
 		if s, err = awaitAvailable(ctx, a, c.waitFlags, "share "+c.Share, id, a.api.Shares.GetShare); err != nil {
 			return err
 		}
@@ -47,17 +47,17 @@ func (c *shareShrink) Run(ctx context.Context, a *app, api *client.Client) error
 }
 
 type shareSet struct {
-	Share       string   `arg:"" help:"Name or id."`
+	Share       string   `arg:"" help:"Name or id of the share."`
 	Name        *string  `help:"New name."`
-	Description *string  `empty:"" help:"New description; an empty one takes it away."`
-	Public      *bool    `negatable:"" help:"Readable by every project."`
-	Property    []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata; repeatable."`
-	Replace     bool     `help:"--property replaces all metadata instead of adding."`
+	Description *string  `empty:"" help:"New description. An empty value removes the description."`
+	Public      *bool    `negatable:"" help:"Make the share visible to every project."`
+	Property    []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata to set; repeatable."`
+	Replace     bool     `help:"Make --property replace all metadata instead of adding to it."`
 	specFlags
 }
 
 func (c *shareSet) Run(ctx context.Context, a *app, api *client.Client) error {
-	metadata, err := pairs("--property", c.Property)
+	metadata, err := parsePairs("--property", c.Property)
 	if err != nil {
 		return err
 	}
@@ -101,7 +101,7 @@ func (c *shareSet) Run(ctx context.Context, a *app, api *client.Client) error {
 }
 
 type shareUnset struct {
-	Share string   `arg:"" help:"Name or id."`
+	Share string   `arg:"" help:"Name or id of the share."`
 	Keys  []string `arg:"" help:"Metadata keys to remove."`
 }
 
@@ -111,15 +111,15 @@ func (c *shareUnset) Run(ctx context.Context, a *app, api *client.Client) error 
 		return err
 	}
 	s, err := api.Shares.UnsetShareMetadata(ctx, &tarnv1.UnsetMetadataRequest{Id: id, Keys: c.Keys})
-	return shareView.answer(a, s, err)
+	return shareView.printAnswer(a, s, err)
 }
 
 type shareDelete struct {
 	waitFlags
 	yesFlag
-	Shares []string `arg:"" help:"Names or ids."`
-	Force  bool     `help:"From any status, without waiting for hosts; operators only." xor:"way"`
-	Soft   bool     `help:"Keep them for some days with all that they have, unserved; share restore brings them back." xor:"way"`
+	Shares []string `arg:"" help:"Names or ids of the shares."`
+	Force  bool     `help:"Delete in any status, without waiting for hosts; operators only." xor:"way"`
+	Soft   bool     `help:"Stop serving the shares, but keep all their data for some days. tarn share restore brings them back." xor:"way"`
 }
 
 func (c *shareDelete) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -133,9 +133,9 @@ func (c *shareDelete) Run(ctx context.Context, a *app, api *client.Client) error
 	if err := a.confirmShares(ctx, c.Yes, shares); err != nil {
 		return err
 	}
-	return inTurn(a, shares, func(t target[*tarnv1.Share]) error {
+	return deleteInTurn(a, shares, func(t target[*tarnv1.Share]) error {
 		id, ref := t.record.GetId(), t.ref
-		a.held = heldUp{share: id, hint: noWait}
+		a.held = blockingHost{share: id, hint: forceHint}
 		if _, err := api.Shares.DeleteShare(ctx, &tarnv1.DeleteShareRequest{Id: id, Force: c.Force}); err != nil {
 			return err
 		}
@@ -158,16 +158,16 @@ func deletionText(waited bool) string {
 	return "is being deleted"
 }
 
-// awaitGone waits, if asked to, until look answers not found.
+// awaitGone waits until look returns NotFound. Without --wait it returns at once.
 func (a *app) awaitGone(ctx context.Context, flags waitFlags, what string, look func(context.Context) (tarnv1.Status, error)) error {
 	if !flags.Wait {
 		return nil
 	}
-	a.goesOn(what+" is deleted all the same", "the same command goes on waiting")
+	a.setPending(what+" is deleted all the same", "the same command goes on waiting")
 	return a.await(ctx, flags, what, func(ctx context.Context) (progress, error) {
 		status, err := look(ctx)
 		if err != nil {
-			return gone(err)
+			return deletionProgress(err)
 		}
 		if status == tarnv1.Status_STATUS_ERROR_DELETING {
 			return statusProgress(status)
@@ -176,7 +176,7 @@ func (a *app) awaitGone(ctx context.Context, flags waitFlags, what string, look 
 	})
 }
 
-// resetStatus sets the status of what ref names by hand.
+// resetStatus overwrites the status of the record that ref names, and prints the record.
 func (v view[T]) resetStatus(ctx context.Context, a *app, ref, text string, idOf func(context.Context, string) (string, error), reset func(context.Context, *tarnv1.ResetStatusRequest) (T, error)) error {
 	status, err := parseEnum[tarnv1.Status]("status", text)
 	if err != nil {
@@ -187,11 +187,11 @@ func (v view[T]) resetStatus(ctx context.Context, a *app, ref, text string, idOf
 		return err
 	}
 	item, err := reset(ctx, &tarnv1.ResetStatusRequest{Id: id, Status: status})
-	return v.answer(a, item, err)
+	return v.printAnswer(a, item, err)
 }
 
 type shareResetState struct {
-	Share  string `arg:"" help:"Name or id."`
+	Share  string `arg:"" help:"Name or id of the share."`
 	Status string `arg:"" help:"New status, for example available or error."`
 }
 
@@ -219,7 +219,7 @@ type shareExportLocation struct {
 
 type shareExportLocationList struct {
 	watchFlags
-	Share string `arg:"" help:"Name or id."`
+	Share string `arg:"" help:"Name or id of the share."`
 }
 
 func (c *shareExportLocationList) Run(ctx context.Context, a *app, api *client.Client) error {

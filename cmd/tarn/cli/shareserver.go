@@ -11,7 +11,7 @@ import (
 type shareServerCmd struct {
 	List   shareServerList   `cmd:"" help:"List the share servers of all projects."`
 	Show   shareServerShow   `cmd:"" help:"Show one share server with its replicas."`
-	Delete shareServerDelete `cmd:"" help:"Refused while a server has replicas; it goes by itself with the last one."`
+	Delete shareServerDelete `cmd:"" help:"Delete share servers. This is refused while a server has replicas, and a server is removed automatically with its last replica."`
 }
 
 var shareServerView = view[*tarnv1.ShareServer]{
@@ -21,7 +21,7 @@ var shareServerView = view[*tarnv1.ShareServer]{
 		{"HOST", (*tarnv1.ShareServer).GetHost},
 		{"STATUS", (*tarnv1.ShareServer).GetStatus},
 		{"ADDRESS", (*tarnv1.ShareServer).GetAddress},
-		{"NETWORK", short((*tarnv1.ShareServer).GetShareNetworkName)},
+		{"NETWORK", truncated((*tarnv1.ShareServer).GetShareNetworkName)},
 		{"PROJECT", (*tarnv1.ShareServer).GetProjectId},
 	},
 	detail: []column[*tarnv1.ShareServer]{
@@ -51,7 +51,7 @@ func (c *shareServerList) Run(ctx context.Context, a *app, api *client.Client) e
 
 type shareServerShow struct {
 	watchFlags
-	ShareServer string `arg:"" help:"Id."`
+	ShareServer string `arg:"" help:"Id of the share server."`
 }
 
 func (c *shareServerShow) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -59,7 +59,7 @@ func (c *shareServerShow) Run(ctx context.Context, a *app, api *client.Client) e
 }
 
 type shareServerDelete struct {
-	ShareServers []string `arg:"" help:"Id of each."`
+	ShareServers []string `arg:"" help:"Ids of the share servers."`
 }
 
 func (c *shareServerDelete) Run(ctx context.Context, a *app, api *client.Client) error {

@@ -12,31 +12,33 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// clientSpecs are the extra specs that say how clients reach a share and what they may do in it.
+// clientSpecs are the flags for the extra specs that control a share's address, root directory and
+// identity squashing.
 type clientSpecs struct {
-	Owner  string `help:"Number of the user whose the root directory is (extra spec tarn:owner)." placeholder:"UID"`
-	Group  string `help:"Number of its group (tarn:group)." placeholder:"GID"`
-	Mode   string `help:"Its mode, as in 2770 (tarn:mode)." placeholder:"MODE"`
-	Squash string `help:"Whose identity NFS clients lose: none, root or all (tarn:squash)." placeholder:"WHOSE"`
+	Owner  string `help:"UID that owns the share's root directory (extra spec tarn:owner)." placeholder:"UID"`
+	Group  string `help:"GID of the share's root directory (tarn:group)." placeholder:"GID"`
+	Mode   string `help:"Permission bits of the share's root directory, such as 2770 (tarn:mode)." placeholder:"MODE"`
+	Squash string `help:"NFS users that are mapped to the anonymous user: none, root or all (tarn:squash)." placeholder:"WHOSE"`
 
-	AddressPool    string `help:"Give it a service address of this pool (tarn:address_pool); operators only." placeholder:"POOL"`
-	ServiceAddress string `name:"address" help:"Give it this service address (tarn:address); with set, none releases it; operators only." placeholder:"IP"`
+	AddressPool    string `help:"Assign the share a service address from this address pool (tarn:address_pool); operators only." placeholder:"POOL"`
+	ServiceAddress string `name:"address" help:"Assign the share this service address (tarn:address). In share set, none releases the address. Operators only." placeholder:"IP"`
 }
 
-func (c *clientSpecs) short() map[string]string {
+func (c *clientSpecs) dedicatedSpecs() map[string]string {
 	return map[string]string{
 		"tarn:owner": c.Owner, "tarn:group": c.Group, "tarn:mode": c.Mode, "tarn:squash": c.Squash,
 		"tarn:address_pool": c.AddressPool, "tarn:address": c.ServiceAddress,
 	}
 }
 
-// with adds to what --spec says what the flags of their own say.
-func (c *clientSpecs) with(spec []string) (map[string]string, error) {
-	specs, err := pairs("--spec", spec)
+// mergeSpecs returns the extra specs of --spec together with those of the dedicated flags. A key that
+// both set is an error.
+func (c *clientSpecs) mergeSpecs(spec []string) (map[string]string, error) {
+	specs, err := parsePairs("--spec", spec)
 	if err != nil {
 		return nil, err
 	}
-	return specs, addSpecs(specs, c.short())
+	return specs, addSpecs(specs, c.dedicatedSpecs())
 }
 
 func addSpecs(specs, short map[string]string) error {
@@ -52,31 +54,32 @@ func addSpecs(specs, short map[string]string) error {
 	return nil
 }
 
-// specFlags change what one share is promised, in place of what its type says.
+// specFlags override extra specs of the share type for a single share.
 type specFlags struct {
 	clientSpecs
-	Rpo             string   `help:"How far a replica may be behind (tarn:rpo); operators only, as all that follow." placeholder:"DURATION"`
-	RateLimit       string   `help:"Bytes a second of each replication stream, as in 10M; 0 for no limit (tarn:rate_limit)." placeholder:"RATE"`
-	Keep            string   `help:"How long replication snapshots stay, as in 24h:1h,30d:1d; none for the newest only (tarn:keep)." placeholder:"POLICY"`
-	AutoFailover    string   `help:"Fail over automatically if no more than this is lost; off for never (tarn:auto_failover)." placeholder:"DURATION"`
-	ReplicationType string   `help:"readable, dr, or none for a share without replicas." placeholder:"TYPE"`
-	MinSize         string   `help:"Smallest size that it may be shrunk to; none for any." placeholder:"SIZE"`
-	MaxSize         string   `help:"Largest size that it may be extended to; none for any." placeholder:"SIZE"`
-	Spec            []string `short:"e" aliases:"extra-spec" sep:"none" placeholder:"KEY=VALUE" help:"Any extra spec; repeatable. docs/reference/share-types.md lists them."`
-	UnsetSpec       []string `sep:"none" placeholder:"KEY" help:"Have this extra spec not, whatever the type says; repeatable."`
-	ResetSpec       []string `sep:"none" placeholder:"KEY" help:"Have this extra spec as the type has it; repeatable."`
-	DryRun          bool     `help:"Say what the extra specs would change, and change nothing."`
+	Rpo             string   `help:"How far a replica may lag (tarn:rpo). This flag and the following ones are for operators only." placeholder:"DURATION"`
+	RateLimit       string   `help:"Limit of each replication stream in bytes per second, such as 10M; 0 means no limit (tarn:rate_limit)." placeholder:"RATE"`
+	Keep            string   `help:"Retention policy for replication snapshots, such as 24h:1h,30d:1d; none keeps only the newest (tarn:keep)." placeholder:"POLICY"`
+	AutoFailover    string   `help:"Fail over automatically if the lost writes span at most this time; off disables it (tarn:auto_failover)." placeholder:"DURATION"`
+	ReplicationType string   `help:"Replication type: readable, dr, or none for a share without replicas." placeholder:"TYPE"`
+	MinSize         string   `help:"Smallest size to which the share may be shrunk; none removes the limit." placeholder:"SIZE"`
+	MaxSize         string   `help:"Largest size to which the share may be extended; none removes the limit." placeholder:"SIZE"`
+	Spec            []string `short:"e" aliases:"extra-spec" sep:"none" placeholder:"KEY=VALUE" help:"Set any extra spec; repeatable. docs/reference/share-types.md lists them."`
+	UnsetSpec       []string `sep:"none" placeholder:"KEY" help:"Remove this extra spec from the share, even if its type has it; repeatable."`
+	ResetSpec       []string `sep:"none" placeholder:"KEY" help:"Reset this extra spec to the value in the share's type; repeatable."`
+	DryRun          bool     `help:"Print the effects of the change of extra specs, and change nothing."`
 }
 
-// request is nil when no flag asks for a change.
+// request returns the change that the flags ask for, without the share's id, or nil if they ask for
+// none.
 func (c *specFlags) request() (*tarnv1.SetShareSpecsRequest, error) {
-	specs, err := pairs("--spec", c.Spec)
+	specs, err := parsePairs("--spec", c.Spec)
 	if err != nil {
 		return nil, err
 	}
 	req := &tarnv1.SetShareSpecsRequest{ExtraSpecs: specs, UnsetKeys: c.UnsetSpec, ResetKeys: c.ResetSpec, DryRun: c.DryRun}
-	short := c.short()
-	if c.AddressPool != "" || c.ServiceAddress != "" { // one replaces what the other said before
+	short := c.dedicatedSpecs()
+	if c.AddressPool != "" || c.ServiceAddress != "" { // setting one of the two unsets the other
 		short["tarn:address_pool"], short["tarn:address"] = cmp.Or(c.AddressPool, "none"), cmp.Or(c.ServiceAddress, "none")
 	}
 	short["tarn:rpo"], short["tarn:rate_limit"], short["tarn:keep"] = c.Rpo, c.RateLimit, c.Keep
@@ -103,7 +106,8 @@ func (c *specFlags) request() (*tarnv1.SetShareSpecsRequest, error) {
 	return req, nil
 }
 
-// sizeSpec is a size as extra specs have it.
+// sizeSpec converts a size argument to the value of an extra spec: a number of GiB. It passes "" and
+// "none" through.
 func sizeSpec(flag, text string) (string, error) {
 	if text == "" || text == "none" {
 		return text, nil
@@ -115,7 +119,8 @@ func sizeSpec(flag, text string) (string, error) {
 	return strconv.FormatInt(int64(size), 10), nil
 }
 
-// setSpecs changes a share, or says what would change: then the answer has no share.
+// setSpecs changes a share's extra specs and returns the share. In a dry run it prints the changes and
+// returns nil.
 func (a *app) setSpecs(ctx context.Context, req *tarnv1.SetShareSpecsRequest) (*tarnv1.Share, error) {
 	answer, err := a.api.Shares.SetShareSpecs(ctx, req)
 	if err != nil {
@@ -138,7 +143,7 @@ func (a *app) setSpecs(ctx context.Context, req *tarnv1.SetShareSpecsRequest) (*
 	return nil, nil
 }
 
-// changeText says what a change of its extra specs means for a share, in indented lines.
+// changeText describes the effects of a change of extra specs on a share, in indented lines.
 func changeText(c *tarnv1.ShareSpecsChange) string {
 	var lines []string
 	add := func(format string, args ...any) { lines = append(lines, "  "+fmt.Sprintf(format, args...)+"\n") }
@@ -167,7 +172,7 @@ func unmetText(u *tarnv1.UnmetPromise) string {
 	return fmt.Sprintf("not as promised: replica %s stays where it is: %s", u.GetReplicaId(), u.GetReason())
 }
 
-// specsText lists a share's extra specs and which of them are its own.
+// specsText lists a share's extra specs, and marks those that override its type.
 func specsText(s *tarnv1.Share) string {
 	var lines []string
 	for _, key := range slices.Sorted(maps.Keys(s.GetExtraSpecs())) {

@@ -12,18 +12,18 @@ type shareTypeCmd struct {
 	Create shareTypeCreate `cmd:"" help:"Create a share type; operators only."`
 	List   shareTypeList   `cmd:"" help:"List share types."`
 	Show   shareTypeShow   `cmd:"" help:"Show one share type."`
-	Set    shareTypeSet    `cmd:"" help:"Set extra specs and properties; operators only."`
+	Set    shareTypeSet    `cmd:"" help:"Change a share type's extra specs, name, description or visibility; operators only."`
 	Unset  shareTypeUnset  `cmd:"" help:"Remove extra specs; operators only."`
-	Apply  shareTypeApply  `cmd:"" help:"Bring a type's shares to its present extra specs; operators only."`
+	Apply  shareTypeApply  `cmd:"" help:"Apply a type's current extra specs to its existing shares; operators only."`
 	Delete shareTypeDelete `cmd:"" help:"Delete a share type that no share uses; operators only."`
-	Access typeAccessCmd   `cmd:"" help:"Projects that may use a type that is not public; operators only."`
+	Access typeAccessCmd   `cmd:"" help:"Projects that may use a private share type; operators only."`
 }
 
 var shareTypeView = view[*tarnv1.ShareType]{
 	id: (*tarnv1.ShareType).GetId,
 	list: []column[*tarnv1.ShareType]{
 		{"ID", (*tarnv1.ShareType).GetId},
-		{"NAME", short((*tarnv1.ShareType).GetName)},
+		{"NAME", truncated((*tarnv1.ShareType).GetName)},
 		{"REPLICATION", func(t *tarnv1.ShareType) string { return t.GetExtraSpecs()["replication_type"] }},
 		{"RPO", func(t *tarnv1.ShareType) string { return t.GetExtraSpecs()["tarn:rpo"] }},
 		{"PUBLIC", func(t *tarnv1.ShareType) string { return boolText(t.GetIsPublic()) }},
@@ -42,18 +42,18 @@ var shareTypeView = view[*tarnv1.ShareType]{
 
 type shareTypeCreate struct {
 	Name            string   `arg:"" help:"Unique name."`
-	Description     string   `help:"Free text."`
+	Description     string   `help:"Description, as free text."`
 	ReplicationType string   `help:"Short for --spec replication_type=VALUE: readable, dr or writable."`
 	Rpo             string   `help:"Short for --spec tarn:rpo=DURATION."`
-	Snapshots       bool     `negatable:"" default:"true" help:"Specs snapshot_support and create_share_from_snapshot_support."`
+	Snapshots       bool     `negatable:"" default:"true" help:"Set the extra specs snapshot_support and create_share_from_snapshot_support: both true, or both false with --no-snapshots."`
 	Spec            []string `short:"e" aliases:"extra-spec,extra-specs" sep:"none" placeholder:"KEY=VALUE" help:"Extra spec; repeatable. docs/reference/share-types.md lists them."`
-	Dhss            bool     `name:"driver-handles-share-servers" help:"Extra spec driver_handles_share_servers; default false."`
-	Private         bool     `help:"Only projects given access may use it."`
-	Default         bool     `help:"Make it the type of shares created without one."`
+	Dhss            bool     `name:"driver-handles-share-servers" help:"Set the extra spec driver_handles_share_servers to true. It is false by default."`
+	Private         bool     `help:"Allow only projects that were given access to use the type."`
+	Default         bool     `help:"Use this type for shares that are created without one."`
 }
 
 func (c *shareTypeCreate) specs() (map[string]string, error) {
-	specs, err := pairs("--spec", c.Spec)
+	specs, err := parsePairs("--spec", c.Spec)
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +61,7 @@ func (c *shareTypeCreate) specs() (map[string]string, error) {
 		"driver_handles_share_servers": boolText(c.Dhss), "snapshot_support": boolText(c.Snapshots),
 		"create_share_from_snapshot_support": boolText(c.Snapshots), "replication_type": c.ReplicationType, "tarn:rpo": c.Rpo,
 	}
-	// What --spec says outright wins over the short forms and their defaults.
+	// --spec overrides the dedicated flags and their defaults.
 	for key, value := range short {
 		if _, given := specs[key]; !given && value != "" {
 			specs[key] = value
@@ -94,7 +94,7 @@ func (c *shareTypeCreate) Run(ctx context.Context, a *app, api *client.Client) e
 type shareTypeList struct {
 	pageFlags
 	watchFlags
-	Name string `help:"Exact name."`
+	Name string `help:"List only those with exactly this name."`
 }
 
 func (c *shareTypeList) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -115,7 +115,7 @@ func (f pageFlags) consistency() tarnv1.Consistency {
 
 type shareTypeShow struct {
 	watchFlags
-	Type string `arg:"" help:"Name or id."`
+	Type string `arg:"" help:"Name or id of the share type."`
 }
 
 func (c *shareTypeShow) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -123,17 +123,17 @@ func (c *shareTypeShow) Run(ctx context.Context, a *app, api *client.Client) err
 }
 
 type shareTypeSet struct {
-	Type        string   `arg:"" help:"Name or id."`
-	ExtraSpecs  []string `arg:"" optional:"" name:"key=value" help:"Extra specs."`
-	Spec        []string `short:"e" sep:"none" hidden:"" help:"The same, as elsewhere."`
+	Type        string   `arg:"" help:"Name or id of the share type."`
+	ExtraSpecs  []string `arg:"" optional:"" name:"key=value" help:"Extra specs to set."`
+	Spec        []string `short:"e" sep:"none" hidden:"" help:"Alternative to the key=value arguments."`
 	Name        *string  `help:"New name."`
-	Description *string  `empty:"" help:"New description; an empty one takes it away."`
-	Public      *bool    `negatable:"" help:"Whether every project may use it."`
-	Default     *bool    `negatable:"" help:"Whether shares created without a type get it."`
+	Description *string  `empty:"" help:"New description. An empty value removes the description."`
+	Public      *bool    `negatable:"" help:"Whether every project may use the type."`
+	Default     *bool    `negatable:"" help:"Whether shares that are created without a type get this type."`
 }
 
 func (c *shareTypeSet) Run(ctx context.Context, a *app, api *client.Client) error {
-	specs, err := pairs("extra spec", append(c.ExtraSpecs, c.Spec...))
+	specs, err := parsePairs("extra spec", append(c.ExtraSpecs, c.Spec...))
 	if err != nil {
 		return err
 	}
@@ -150,7 +150,7 @@ func (c *shareTypeSet) Run(ctx context.Context, a *app, api *client.Client) erro
 		if t, err = api.ShareTypes.SetExtraSpecs(ctx, &tarnv1.SetExtraSpecsRequest{Id: id, ExtraSpecs: specs}); err != nil {
 			return err
 		}
-		a.sayApply(t)
+		a.printApplyHint(t)
 	}
 	if change {
 		t, err = api.ShareTypes.UpdateShareType(ctx, &tarnv1.UpdateShareTypeRequest{
@@ -163,15 +163,16 @@ func (c *shareTypeSet) Run(ctx context.Context, a *app, api *client.Client) erro
 	return shareTypeView.printOne(a, a.stdout, t)
 }
 
-// sayApply tells how a change of a type reaches the shares that are there.
-func (a *app) sayApply(t *tarnv1.ShareType) {
+// printApplyHint tells the user that a changed type does not affect existing shares until `share-type
+// apply`.
+func (a *app) printApplyHint(t *tarnv1.ShareType) {
 	if !a.Quiet {
 		fmt.Fprintf(a.stderr, "shares that are there stay as they are: `tarn share-type apply %s --dry-run` says what would change\n", printable(shellWord(t.GetName())))
 	}
 }
 
 type shareTypeUnset struct {
-	Type string   `arg:"" help:"Name or id."`
+	Type string   `arg:"" help:"Name or id of the share type."`
 	Keys []string `arg:"" help:"Extra specs to remove."`
 }
 
@@ -184,12 +185,12 @@ func (c *shareTypeUnset) Run(ctx context.Context, a *app, api *client.Client) er
 	if err != nil {
 		return err
 	}
-	a.sayApply(t)
+	a.printApplyHint(t)
 	return shareTypeView.printOne(a, a.stdout, t)
 }
 
 type shareTypeDelete struct {
-	Types []string `arg:"" help:"Names or ids."`
+	Types []string `arg:"" help:"Names or ids of the share types."`
 }
 
 func (c *shareTypeDelete) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -213,7 +214,7 @@ type typeAccessCmd struct {
 }
 
 type typeAccessArgs struct {
-	Type      string `arg:"" help:"Name or id."`
+	Type      string `arg:"" help:"Name or id of the share type."`
 	ProjectID string `arg:"" name:"project" help:"Project id."`
 }
 
@@ -230,7 +231,7 @@ func (c *typeAccessAdd) Run(ctx context.Context, a *app, api *client.Client) err
 		return err
 	}
 	t, err := api.ShareTypes.AddProjectAccess(ctx, req)
-	return shareTypeView.answer(a, t, err)
+	return shareTypeView.printAnswer(a, t, err)
 }
 
 type typeAccessRemove struct{ typeAccessArgs }
@@ -241,5 +242,5 @@ func (c *typeAccessRemove) Run(ctx context.Context, a *app, api *client.Client) 
 		return err
 	}
 	t, err := api.ShareTypes.RemoveProjectAccess(ctx, req)
-	return shareTypeView.answer(a, t, err)
+	return shareTypeView.printAnswer(a, t, err)
 }

@@ -10,13 +10,13 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// progressEvery is after how many shares progress is said.
+// progressEvery is the number of shares between two progress updates.
 const progressEvery = 50
 
 type shareTypeApply struct {
-	Type   string `arg:"" help:"Name or id."`
-	DryRun bool   `help:"Say what would change in which share, and change nothing."`
-	Reset  bool   `help:"Take back what was decided for single shares, too."`
+	Type   string `arg:"" help:"Name or id of the share type."`
+	DryRun bool   `help:"Print the changes for each share, and change nothing."`
+	Reset  bool   `help:"Also discard the extra specs that were set on individual shares."`
 }
 
 func (c *shareTypeApply) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -31,7 +31,7 @@ func (c *shareTypeApply) Run(ctx context.Context, a *app, api *client.Client) er
 	if err != nil {
 		return err
 	}
-	changed, refused, err := c.each(ctx, a, changes)
+	changed, refused, err := c.applyEach(ctx, a, changes)
 	if err != nil {
 		return err
 	}
@@ -47,9 +47,9 @@ func (c *shareTypeApply) Run(ctx context.Context, a *app, api *client.Client) er
 	return nil
 }
 
-// each changes share by share, so that one that cannot follow holds up no other. Whoever
-// stops it and begins again goes on with the rest.
-func (c *shareTypeApply) each(ctx context.Context, a *app, changes []*tarnv1.ShareSpecsChange) (changed, refused int, err error) {
+// applyEach changes the shares one at a time, so that a refused share does not block the others. If it
+// is interrupted, repeating the command continues with the remaining shares.
+func (c *shareTypeApply) applyEach(ctx context.Context, a *app, changes []*tarnv1.ShareSpecsChange) (changed, refused int, err error) {
 	if c.DryRun && a.Output != "table" {
 		err = printMachine(a, a.stdout, asMessages(changes))
 	}
@@ -60,7 +60,7 @@ func (c *shareTypeApply) each(ctx context.Context, a *app, changes []*tarnv1.Sha
 	for i, change := range changes {
 		todo := len(change.GetChanges()) > 0 && len(change.GetObstacles()) == 0
 		if todo && !c.DryRun {
-			change, err = a.follow(ctx, change, c.Reset)
+			change, err = a.applyType(ctx, change, c.Reset)
 		}
 		if err != nil {
 			return changed, refused, err
@@ -86,7 +86,8 @@ func (c *shareTypeApply) each(ctx context.Context, a *app, changes []*tarnv1.Sha
 	return changed, refused, nil
 }
 
-// changeGroups are shares for which a change means the same: of thousands there are few.
+// changeGroups groups shares whose changes have the same description, which keeps the output short for
+// thousands of shares.
 type changeGroups []*changeGroup
 
 type changeGroup struct {
@@ -105,7 +106,7 @@ func (g *changeGroups) add(c *tarnv1.ShareSpecsChange) {
 	*g = append(*g, &changeGroup{text, []string{name}})
 }
 
-// shownShares is how many names stand above what they have in common.
+// shownShares is the most share names that are printed for one group.
 const shownShares = 10
 
 func (g changeGroups) print(a *app) {
@@ -118,12 +119,13 @@ func (g changeGroups) print(a *app) {
 	}
 }
 
-// follow brings one share to its type. What stands in the way by now is in the answer.
-func (a *app) follow(ctx context.Context, change *tarnv1.ShareSpecsChange, reset bool) (*tarnv1.ShareSpecsChange, error) {
+// applyType sets one share's extra specs to those of its type. A refusal or a deleted share is
+// returned as an obstacle in the change, not as an error.
+func (a *app) applyType(ctx context.Context, change *tarnv1.ShareSpecsChange, reset bool) (*tarnv1.ShareSpecsChange, error) {
 	answer, err := a.api.Shares.SetShareSpecs(ctx, &tarnv1.SetShareSpecsRequest{Id: change.GetShareId(), FollowType: true, ResetAll: reset})
 	switch exitCode(err) {
 	case exitRefused, exitNotFound:
-		change.Changes, change.Obstacles = nil, []*tarnv1.FieldViolation{{Rule: sentence(err)}}
+		change.Changes, change.Obstacles = nil, []*tarnv1.FieldViolation{{Rule: errorText(err)}}
 		return change, nil
 	}
 	if err != nil {

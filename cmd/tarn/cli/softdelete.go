@@ -7,7 +7,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// softDelete takes shares away from their clients; nothing is destroyed, so nobody is asked.
+// softDelete stops serving the shares but keeps their data. It destroys nothing, so it asks for no
+// confirmation.
 func (a *app) softDelete(ctx context.Context, flags waitFlags, shares []target[*tarnv1.Share]) error {
 	for _, t := range shares {
 		s, err := a.api.Shares.SoftDeleteShare(ctx, &tarnv1.SoftDeleteShareRequest{Id: t.record.GetId()})
@@ -22,12 +23,13 @@ func (a *app) softDelete(ctx context.Context, flags waitFlags, shares []target[*
 	return nil
 }
 
-// awaitRules waits, if asked to, until the hosts of a share have applied who may reach it.
+// awaitRules waits until the share's hosts have applied its access rules. Without --wait it returns at
+// once.
 func (a *app) awaitRules(ctx context.Context, flags waitFlags, ref, id string) error {
 	if !flags.Wait {
 		return nil
 	}
-	a.goesOn("its hosts go on all the same", "`tarn share show "+id+"` says when")
+	a.setPending("its hosts go on all the same", "`tarn share show "+id+"` says when")
 	return a.await(ctx, flags, "share "+ref, func(ctx context.Context) (progress, error) {
 		s, err := a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: id})
 		done := s.GetAccessRulesStatus() == tarnv1.AccessRulesStatus_ACCESS_RULES_STATUS_ACTIVE
@@ -37,7 +39,7 @@ func (a *app) awaitRules(ctx context.Context, flags waitFlags, ref, id string) e
 
 type shareRestore struct {
 	waitFlags
-	Shares []string `arg:"" help:"Names or ids."`
+	Shares []string `arg:"" help:"Names or ids of the shares."`
 }
 
 func (c *shareRestore) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -58,7 +60,7 @@ func (c *shareRestore) Run(ctx context.Context, a *app, api *client.Client) erro
 	return nil
 }
 
-// deletedText says how long a softly deleted share is kept.
+// deletedText describes how long a soft-deleted share is kept. It returns "" for other shares.
 func deletedText(s *tarnv1.Share) string {
 	switch {
 	case !s.GetIsSoftDeleted():

@@ -16,12 +16,12 @@ import (
 
 type statusCmd struct {
 	watchFlags
-	Stale bool `help:"Ask any node, even without a leader."`
+	Stale bool `help:"Let any node answer, even if there is no leader."`
 }
 
 func (c *statusCmd) Run(ctx context.Context, a *app, api *client.Client) error {
 	return a.repeat(ctx, c.watchFlags, func(ctx context.Context, w io.Writer) error {
-		s, err := c.ask(ctx, api)
+		s, err := c.fetchStatus(ctx, api)
 		if err != nil {
 			return err
 		}
@@ -32,11 +32,12 @@ func (c *statusCmd) Run(ctx context.Context, a *app, api *client.Client) error {
 	})
 }
 
-// leaderPatience is how long a leader is looked for before a node is asked why there is none.
+// leaderPatience is how long a command waits for the leader before it falls back on any node.
 const leaderPatience = 4 * time.Second
 
-// ask returns the status. It does not wait for an election that cannot be won.
-func (c *statusCmd) ask(ctx context.Context, api *client.Client) (*tarnv1.ClusterStatus, error) {
+// fetchStatus returns the cluster's status. If no leader answers in time and a node reports that its
+// peer is silent, it fails at once instead of waiting for an election that cannot succeed.
+func (c *statusCmd) fetchStatus(ctx context.Context, api *client.Client) (*tarnv1.ClusterStatus, error) {
 	req := &tarnv1.GetStatusRequest{Consistency: pageFlags{Stale: c.Stale}.consistency()}
 	brief, cancel := context.WithTimeout(ctx, leaderPatience)
 	defer cancel()
@@ -50,7 +51,8 @@ func (c *statusCmd) ask(ctx context.Context, api *client.Client) (*tarnv1.Cluste
 	return api.Operator.GetStatus(ctx, req)
 }
 
-// anyNode is what some node says of itself; nil if none answers, or the caller is no operator.
+// anyNode returns the self-description of any node that answers. It returns nil if none does, or if
+// the caller is not an operator.
 func anyNode(ctx context.Context, api *client.Client) *tarnv1.ControlNode {
 	ctx, cancel := context.WithTimeout(ctx, 2*leaderPatience)
 	defer cancel()
@@ -61,7 +63,7 @@ func anyNode(ctx context.Context, api *client.Client) *tarnv1.ControlNode {
 func printStatus(a *app, w io.Writer, s *tarnv1.ClusterStatus) error {
 	fmt.Fprintf(w, "cluster %s  leader %s  term %d  index %d\n",
 		s.GetClusterId(), cmp.Or(s.GetLeaderAddress(), "none"), s.GetTerm(), s.GetAppliedIndex())
-	machines := len(s.GetRaftServers()) > 0 // people of a project see none
+	machines := len(s.GetRaftServers()) > 0 // Raft servers are hidden from project members
 	if machines {
 		fmt.Fprintf(w, "hosts     %d up, %d down, %d disabled\n", s.GetHostsUp(), s.GetHostsDown(), s.GetHostsDisabled())
 	}
@@ -86,7 +88,7 @@ func printStatus(a *app, w io.Writer, s *tarnv1.ClusterStatus) error {
 	return raftView.printList(a, w, s.GetRaftServers())
 }
 
-// quorumLines say what the loss of each machine would mean.
+// quorumLines describes the consequences of losing each machine.
 func quorumLines(s *tarnv1.ClusterStatus) []string {
 	voters := slices.DeleteFunc(slices.Clone(s.GetRaftServers()), func(s *tarnv1.RaftServer) bool { return !s.GetVoter() })
 	host, _, _ := net.SplitHostPort(s.GetLeaderAddress())
@@ -105,10 +107,10 @@ func quorumLines(s *tarnv1.ClusterStatus) []string {
 		lines = []string{"if " + this + " dies, other servers go on serving their own shares, and nothing can be changed or taken over"}
 	}
 	if n := int(s.GetSharesWithoutCopy()); n > 0 {
-		lines = append(lines, counted(n, "share")+" without a copy cannot be taken over")
+		lines = append(lines, plural(n, "share")+" without a copy cannot be taken over")
 	}
 	if n := int(s.GetShares() - s.GetSharesServedInIsolation()); n > 0 {
-		lines = append(lines, counted(n, "share")+" would stop with the control plane: tarn:on_isolation is stop, or the agent is of an older version")
+		lines = append(lines, plural(n, "share")+" would stop with the control plane: tarn:on_isolation is stop, or the agent is of an older version")
 	}
 	return append(lines, "no automatic failover with fewer than three control-plane nodes; `tarn setup --invite` adds a server or a witness")
 }

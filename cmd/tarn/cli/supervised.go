@@ -9,16 +9,16 @@ import (
 	"tarn/cmd/tarn/notify"
 )
 
-// daemon is what a service manager may want to hear of.
+// daemon is a long-running process whose liveness is reported to systemd.
 type daemon interface {
 	Run(ctx context.Context) error
-	// Alive returns nil when the daemon has proved that it is at work.
+	// Alive returns nil once the daemon has shown that it is making progress.
 	Alive(ctx context.Context) error
 }
 
-// supervised runs d and tells the service manager, if one started this process, that it
-// is up and that it lives.
-func (a *app) supervised(ctx context.Context, d daemon) error {
+// runSupervised runs d. If systemd started this process, it sends the readiness and watchdog
+// notifications.
+func (a *app) runSupervised(ctx context.Context, d daemon) error {
 	manager, err := notify.FromEnv(a.env)
 	if err != nil {
 		return usage("%w", err)
@@ -30,15 +30,16 @@ func (a *app) supervised(ctx context.Context, d daemon) error {
 	watch.Go(func() error { return manager.Watch(watching, d.Alive, log) })
 	err = d.Run(ctx)
 	stop()
-	// What the manager was not told is no reason for the daemon to have failed.
+	// A failed notification is logged but does not make the daemon fail.
 	if untold := watch.Wait(); untold != nil {
 		log.Error("service manager was not told", "err", untold)
 	}
 	return err
 }
 
-// up is for a daemon that knows itself when it is.
-func (a *app) up() (func(), error) {
+// readyNotifier returns a function that notifies systemd of readiness, for a daemon that determines
+// its readiness itself.
+func (a *app) readyNotifier() (func(), error) {
 	manager, err := notify.FromEnv(a.env)
 	if err != nil {
 		return nil, usage("%w", err)
@@ -50,5 +51,5 @@ func (a *app) up() (func(), error) {
 	}, nil
 }
 
-// daemonLog is for what the configuration of a daemon's own log does not reach.
+// daemonLog returns a logger to stderr for messages outside the daemon's configured log.
 func (a *app) daemonLog() *slog.Logger { return slog.New(slog.NewTextHandler(a.stderr, nil)) }

@@ -17,15 +17,15 @@ import (
 
 type takeoverCmd struct {
 	yesFlag
-	Off     []string      `help:"I have made sure that this server is off. The same as --NAME-is-off; repeatable. Audited." placeholder:"NAME"`
-	Reason  string        `help:"Kept in the audit log and with each loss report." placeholder:"WHY"`
+	Off     []string      `help:"Attest that you have made sure that this server is off; the same as --NAME-is-off. Repeatable; audited." placeholder:"NAME"`
+	Reason  string        `help:"Reason, which is recorded in the audit log and in each loss report." placeholder:"WHY"`
 	Timeout time.Duration `help:"How long to wait for each step." default:"5m"`
 }
 
 var offFlag = regexp.MustCompile(`^--([^=]+)-is-off$`)
 
-// offFlags turns --NAME-is-off into --off=NAME.
-func offFlags(args []string) []string {
+// expandOffFlags returns a copy of args in which takeover's --NAME-is-off is replaced by --off=NAME.
+func expandOffFlags(args []string) []string {
 	args = slices.Clone(args)
 	for i := slices.Index(args, "takeover"); i >= 0 && i < len(args); i++ {
 		args[i] = offFlag.ReplaceAllString(args[i], "--off=$1")
@@ -33,13 +33,14 @@ func offFlags(args []string) []string {
 	return args
 }
 
-// Run gives the control plane a majority again, and then moves the shares. It can be repeated.
+// Run restores the control plane's majority and then fails over the shares of the servers that are
+// off. It can be repeated.
 func (c *takeoverCmd) Run(ctx context.Context, a *app, api *client.Client) error {
 	if len(c.Off) == 0 {
 		return usage("which server is off?").next("make sure that it is, for one that is only cut off goes on taking writes; then `tarn takeover --%s-is-off`",
 			cmp.Or(anyNode(ctx, api).GetOther().GetName(), "NAME"))
 	}
-	other, err := c.goOnAlone(ctx, a)
+	other, err := c.continueWithoutPeer(ctx, a)
 	if err != nil {
 		return err
 	}
@@ -60,15 +61,16 @@ func (c *takeoverCmd) Run(ctx context.Context, a *app, api *client.Client) error
 	return c.awaitServed(ctx, a)
 }
 
-// goOnAlone returns the node that the control plane goes on without; nil if it needs to leave none.
-func (c *takeoverCmd) goOnAlone(ctx context.Context, a *app) (*tarnv1.OtherNode, error) {
+// continueWithoutPeer asks the control plane to continue without the node that is off, and returns
+// that node. It returns nil if no node has to be excluded.
+func (c *takeoverCmd) continueWithoutPeer(ctx context.Context, a *app) (*tarnv1.OtherNode, error) {
 	node, err := a.api.Operator.TakeOver(ctx, &tarnv1.TakeOverRequest{Off: c.Off})
 	switch other := node.GetOther(); {
 	case err != nil:
 		return nil, err
-	case other == nil || !c.names(other.GetName()) && !c.names(node.GetName()):
+	case other == nil || !c.isNamed(other.GetName()) && !c.isNamed(node.GetName()):
 		return nil, nil
-	case c.names(node.GetName()) || !other.GetSilent():
+	case c.isNamed(node.GetName()) || !other.GetSilent():
 		return nil, fail(exitRefused, "%s is not off: its control-plane node answers", strings.Join(c.Off, " or ")).
 			next("`tarn replica promote SHARE/HOST --wait` moves a share without loss")
 	default:
@@ -77,11 +79,11 @@ func (c *takeoverCmd) goOnAlone(ctx context.Context, a *app) (*tarnv1.OtherNode,
 	}
 }
 
-func (c *takeoverCmd) names(server string) bool {
+func (c *takeoverCmd) isNamed(server string) bool {
 	return slices.ContainsFunc(c.Off, func(name string) bool { return strings.EqualFold(name, server) })
 }
 
-// hosts are those that were named, or that are on the machine of the other node.
+// hosts returns the hosts that --off names, and those on the machine of the excluded node other.
 func (c *takeoverCmd) hosts(all []*tarnv1.Host, other *tarnv1.OtherNode) ([]*tarnv1.Host, error) {
 	for _, name := range c.Off {
 		if !strings.EqualFold(name, other.GetName()) && !slices.ContainsFunc(all, func(h *tarnv1.Host) bool { return strings.EqualFold(name, h.GetName()) }) {
@@ -89,18 +91,20 @@ func (c *takeoverCmd) hosts(all []*tarnv1.Host, other *tarnv1.OtherNode) ([]*tar
 		}
 	}
 	return slices.DeleteFunc(all, func(h *tarnv1.Host) bool {
-		return !c.names(h.GetName()) && !sameMachine(h.GetAddress(), other.GetAddress())
+		return !c.isNamed(h.GetName()) && !sameMachine(h.GetAddress(), other.GetAddress())
 	}), nil
 }
 
-// sameMachine compares two host:port. Loopback addresses tell nothing.
+// sameMachine reports whether two host:port addresses have the same host. Loopback addresses never
+// match, because they do not identify a machine.
 func sameMachine(a, b string) bool {
 	x, _, _ := net.SplitHostPort(a)
 	y, _, _ := net.SplitHostPort(b)
 	return x == y && x != "" && x != "localhost" && !net.ParseIP(x).IsLoopback()
 }
 
-// move takes over the shares of a host, when the leader has missed it and heard the others.
+// move fails over the shares of host h. It first waits until the leader considers h silent and has the
+// other hosts' reports.
 func (c *takeoverCmd) move(ctx context.Context, a *app, h *tarnv1.Host) error {
 	begun, longest := time.Now(), time.Duration(0)
 	err := a.await(ctx, waitFlags{Timeout: c.Timeout}, "host "+h.GetName(), func(ctx context.Context) (progress, error) {
@@ -115,25 +119,25 @@ func (c *takeoverCmd) move(ctx context.Context, a *app, h *tarnv1.Host) error {
 		return err
 	}
 	failover := hostFailover{Reason: cmp.Or(c.Reason, h.GetName()+" is off"), AttestHostIsDown: true, Timeout: c.Timeout}
-	failover.Host, failover.Yes = h.GetName(), !a.asks(c.Yes)
+	failover.Host, failover.Yes = h.GetName(), !a.willAsk(c.Yes)
 	return failover.Run(ctx, a, a.api)
 }
 
-// awaitsReport reports that a share may get a successor when another host has reported. A leader of an
-// older version does not say which obstacle it has.
+// awaitsReport reports whether a share might become eligible for failover once another host has
+// reported. Leaders of older versions do not classify obstacles, so any obstacle counts there.
 func awaitsReport(s *tarnv1.ShareFailover) bool {
 	all := s.GetObstacles()
 	return s.GetObstacle() != "" && len(all) == 0 ||
 		slices.Contains(all, tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_HOST_DOWN) || slices.Contains(all, tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NOT_REPORTED)
 }
 
-// reportPatience is how long a host that was booted may take to report to a new leader.
+// reportPatience is how long a freshly booted host may take to report to a new leader.
 const reportPatience = time.Minute
 
-// awaitServed waits until every share is served. What is not served after reportPatience has
-// another reason.
+// awaitServed waits until every share is served, for at most reportPatience. A share that is not
+// served by then has a problem unrelated to the takeover.
 func (c *takeoverCmd) awaitServed(ctx context.Context, a *app) error {
-	a.goesOn("the takeover is complete", "`tarn status` says why the others are not served")
+	a.setPending("the takeover is complete", "`tarn status` says why the others are not served")
 	return a.await(ctx, waitFlags{Timeout: min(c.Timeout, reportPatience)}, "shares", func(ctx context.Context) (progress, error) {
 		served, all := 0, 0
 		for req := (&tarnv1.ListSharesRequest{AllProjects: true}); ; {

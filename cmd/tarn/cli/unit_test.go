@@ -114,7 +114,7 @@ func TestAwait(t *testing.T) {
 
 func TestBarStaysInItsFrame(t *testing.T) {
 	for _, fraction := range []float64{0, 0.5, 1, 1.7} {
-		got := bar(progress{fraction: fraction, eta: time.Minute})
+		got := progressBar(progress{fraction: fraction, eta: time.Minute})
 		if strings.Index(got, "]")-strings.Index(got, "[") != 31 || !strings.Contains(got, "ETA 1m0s") {
 			t.Errorf("%v: %q", fraction, got)
 		}

@@ -13,11 +13,11 @@ import (
 )
 
 type userCmd struct {
-	Create userCreate `cmd:"" help:"Create a user with a token; it is shown once."`
-	Renew  userRenew  `cmd:"" help:"Give a user another token; the one before is refused from then on."`
-	Env    userEnv    `cmd:"" help:"Print what OpenStack's clients need to log in as a user, for a shell."`
+	Create userCreate `cmd:"" help:"Create a user and a token. The token is shown only once."`
+	Renew  userRenew  `cmd:"" help:"Issue a new token for a user. The previous token stops working."`
+	Env    userEnv    `cmd:"" help:"Print the shell variables with which OpenStack's clients log in as a user."`
 	List   userList   `cmd:"" help:"List users, and certificates that were revoked."`
-	Revoke userRevoke `cmd:"" help:"Refuse a user, or the holder of a certificate, from now on."`
+	Revoke userRevoke `cmd:"" help:"Revoke the access of a user, or of the holder of a certificate."`
 }
 
 var userView = view[*tarnv1.User]{
@@ -43,11 +43,11 @@ func userState(u *tarnv1.User) string {
 }
 
 type userCreate struct {
-	Name       string        `arg:"" help:"For people and for policies; unique."`
-	Role       string        `help:"reader, member or operator." enum:"reader,member,operator" required:""`
-	ForProject string        `help:"Readers and members: their project; the one you work in if left out."`
-	TTL        time.Duration `name:"ttl" help:"How long the token can be used." default:"720h"`
-	FormerName bool          `help:"The name was another user's. A policy's rules for it do not count for this one: name the new id in them."`
+	Name       string        `arg:"" help:"Unique name of the user. Policies can refer to it."`
+	Role       string        `help:"Role of the user: reader, member or operator." enum:"reader,member,operator" required:""`
+	ForProject string        `help:"Project of a reader or member. Defaults to your current project."`
+	TTL        time.Duration `name:"ttl" help:"How long the token is valid." default:"720h"`
+	FormerName bool          `help:"Reuse a name that belonged to another user. A policy's rules for that name do not apply to the new user: put the new id into them."`
 	secretFlags
 }
 
@@ -77,7 +77,7 @@ func (f secretFlags) printUserToken(ctx context.Context, a *app, answer *tarnv1.
 	u := answer.GetUser()
 	login, err := a.loginOf(ctx, u, f.TokenFile)
 	if err != nil {
-		// The token is good, and must not be made again.
+		// Only warn: the token is valid, and an error would make the user create another one.
 		a.warn(err.Error())
 	}
 	if a.Quiet {
@@ -97,8 +97,8 @@ func (f secretFlags) printUserToken(ctx context.Context, a *app, answer *tarnv1.
 }
 
 type userRenew struct {
-	User string        `arg:"" help:"Name or id."`
-	TTL  time.Duration `name:"ttl" help:"How long the token can be used." default:"720h"`
+	User string        `arg:"" help:"Name or id of the user."`
+	TTL  time.Duration `name:"ttl" help:"How long the token is valid." default:"720h"`
 	secretFlags
 }
 
@@ -111,7 +111,7 @@ func (c *userRenew) Run(ctx context.Context, a *app, api *client.Client) error {
 }
 
 type userList struct {
-	OfProject string `help:"Only users of this project."`
+	OfProject string `help:"List only the users of this project."`
 }
 
 func (c *userList) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -124,7 +124,7 @@ func (c *userList) Run(ctx context.Context, a *app, api *client.Client) error {
 
 type userRevoke struct {
 	User   string `arg:"" help:"Name or id of a user, or the UUID in a certificate."`
-	Reason string `help:"Why; kept with the record." required:""`
+	Reason string `help:"Reason, which is recorded with the revocation." required:""`
 }
 
 func (c *userRevoke) Run(ctx context.Context, a *app, api *client.Client) error {

@@ -21,16 +21,16 @@ import (
 )
 
 type userEnv struct {
-	User      string        `arg:"" optional:"" help:"Name or id. Left out: you, if client.toml names your token."`
-	TokenFile string        `help:"The user's token, as user create wrote it. Without it another user than you gets a new token, and the one before is refused." type:"path" placeholder:"FILE"`
-	TTL       time.Duration `name:"ttl" help:"How long a new token can be used." default:"720h"`
-	Yes       bool          `help:"Do not ask before the user gets a new token."`
+	User      string        `arg:"" optional:"" help:"Name or id of the user. Defaults to yourself, if client.toml names your token."`
+	TokenFile string        `help:"File with the user's token, as user create wrote it. Without this flag, any user other than yourself gets a new token, and the previous one stops working." type:"path" placeholder:"FILE"`
+	TTL       time.Duration `name:"ttl" help:"How long a new token is valid." default:"720h"`
+	Yes       bool          `help:"Do not ask for confirmation before issuing a new token."`
 }
 
 func (c *userEnv) Run(ctx context.Context, a *app, api *client.Client) error {
-	token, u, err := c.present(ctx, a, api)
+	token, u, err := c.existingToken(ctx, a, api)
 	if err == nil && token == "" {
-		token, u, err = c.renewed(ctx, a, api)
+		token, u, err = c.renewToken(ctx, a, api)
 	}
 	if err != nil {
 		return err
@@ -51,7 +51,7 @@ func (c *userEnv) Run(ctx context.Context, a *app, api *client.Client) error {
 		}
 		return printMachine(a, a.stdout, all)
 	}
-	// What another cloud has left would be taken for a part of this login.
+	// Variables from another cloud's login would be mixed into this one.
 	fmt.Fprintln(a.stdout, "unset OS_CLOUD OS_TOKEN OS_USER_ID OS_USER_DOMAIN_ID OS_PROJECT_DOMAIN_ID OS_TENANT_ID OS_TENANT_NAME OS_DOMAIN_ID OS_DOMAIN_NAME OS_SYSTEM_SCOPE OS_TRUST_ID")
 	for _, v := range variables {
 		fmt.Fprintf(a.stdout, "export %s=%s\n", v[0], shellWord(v[1]))
@@ -59,10 +59,10 @@ func (c *userEnv) Run(ctx context.Context, a *app, api *client.Client) error {
 	return nil
 }
 
-// present returns a token that is there: of the file, or the caller's own. "" if it is another
-// user's that is asked for.
-func (c *userEnv) present(ctx context.Context, a *app, api *client.Client) (string, *tarnv1.User, error) {
-	path := cmp.Or(c.TokenFile, a.face.tokenFile)
+// existingToken returns the token in --token-file, or else the caller's token, and its user. It
+// returns "" if the command asks for another user's token.
+func (c *userEnv) existingToken(ctx context.Context, a *app, api *client.Client) (string, *tarnv1.User, error) {
+	path := cmp.Or(c.TokenFile, a.endpoint.tokenFile)
 	if path == "" && c.User == "" {
 		return "", nil, usage("you have a certificate, and no token to log in with").next("name a user, or --token-file FILE")
 	}
@@ -78,7 +78,7 @@ func (c *userEnv) present(ctx context.Context, a *app, api *client.Client) (stri
 		return "", nil, usage("%s: %w", path, err)
 	}
 	if c.TokenFile != "" {
-		if api, err = a.clientWith(token, ""); err != nil {
+		if api, err = a.tokenClient(token, ""); err != nil {
 			return "", nil, err
 		}
 		defer api.Close()
@@ -95,8 +95,9 @@ func (c *userEnv) present(ctx context.Context, a *app, api *client.Client) (stri
 	return "", nil, nil
 }
 
-// renewed gives the user a new token: the cluster has kept none that could be printed.
-func (c *userEnv) renewed(ctx context.Context, a *app, api *client.Client) (string, *tarnv1.User, error) {
+// renewToken issues a new token for the user, after confirmation. The cluster does not store tokens,
+// so it cannot return the current one.
+func (c *userEnv) renewToken(ctx context.Context, a *app, api *client.Client) (string, *tarnv1.User, error) {
 	err := a.confirm(ctx, c.Yes, "The cluster keeps no tokens, so %s gets a new one. Programs that use the present one are refused from then on; --token-file FILE takes the present one.", c.User)
 	if err != nil {
 		return "", nil, err
@@ -112,28 +113,28 @@ func (c *userEnv) renewed(ctx context.Context, a *app, api *client.Client) (stri
 	return answer.GetToken(), u, nil
 }
 
-// face is the control plane as programs see it that are not tarn's: they compare the name in a
-// certificate, and have to be given the authority in a file.
-type face struct {
+// endpoint describes the control plane for third-party clients. Unlike tarn, they verify the host name
+// in a node's certificate and need the authority's certificate in a file.
+type endpoint struct {
 	addresses []string
 	tls       *tls.Config
-	caFile    string // of who has a certificate
-	tokenFile string // of who has a token
+	caFile    string // set if the caller authenticates with a certificate
+	tokenFile string // set if the caller authenticates with a token
 }
 
-// login is what a program needs beside a user's name and token.
+// login holds the settings that an OpenStack client needs besides the user's name and token.
 type login struct{ url, project, caFile string }
 
-// loginOf finds out where a user logs in. The authority's certificate is put beside the token,
-// if that is in a file.
+// loginOf returns the login settings of user u. If the token is in a file, it writes the authority's
+// certificate beside that file.
 func (a *app) loginOf(ctx context.Context, u *tarnv1.User, tokenFile string) (login, error) {
-	address, ca, err := a.face.node(ctx)
+	address, ca, err := a.endpoint.pickNode(ctx)
 	if err != nil {
 		return login{}, err
 	}
-	file := a.face.caFile
+	file := a.endpoint.caFile
 	if tokenFile != "" || file == "" {
-		file = cmp.Or(tokenFile, a.face.tokenFile) + ".ca.pem"
+		file = cmp.Or(tokenFile, a.endpoint.tokenFile) + ".ca.pem"
 		if old, err := os.ReadFile(file); err != nil || !bytes.Equal(old, ca) {
 			if err := durable.Replace(file, ca); err != nil {
 				return login{}, fmt.Errorf("write the authority's certificate: %w", err)
@@ -144,12 +145,12 @@ func (a *app) loginOf(ctx context.Context, u *tarnv1.User, tokenFile string) (lo
 	return login{"https://" + address + "/v3", cmp.Or(u.GetProjectId(), a.Project, "default"), file}, err
 }
 
-// node returns a control-plane node that answers, one whose certificate has the name by which
-// it is called if there is any, and the certificate of the authority.
-func (f face) node(ctx context.Context) (address string, ca []byte, err error) {
+// pickNode returns the address of a reachable control-plane node and the authority's certificate. It
+// prefers a node whose certificate is valid for the configured host name.
+func (f endpoint) pickNode(ctx context.Context) (address string, ca []byte, err error) {
 	var errs []error
 	for _, candidate := range f.addresses {
-		dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: reach}, Config: f.tls}
+		dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: connectTimeout}, Config: f.tls}
 		conn, err := dialer.DialContext(ctx, "tcp", candidate)
 		if err != nil {
 			errs = append(errs, err)

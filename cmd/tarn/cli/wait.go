@@ -13,28 +13,31 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// pollEvery is short beside what is waited for and long beside one call.
+// pollEvery is the polling interval of --wait: short compared with the awaited work, long compared
+// with one RPC.
 const pollEvery = 150 * time.Millisecond
 
-// waitFlags make a command stay until its work is done.
+// waitFlags make a command block until the cluster has finished its work.
 type waitFlags struct {
-	Wait    bool          `help:"Return when it is done, showing progress on stderr."`
-	Timeout time.Duration `help:"How long --wait waits." default:"10m"`
+	Wait    bool          `help:"Wait until the operation is complete, and show progress on stderr."`
+	Timeout time.Duration `help:"Timeout of --wait." default:"10m"`
 }
 
-// progress is one look at work under way.
+// progress is the result of one poll of work in progress.
 type progress struct {
 	done bool
-	// text is the state in few words.
+	// text describes the state in a few words.
 	text string
-	// figures change all the time: only a terminal, where the line is redrawn, shows each.
+	// figures are numbers that change constantly. A change in them redraws the line on a terminal, but
+	// prints no new line elsewhere.
 	figures string
-	// fraction is 0 to 1; negative when unknown.
+	// fraction is the completed part, from 0 to 1, or negative if unknown.
 	fraction float64
 	eta      time.Duration
 }
 
-// await polls look until done, an error, or the timeout (exit code 5: the work goes on).
+// await polls look and shows its progress until it is done or fails. A timeout gives exit code 5, and
+// the cluster continues the work.
 func (a *app) await(ctx context.Context, flags waitFlags, what string, look func(context.Context) (progress, error)) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, flags.Timeout, errTimeout)
 	defer cancel()
@@ -52,7 +55,7 @@ func (a *app) await(ctx context.Context, flags waitFlags, what string, look func
 			return ctx.Err()
 		}
 		if !p.done {
-			p.text += a.held.say(ctx, a)
+			p.text += a.held.describe(ctx, a)
 		}
 		meter.show(p)
 		if p.done {
@@ -74,7 +77,7 @@ func timedOut(what string, after time.Duration, last string) error {
 		next("the work goes on without you; look with `show` or repeat with a longer --timeout")
 }
 
-// meter prints progress: a bar that is redrawn on a terminal, else a line per change.
+// meter prints progress to stderr: a redrawn bar on a terminal, otherwise one line per change.
 type meter struct {
 	a     *app
 	what  string
@@ -91,7 +94,7 @@ func newMeter(a *app, what string) *meter {
 func (m *meter) show(p progress) {
 	line := p.text
 	if m.tty {
-		line += p.figures + bar(p)
+		line += p.figures + progressBar(p)
 	}
 	if line == m.last {
 		return
@@ -101,7 +104,7 @@ func (m *meter) show(p progress) {
 		line += p.figures
 	}
 	if m.tty {
-		// Without wrapping: a second row would stay when the next line is drawn.
+		// Turn off line wrapping: the next redraw would not erase a second row.
 		fmt.Fprintf(m.a.stderr, "\r\x1b[K\x1b[?7l%s: %s\x1b[?7h", m.what, line)
 		m.drawn = true
 		return
@@ -115,7 +118,7 @@ func (m *meter) end() {
 	}
 }
 
-func bar(p progress) string {
+func progressBar(p progress) string {
 	if p.fraction < 0 || p.done {
 		return ""
 	}
@@ -128,15 +131,16 @@ func bar(p progress) string {
 	return text
 }
 
-// gone turns "not found" into the end of a deletion.
-func gone(err error) (progress, error) {
+// deletionProgress treats NotFound as a completed deletion, and returns any other error.
+func deletionProgress(err error) (progress, error) {
 	if connect.CodeOf(err) == connect.CodeNotFound {
 		return progress{done: true, text: "deleted", fraction: 1}, nil
 	}
 	return progress{}, err
 }
 
-// statusProgress follows a record to available; an error status ends the wait.
+// statusProgress converts a record's status to progress: available is done, and an error status is an
+// error.
 func statusProgress(status tarnv1.Status) (progress, error) {
 	text := enumText(status)
 	switch status {

@@ -10,14 +10,14 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// watchFlags let a list or a record be looked at until interrupted.
+// watchFlags make a command print its list or record repeatedly until it is interrupted.
 type watchFlags struct {
-	Watch    bool          `short:"w" help:"Print again whenever it changes, until interrupted."`
-	Interval time.Duration `help:"How often --watch looks." default:"1s"`
+	Watch    bool          `short:"w" help:"Print the output again whenever it changes, until interrupted."`
+	Interval time.Duration `help:"Polling interval of --watch." default:"1s"`
 }
 
-// repeat renders once, or with --watch again and again: in place on a terminal,
-// one block per change elsewhere.
+// repeat calls render once, or at every interval with --watch. A changed output replaces the screen on
+// a terminal, and is appended elsewhere.
 func (a *app) repeat(ctx context.Context, flags watchFlags, render func(context.Context, io.Writer) error) error {
 	if !flags.Watch {
 		return render(ctx, a.stdout)
@@ -44,7 +44,8 @@ func (a *app) repeat(ctx context.Context, flags watchFlags, render func(context.
 	}
 }
 
-// endOfWatch makes Ctrl-C the normal end of a watch, not an error.
+// endOfWatch returns nil if ctx was cancelled and err otherwise: Ctrl-C is the normal way to end a
+// watch.
 func endOfWatch(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil
@@ -62,7 +63,7 @@ func (a *app) showPage(page []byte, again bool) {
 	a.stdout.Write(page)
 }
 
-// watchOne prints what get finds.
+// watchOne prints the record that get returns for id, repeatedly with --watch.
 func (v view[T]) watchOne(ctx context.Context, a *app, flags watchFlags, id string, get func(context.Context, *tarnv1.GetRequest) (T, error)) error {
 	return a.repeat(ctx, flags, func(ctx context.Context, w io.Writer) error {
 		item, err := get(ctx, &tarnv1.GetRequest{Id: id})
@@ -73,7 +74,7 @@ func (v view[T]) watchOne(ctx context.Context, a *app, flags watchFlags, id stri
 	})
 }
 
-// watchList prints all that fetch finds.
+// watchList prints the records that fetch returns, repeatedly with --watch.
 func (v view[T]) watchList(ctx context.Context, a *app, flags watchFlags, fetch func(context.Context) ([]T, error)) error {
 	return a.repeat(ctx, flags, func(ctx context.Context, w io.Writer) error {
 		items, err := fetch(ctx)
@@ -84,18 +85,18 @@ func (v view[T]) watchList(ctx context.Context, a *app, flags watchFlags, fetch 
 	})
 }
 
-// pageFlags bound a list.
+// pageFlags are the flags that all paged lists have.
 type pageFlags struct {
-	Limit int  `help:"At most so many records; 0 is all." default:"0"`
-	Stale bool `help:"Let any node answer from its own state."`
-	All   bool `name:"all-projects" aliases:"all-tenants" help:"Of every project; operators only."`
+	Limit int  `help:"Maximum number of records; 0 lists all." default:"0"`
+	Stale bool `help:"Let any node answer from its local state, which may be out of date."`
+	All   bool `name:"all-projects" aliases:"all-tenants" help:"Include all projects; operators only."`
 }
 
-// fetchPage gets the limit for one page and the token, and answers with items and the next
-// token.
+// fetchPage fetches up to limit items, starting at the page token. next is the token of the following
+// page, or "" after the last.
 type fetchPage[T any] func(ctx context.Context, limit int32, token string) (items []T, next string, err error)
 
-// watchPages prints page after page as one list.
+// watchPages fetches all pages and prints them as one list, repeatedly with --watch.
 func (v view[T]) watchPages(ctx context.Context, a *app, watch watchFlags, pages pageFlags, fetch fetchPage[T]) error {
 	return v.watchList(ctx, a, watch, func(ctx context.Context) ([]T, error) { return collect(ctx, pages, fetch) })
 }

@@ -8,7 +8,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// writerText says who may write a share now, and whether the right is in use.
+// writerText describes which replica may write a share now, and whether it is serving writes.
 func writerText(s *tarnv1.Share) string {
 	f, right := s.GetFencing(), s.GetFencing().GetRight()
 	switch {
@@ -16,7 +16,7 @@ func writerText(s *tarnv1.Share) string {
 		return ""
 	case f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING:
 		return "nobody, until the promotion ends"
-	case right == nil: // an answer that is about more than this
+	case right == nil: // the response does not include the write right
 		return "replica " + f.GetOwnerReplicaId()
 	}
 	where := []string{}
@@ -30,7 +30,7 @@ func writerText(s *tarnv1.Share) string {
 	if len(where) > 0 {
 		text += " (" + strings.Join(where, ", ") + ")"
 	}
-	if unsettled(f) {
+	if isUnsettled(f) {
 		text = "nobody, after a restore; by the restored state " + text
 		if waits := right.GetWaitingFor(); waits != "" {
 			text += "\nwaits for " + waits
@@ -40,8 +40,9 @@ func writerText(s *tarnv1.Share) string {
 	return text + writeStateText(right)
 }
 
-// unsettled: the state was restored, and somebody has newer data or has not spoken.
-func unsettled(f *tarnv1.Fencing) bool {
+// isUnsettled reports whether a share's owner is in doubt after a restore of the control plane: a host
+// has newer data, has an unknown replica, or has not reported yet.
+func isUnsettled(f *tarnv1.Fencing) bool {
 	open := func(u *tarnv1.UnknownReplica) bool { return u.GetDismissedBy() == "" }
 	return f.GetNewerEpoch() != 0 || len(f.GetUnheardReplicaIds()) > 0 || slices.ContainsFunc(f.GetUnknownReplicas(), open)
 }
@@ -58,7 +59,7 @@ func writeStateText(right *tarnv1.WriteRight) string {
 	return ""
 }
 
-// proofText says what let the owner become one.
+// proofText describes the fencing proof on which the current owner was promoted.
 func proofText(s *tarnv1.Share) string {
 	f := s.GetFencing()
 	if f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING && f.GetProof() == tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED {

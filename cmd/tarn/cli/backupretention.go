@@ -10,14 +10,14 @@ import (
 	"time"
 )
 
-// Regular backups are named by the UTC second in which they were begun, so that the order
-// of names is that of their time.
+// regularLayout names the backups of --into by the UTC second in which they started, so that they sort
+// chronologically.
 const regularLayout = "tarn-20060102T150405Z.backup"
 
 var regularName = regexp.MustCompile(`^tarn-\d{8}T\d{6}Z\.backup$`)
 
-// name gives a regular backup its name.
-func (c *stateSave) name(now time.Time) error {
+// chooseName validates FILE, --into and --keep. With --into it sets c.File to a name derived from now.
+func (c *stateSave) chooseName(now time.Time) error {
 	switch {
 	case (c.File == "") == (c.Into == ""):
 		return fail(exitUsage, "one of FILE and --into DIR is needed").next("tarn operator snapshot save --help")
@@ -29,9 +29,9 @@ func (c *stateSave) name(now time.Time) error {
 	return nil
 }
 
-// retain removes the oldest regular backups beside the new one, which always stays. Files
-// of other names are not touched.
-func (c *stateSave) retain() error {
+// removeOld removes the oldest backups in the directory of --into until --keep are left. It never
+// removes the new backup, or files whose names do not match regularName.
+func (c *stateSave) removeOld() error {
 	if c.Keep == 0 {
 		return nil
 	}

@@ -24,31 +24,32 @@ import (
 
 type stateCmd struct {
 	Save    stateSave    `cmd:"" help:"Save the control plane's whole state to a file."`
-	Inspect stateInspect `cmd:"" help:"Check a saved state and say what it holds, without a cluster."`
-	Restore stateRestore `cmd:"" help:"Start a lost control plane again from a saved state, on a stopped, empty node."`
+	Inspect stateInspect `cmd:"" help:"Verify a backup and summarize its contents. Needs no cluster."`
+	Restore stateRestore `cmd:"" help:"Restore a lost control plane from a backup, on a stopped node with an empty data directory."`
 }
 
 type stateSave struct {
-	File string `arg:"" optional:"" help:"Where to; it must not exist." type:"path"`
-	Into string `help:"A directory for regular backups, named by their time, in place of FILE." type:"path" placeholder:"DIR"`
-	Keep int    `help:"With --into: how many of those stay there, the new one among them; 0 is all." placeholder:"N"`
+	File string `arg:"" optional:"" help:"File to write. It must not exist." type:"path"`
+	Into string `help:"Write the backup into this directory, named by its time, instead of to a given file." type:"path" placeholder:"DIR"`
+	Keep int    `help:"With --into: number of backups to keep, including the new one; 0 keeps all." placeholder:"N"`
 }
 
-// Run writes beside the file's name, checks what it wrote, and only then gives it its name.
+// Run writes the backup to a temporary file beside the target, verifies it, and only then links it
+// under its final name.
 func (c *stateSave) Run(ctx context.Context, a *app, api *client.Client) error {
-	if err := c.name(time.Now()); err != nil {
+	if err := c.chooseName(time.Now()); err != nil {
 		return err
 	}
 	if _, err := os.Lstat(c.File); err == nil {
 		return fail(exitRefused, "%s exists", c.File).next("choose another name: a backup is never overwritten")
 	}
-	// First, for the space; what fails there is no reason to have no backup.
+	// Sweep first, to free space. A failed sweep is reported but does not prevent the backup.
 	swept := c.sweepParts()
 	summary, err := c.save(ctx, api)
 	if err != nil {
 		return errors.Join(err, swept)
 	}
-	return errors.Join(printState(a, summary), swept, c.retain())
+	return errors.Join(printState(a, summary), swept, c.removeOld())
 }
 
 func (c *stateSave) save(ctx context.Context, api *client.Client) (summary backup.Summary, err error) {
@@ -56,12 +57,12 @@ func (c *stateSave) save(ctx context.Context, api *client.Client) (summary backu
 	if err != nil {
 		return summary, err
 	}
-	// Removed while it is locked: afterwards it may be another's.
+	// Remove the file before closing it: once the lock is released, another process may use the name.
 	defer func() { err = errors.Join(err, os.Remove(part.Name()), part.Close()) }()
 	if summary, err = saveState(ctx, api, part); err != nil {
 		return summary, err
 	}
-	// A link fails if somebody else took the name meanwhile.
+	// Unlike a rename, a link fails if another process has created the file meanwhile.
 	if err := os.Link(part.Name(), c.File); err != nil {
 		return summary, fmt.Errorf("save state: %w", err)
 	}
@@ -78,7 +79,8 @@ func saveState(ctx context.Context, api *client.Client, f *os.File) (backup.Summ
 	return backup.Check(f)
 }
 
-// readBackup begins again when the node that it reads from leads no more.
+// readBackup downloads a backup into f. It starts over if the node that serves the download loses
+// leadership.
 func readBackup(ctx context.Context, api *client.Client, f *os.File) error {
 	const attempts = 5
 	var err error
@@ -116,7 +118,7 @@ func rewind(f *os.File) error {
 }
 
 type stateInspect struct {
-	File string `arg:"" help:"From tarn operator snapshot save." type:"path"`
+	File string `arg:"" help:"Backup file from tarn operator snapshot save." type:"path"`
 }
 
 func (c *stateInspect) Run(a *app) error {
@@ -124,7 +126,7 @@ func (c *stateInspect) Run(a *app) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // only read
+	defer func() { _ = f.Close() }() // opened read-only
 	summary, err := backup.Check(f)
 	if err != nil {
 		return stateFailure(c.File, err)
@@ -156,8 +158,8 @@ func stateFailure(path string, err error) error {
 }
 
 type stateRestore struct {
-	File   string `arg:"" help:"From tarn operator snapshot save." type:"path"`
-	Config string `arg:"" name:"config" help:"controlplane.toml of the node, which is stopped and whose data directory is empty." type:"path"`
+	File   string `arg:"" help:"Backup file from tarn operator snapshot save." type:"path"`
+	Config string `arg:"" name:"config" help:"controlplane.toml of the node. The node must be stopped and its data directory empty." type:"path"`
 }
 
 func (c *stateRestore) Run(ctx context.Context, a *app) error {
@@ -170,7 +172,7 @@ func (c *stateRestore) Run(ctx context.Context, a *app) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = f.Close() }() // only read
+	defer func() { _ = f.Close() }() // opened read-only
 	done, err := controlplane.Restore(ctx, cfg, f)
 	if err != nil {
 		return stateFailure(c.File, err)

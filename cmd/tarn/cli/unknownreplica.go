@@ -12,9 +12,9 @@ import (
 )
 
 type replicaUnknown struct {
-	List    unknownList    `cmd:"" help:"List data of replicas that hosts have and the state does not know; operators only."`
-	Adopt   unknownAdopt   `cmd:"" help:"Make one a replica of its share again, as it lies there; operators only."`
-	Dismiss unknownDismiss `cmd:"" help:"Let the share go on without one; its data stay where they are; operators only."`
+	List    unknownList    `cmd:"" help:"List replicas that exist on hosts but not in the control plane's state; operators only."`
+	Adopt   unknownAdopt   `cmd:"" help:"Make an unknown replica a replica of its share again, with its current data; operators only."`
+	Dismiss unknownDismiss `cmd:"" help:"Let the share continue without an unknown replica, whose data stay on its host; operators only."`
 }
 
 var unknownView = view[*tarnv1.UnknownReplica]{
@@ -51,12 +51,12 @@ func unknownStateText(u *tarnv1.UnknownReplica) string {
 }
 
 type unknownList struct {
-	Share string `arg:"" optional:"" help:"Name or id of the share; of all if left out."`
+	Share string `arg:"" optional:"" help:"Name or id of the share. Defaults to all shares."`
 	watchFlags
 }
 
 func (c *unknownList) Run(ctx context.Context, a *app, api *client.Client) error {
-	shareID, err := optional(ctx, c.Share, a.share)
+	shareID, err := optionalID(ctx, c.Share, a.share)
 	if err != nil {
 		return err
 	}
@@ -74,19 +74,19 @@ func (c *unknownList) Run(ctx context.Context, a *app, api *client.Client) error
 }
 
 type unknownAdopt struct {
-	Replica string `arg:"" help:"Id, as listed."`
+	Replica string `arg:"" help:"Id of the replica, as the list command prints it."`
 }
 
 func (c *unknownAdopt) Run(ctx context.Context, a *app, api *client.Client) error {
 	r, err := api.Replicas.AdoptUnknownReplica(ctx, &tarnv1.UnknownReplicaRequest{ReplicaId: c.Replica})
-	return replicaView.answer(a, r, err)
+	return replicaView.printAnswer(a, r, err)
 }
 
 type unknownDismiss struct {
-	Replica string `arg:"" help:"Id, as listed."`
+	Replica string `arg:"" help:"Id of the replica, as the list command prints it."`
 }
 
 func (c *unknownDismiss) Run(ctx context.Context, a *app, api *client.Client) error {
 	share, err := api.Replicas.DismissUnknownReplica(ctx, &tarnv1.UnknownReplicaRequest{ReplicaId: c.Replica})
-	return shareView.answer(a, share, err)
+	return shareView.printAnswer(a, share, err)
 }

@@ -12,15 +12,18 @@ import (
 	"tarn/controlplane/client"
 )
 
-// unfinished is what goes on in the cluster when a command ends before it.
+// unfinished describes work that the cluster continues if the command exits first, and the command
+// that follows or stops that work.
 type unfinished struct{ what, next string }
 
-// goesOn notes what the cluster goes on with if the command ends early, by Ctrl-C or a
-// timeout, and the command that stops it or follows it. await forgets it when the work is done.
-func (a *app) goesOn(what, next string) { a.left = unfinished{what, next} }
+// setPending records the work that the cluster continues if the command is interrupted or times out,
+// and a hint on how to follow or stop it. Both are added to the error message. A completed wait clears
+// them.
+func (a *app) setPending(what, next string) { a.left = unfinished{what, next} }
 
-// mintKey gives a command that makes something, or begins it, its key (the flag with the
-// tag `key`) unless the caller has: whoever repeats the command with that does it once.
+// mintKey sets the command's idempotency key (the flag with the tag `key`) to a new UUID unless the
+// user gave one. It returns the flag with its value, or "" if the command has no key. Repeating the
+// command with that flag does not repeat the work.
 func mintKey(parsed *kong.Context) (flag string) {
 	node := parsed.Selected()
 	if node == nil {
@@ -38,9 +41,10 @@ func mintKey(parsed *kong.Context) (flag string) {
 	return ""
 }
 
-// early explains the end of a command before the end of its work: by the caller, after a
-// timeout, or because nobody answers.
-func (a *app) early(ctx context.Context, err error) error {
+// explainEarlyExit adds advice to the error of a command that was interrupted, timed out or could not
+// reach the cluster: which work continues, and how to repeat the command safely. It returns other
+// errors unchanged.
+func (a *app) explainEarlyExit(ctx context.Context, err error) error {
 	stopped := ctx.Err() != nil
 	if !stopped && exitCode(err) != exitUnavailable {
 		return err

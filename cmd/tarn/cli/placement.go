@@ -11,14 +11,15 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// cutPool reads HOST, HOST#POOL, or Manila's HOST@BACKEND#POOL.
+// cutPool splits HOST, HOST#POOL or Manila's HOST@BACKEND#POOL into host and pool.
 func cutPool(ref string) (host, pool string) {
 	host, pool, _ = strings.Cut(ref, "#")
 	host, _, _ = strings.Cut(host, "@")
 	return host, pool
 }
 
-// hostAndPool finds the host that ref names. pool is "" if ref names none.
+// hostAndPool returns the host that ref names, and checks that it uses the named pool. pool is "" if
+// ref names no pool.
 func hostAndPool(ctx context.Context, api *client.Client, ref string) (h *tarnv1.Host, pool string, err error) {
 	name, pool := cutPool(ref)
 	if h, err = api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: name}); err == nil && pool != "" && poolOf(h, pool) == nil {
@@ -37,7 +38,9 @@ func poolOf(h *tarnv1.Host, name string) *tarnv1.Pool {
 	return nil
 }
 
-// choosePool decides where the copy goes, and refuses a place that would not take it.
+// choosePool sets c.pool to the pool for the copy: the pool that was named or has the existing copy,
+// else the pool with the source pool's name, else the one with most free space. It fails if the host
+// or the pool cannot accept the copy.
 func (c *replicateCmd) choosePool(from, to *tarnv1.Host, found *tarnv1.ManageFinding) error {
 	source, _, _ := strings.Cut(c.Dataset, "/")
 	if there, _, _ := strings.Cut(c.copyDataset(), "/"); there != "" {
@@ -68,7 +71,7 @@ func (c *replicateCmd) choosePool(from, to *tarnv1.Host, found *tarnv1.ManageFin
 	return nil
 }
 
-// hasRoom reports whether a share's size fits into a pool's free space, as the scheduler counts it.
+// hasRoom reports whether a share fits into a pool's free space, by the scheduler's formula.
 func hasRoom(p *tarnv1.Pool, found *tarnv1.ManageFinding) bool {
 	free := p.GetFreeCapacityGib() - p.GetTotalCapacityGib()*float64(p.GetReservedPercentage())/100
 	return float64(found.GetSizeGib()) <= math.Floor(free)*max(1, p.GetMaxOverSubscriptionRatio())

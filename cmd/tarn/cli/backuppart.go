@@ -11,11 +11,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// partSuffix follows a backup's name while it is written.
+// partSuffix is appended to a backup's name while the file is being written.
 const partSuffix = ".part"
 
-// openPart opens the file to write and locks it for as long as it is open, so that nobody
-// takes it for one that was left behind. It is empty.
+// openPart opens and truncates the temporary file of the backup. The file stays locked while it is
+// open, so that sweepParts in another process does not remove it.
 func (c *stateSave) openPart() (*os.File, error) {
 	path := c.File + partSuffix
 	for {
@@ -23,13 +23,14 @@ func (c *stateSave) openPart() (*os.File, error) {
 		if err != nil {
 			return nil, fmt.Errorf("save state: %w", err)
 		}
-		// Where files cannot be locked, nobody can find out that this one is not in use.
+		// Other errors mean that the file system has no locks. Then sweepPart cannot lock the file
+		// either, and leaves it alone.
 		if errors.Is(lock(part), unix.EWOULDBLOCK) {
 			err := fail(exitRefused, "%s is being written by another process", path).next("wait for its end, or choose another name")
 			return nil, errors.Join(err, part.Close())
 		}
 		if !isAt(part, path) {
-			// Removed as left behind, between the two steps.
+			// Another process swept the file between the open and the lock. Try again.
 			if err := part.Close(); err != nil {
 				return nil, fmt.Errorf("save state: %w", err)
 			}
@@ -42,8 +43,8 @@ func (c *stateSave) openPart() (*os.File, error) {
 	}
 }
 
-// sweepParts removes what regular backups left behind that were killed: files with a
-// regular backup's name while it is written, which nobody has locked. Nothing else.
+// sweepParts removes the temporary files of killed backups from the directory of --into. It removes
+// only unlocked files whose name is a regular backup's name plus partSuffix.
 func (c *stateSave) sweepParts() error {
 	if c.Into == "" {
 		return nil
@@ -62,7 +63,7 @@ func (c *stateSave) sweepParts() error {
 }
 
 func sweepPart(path string) error {
-	// One that is a link by now, or gone, is not this program's.
+	// Skip a file that has meanwhile been removed or replaced by a symbolic link.
 	f, err := os.OpenFile(path, os.O_RDWR|unix.O_NOFOLLOW, 0)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ELOOP) {
 		return nil
@@ -81,7 +82,7 @@ func sweepPart(path string) error {
 
 func lock(f *os.File) error { return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) }
 
-// isAt tells whether path still names the open file.
+// isAt reports whether path still refers to the open file f.
 func isAt(f *os.File, path string) bool {
 	open, err := f.Stat()
 	if err != nil {

@@ -6,9 +6,9 @@ import (
 	"github.com/alecthomas/kong"
 )
 
-// refuseEmpty refuses arguments and flags that are given but empty: what a variable that
-// nobody has set leaves behind. An empty name is nobody's, and an empty filter is none. A
-// field with the tag `empty` takes free text, which can be taken away.
+// refuseEmpty rejects arguments and flags whose value is the empty string, which usually comes from an
+// unset shell variable. An empty name identifies no record, and an empty filter would match all. Flags
+// with the tag `empty` are exempt: they hold free text that users may clear.
 func refuseEmpty(parsed *kong.Context) error {
 	for _, p := range parsed.Path {
 		switch {
@@ -21,7 +21,7 @@ func refuseEmpty(parsed *kong.Context) error {
 	return nil
 }
 
-// hasEmpty tells whether a text is empty, or one of several.
+// hasEmpty reports whether v is an empty string, or a pointer or slice that contains one.
 func hasEmpty(v reflect.Value) bool {
 	switch v.Kind() {
 	case reflect.String:

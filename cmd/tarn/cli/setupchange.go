@@ -20,7 +20,8 @@ import (
 	"tarn/controlplane/identity"
 )
 
-// daemons are the configurations of a machine that is set up; nil for one that it lacks.
+// daemons holds the daemons' configurations on this machine. A field is nil if the machine does not
+// run that daemon.
 type daemons struct {
 	node  *controlplane.Config
 	agent *agent.Config
@@ -48,7 +49,8 @@ func setStep(file, key, value string) step {
 	return step{fmt.Sprintf("set %s = %s in %s", key, value, file), func(context.Context) error { return install.SetKey(file, key, value) }}
 }
 
-// nodesSteps tell the agent and the clients of this machine where the control plane is.
+// nodesSteps returns the steps that write the control plane's addresses into this machine's agent and
+// client configurations.
 func nodesSteps(nodes []string) (all []step) {
 	for _, k := range [][2]string{{install.AgentFile, "join"}, {install.ClientFile, "addresses"}, {install.BackupFile, "addresses"}} {
 		if install.Exists(k[0]) {
@@ -58,11 +60,12 @@ func nodesSteps(nodes []string) (all []step) {
 	return all
 }
 
-// rejoin brings back a machine whose certificate has ended, or whose node is no member any more.
+// rejoin reconnects a machine whose certificate has expired, or whose control-plane node is no longer
+// a member.
 func (c *setupCmd) rejoin(ctx context.Context, a *app, i install.Invitation) error {
 	d, err := readDaemons()
 	if err == nil {
-		err = d.invitedBy(i)
+		err = d.checkInvitation(i)
 	}
 	if err != nil {
 		return err
@@ -74,18 +77,18 @@ func (c *setupCmd) rejoin(ctx context.Context, a *app, i install.Invitation) err
 	}
 	if i.Returning != "" {
 		steps = append(steps, step{"get a new certificate for host " + i.Returning, func(ctx context.Context) error {
-			err := redeem(ctx, joinCmd{Token: i.Host, Address: i.Addresses, Dir: d.agent.PKIDir})
+			err := redeemToken(ctx, joinCmd{Token: i.Host, Address: i.Addresses, Dir: d.agent.PKIDir})
 			return errors.Join(err, install.Own(d.agent.PKIDir, d.agent.DataDir))
 		}})
 	}
 	if d.agent != nil {
 		steps = append(steps, a.startAgent())
 	}
-	return c.carryOut(ctx, a, steps)
+	return c.runStepsAndDoctor(ctx, a, steps)
 }
 
-// invitedBy refuses a token of another cluster, or for another host.
-func (d daemons) invitedBy(i install.Invitation) error {
+// checkInvitation rejects a token that belongs to another cluster or was made for another host.
+func (d daemons) checkInvitation(i install.Invitation) error {
 	dir, name := "", "a witness"
 	if d.agent != nil {
 		dir, name = d.agent.PKIDir, d.agent.Name
@@ -104,7 +107,8 @@ func (d daemons) invitedBy(i install.Invitation) error {
 	return err
 }
 
-// rejoinNode leaves a member as it is. Any other node begins anew, under a new id.
+// rejoinNode stops the node and issues it a new certificate. A Raft member keeps its state. Any other
+// node has its state moved aside and joins again under a new id.
 func rejoinNode(ctx context.Context, cfg controlplane.Config, i install.Invitation) error {
 	ca, err := identity.LoadCA(cfg.PKIDir)
 	if err != nil {
@@ -129,13 +133,14 @@ func rejoinNode(ctx context.Context, cfg controlplane.Config, i install.Invitati
 	return install.IssueNode(ca, cfg)
 }
 
-// isMember calls makeRoom under a certificate of the moment: that of the node may have ended.
+// isMember reports whether the node is a Raft member, by calling removeStaleNode. It uses a temporary
+// operator certificate, because the node's certificate may have expired.
 func isMember(ctx context.Context, ca *identity.CA, cfg controlplane.Config, nodes []string) (bool, error) {
 	dir, err := os.MkdirTemp("", "tarn")
 	if err != nil {
 		return false, err
 	}
-	defer os.RemoveAll(dir) //nolint:errcheck // the certificate ends within minutes
+	defer os.RemoveAll(dir) //nolint:errcheck // the certificate expires within minutes
 	if err := install.Issue(ca, dir, identity.Subject{Role: identity.RoleOperator, ID: uuid.NewString(), TTL: 10 * time.Minute}, ""); err != nil {
 		return false, err
 	}
@@ -143,15 +148,15 @@ func isMember(ctx context.Context, ca *identity.CA, cfg controlplane.Config, nod
 	if err != nil {
 		return false, err
 	}
-	api, err := client.New(client.Config{Addresses: nodes, TLS: m.ClientConfig(identity.RoleControl), Reach: reach})
+	api, err := client.New(client.Config{Addresses: nodes, TLS: m.ClientConfig(identity.RoleControl), Reach: connectTimeout})
 	if err != nil {
 		return false, err
 	}
 	defer api.Close()
-	return makeRoom(ctx, api, idIn(cfg.PKIDir), cfg.Advertise)
+	return removeStaleNode(ctx, api, certificateID(cfg.PKIDir), cfg.Advertise)
 }
 
-// newPools are the steps that add the pools of --pool which the agent does not use yet.
+// newPools returns the steps that add the pools of --pool which the agent does not use yet.
 func (c *setupCmd) newPools(ctx context.Context, a *app) (steps []step, err error) {
 	d, err := readDaemons()
 	if err != nil || len(c.Pool) == 0 {
@@ -177,7 +182,7 @@ func (c *setupCmd) newPools(ctx context.Context, a *app) (steps []step, err erro
 	return append(steps, deadman, a.startAgent()), nil
 }
 
-// move gives both daemons another address.
+// move changes the advertised address of this machine's daemons and restarts them.
 func (c *setupCmd) move(ctx context.Context, a *app) error {
 	d, err := readDaemons()
 	if err != nil {
@@ -194,7 +199,7 @@ func (c *setupCmd) move(ctx context.Context, a *app) error {
 	if d.agent != nil {
 		steps = append(steps, setStep(install.AgentFile, "advertise", strconv.Quote(withHost(d.agent.Advertise, c.Address))), a.startAgent())
 	}
-	return c.carryOut(ctx, a, steps)
+	return c.runStepsAndDoctor(ctx, a, steps)
 }
 
 func withHost(address, host string) string {

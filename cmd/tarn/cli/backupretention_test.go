@@ -17,7 +17,7 @@ func TestRegularBackupsAreFew(t *testing.T) {
 	var names []string
 	for i := range 5 {
 		c := &stateSave{Into: dir, Keep: 3}
-		if err := c.name(at.Add(time.Duration(i) * time.Hour)); err != nil {
+		if err := c.chooseName(at.Add(time.Duration(i) * time.Hour)); err != nil {
 			t.Fatal(err)
 		}
 		if want := filepath.Join(dir, fmt.Sprintf("tarn-20260304T0%d0607Z.backup", 3+i)); c.File != want {
@@ -66,12 +66,12 @@ func TestRegularBackupsAreFew(t *testing.T) {
 		{1, names[4], names[4:]},
 	} {
 		c := &stateSave{Into: dir, File: filepath.Join(dir, step.made), Keep: step.keep}
-		if err := c.retain(); err != nil || !slices.Equal(left(), step.want) {
+		if err := c.removeOld(); err != nil || !slices.Equal(left(), step.want) {
 			t.Errorf("keep %d: %v, %v left", step.keep, err, left())
 		}
 	}
 	for _, c := range []*stateSave{{}, {File: "f", Into: dir}, {File: "f", Keep: 1}, {Into: dir, Keep: -1}} {
-		if c.name(at) == nil {
+		if c.chooseName(at) == nil {
 			t.Errorf("%+v is taken", c)
 		}
 	}
