@@ -17,7 +17,7 @@ func (s *accessRules) AllowAccess(ctx context.Context, req *tarnv1.AllowAccessRe
 	wanted, who := newRule(req), gate.From(ctx)
 	return s.changeRule(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		if old, ok := v.AccessRule(wanted.GetId()); ok && who.MayWrite(old.GetProjectId()) {
-			return nil, again("access rule", old, raftfsm.SameRule(old, wanted))
+			return nil, repeatedCreate("access rule", old, raftfsm.SameRule(old, wanted))
 		}
 		if _, err := who.Share(v, req.GetShareId()); err != nil {
 			return nil, err
@@ -50,7 +50,7 @@ func (s *accessRules) changeRule(ctx context.Context, b build) (*tarnv1.AccessRu
 	if err != nil {
 		return nil, err
 	}
-	return printRule(s.State.View(), gate.From(ctx), r), nil
+	return redactRule(s.State.View(), gate.From(ctx), r), nil
 }
 
 // GetAccessRule implements tarnv1connect.AccessRuleServiceHandler.
@@ -63,7 +63,7 @@ func (s *accessRules) GetAccessRule(ctx context.Context, req *tarnv1.GetRequest)
 	if err != nil {
 		return nil, err
 	}
-	return printRule(v, gate.From(ctx), r), nil
+	return redactRule(v, gate.From(ctx), r), nil
 }
 
 // ListAccessRules implements tarnv1connect.AccessRuleServiceHandler.
@@ -78,7 +78,7 @@ func (s *accessRules) ListAccessRules(ctx context.Context, req *tarnv1.ListAcces
 	}
 	out := &tarnv1.ListAccessRulesResponse{}
 	for r := range v.AccessRulesOfShare(share.GetId()) {
-		out.AccessRules = append(out.AccessRules, printRule(v, gate.From(ctx), r))
+		out.AccessRules = append(out.AccessRules, redactRule(v, gate.From(ctx), r))
 	}
 	return out, nil
 }
@@ -99,7 +99,7 @@ func (s *accessRules) UpdateAccessRule(ctx context.Context, req *tarnv1.UpdateAc
 // DenyAccess implements tarnv1connect.AccessRuleServiceHandler.
 func (s *accessRules) DenyAccess(ctx context.Context, req *tarnv1.GetRequest) (*tarnv1.Empty, error) {
 	who := gate.From(ctx)
-	return done(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
+	return emptyResponse(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		if _, err := who.AccessRule(v, req.GetId()); err != nil {
 			return nil, err
 		}

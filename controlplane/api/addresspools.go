@@ -20,7 +20,7 @@ type addressPools struct{ *core }
 // CreateAddressPool implements tarnv1connect.AddressPoolServiceHandler.
 func (s *addressPools) CreateAddressPool(ctx context.Context, req *tarnv1.AddressPool) (*tarnv1.AddressPool, error) {
 	req.Id, req.Revision = idOr(req.GetId()), 0
-	return s.answer(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
+	return s.respond(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		for _, zone := range req.GetAvailabilityZones() {
 			if err := checkZone(v, zone); err != nil {
 				return nil, err
@@ -32,7 +32,7 @@ func (s *addressPools) CreateAddressPool(ctx context.Context, req *tarnv1.Addres
 
 // UpdateAddressPool implements tarnv1connect.AddressPoolServiceHandler.
 func (s *addressPools) UpdateAddressPool(ctx context.Context, req *tarnv1.AddressPool) (*tarnv1.AddressPool, error) {
-	return s.answer(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
+	return s.respond(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		old, err := addressPool(v, cmp.Or(req.GetId(), req.GetName()))
 		next := proto.CloneOf(req)
 		next.Id, next.Revision = old.GetId(), cmp.Or(req.GetRevision(), old.GetRevision())
@@ -46,7 +46,7 @@ func (s *addressPools) GetAddressPool(ctx context.Context, req *tarnv1.GetReques
 	if err != nil {
 		return nil, err
 	}
-	return s.answer(addressPool(v, req.GetId()))
+	return s.respond(addressPool(v, req.GetId()))
 }
 
 // ListAddressPools implements tarnv1connect.AddressPoolServiceHandler.
@@ -61,13 +61,13 @@ func (s *addressPools) ListAddressPools(ctx context.Context, req *tarnv1.ListNet
 
 // DeleteAddressPool implements tarnv1connect.AddressPoolServiceHandler.
 func (s *addressPools) DeleteAddressPool(ctx context.Context, req *tarnv1.GetRequest) (*tarnv1.Empty, error) {
-	return done(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
+	return emptyResponse(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		p, err := addressPool(v, req.GetId())
 		return &raftv1.Command{Verb: &raftv1.Command_DeleteAddressPool{DeleteAddressPool: &raftv1.DeleteNetwork{Id: p.GetId()}}}, err
 	}))
 }
 
-func (s *addressPools) answer(msg proto.Message, err error) (*tarnv1.AddressPool, error) {
+func (s *addressPools) respond(msg proto.Message, err error) (*tarnv1.AddressPool, error) {
 	p, err := record[*tarnv1.AddressPool](msg, err)
 	if err != nil {
 		return nil, err
@@ -87,7 +87,8 @@ type dated interface {
 	GetCreatedAt() *timestamppb.Timestamp
 }
 
-// pageOf returns one page of records, oldest first and each as show makes it, and the next page's token.
+// pageOf returns one page of records, oldest first and each converted by show, and the next page's
+// token.
 func pageOf[T dated](all iter.Seq[T], req *tarnv1.ListNetworksRequest, show func(T) T) ([]T, string) {
 	found, next, _ := page(all, func(T) bool { return true }, func(r T) gate.Cursor { return byTime(r.GetCreatedAt(), r.GetId()) },
 		window{limit: req.GetLimit(), token: req.GetPageToken()})

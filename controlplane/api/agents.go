@@ -23,21 +23,22 @@ type agentService struct {
 	connections connections
 }
 
-// Register implements tarnv1connect.AgentServiceHandler. It writes to the log only
-// what is news.
+// Register implements tarnv1connect.AgentServiceHandler. It writes to the log only if the registration
+// differs from the stored one.
 func (s *agentService) Register(ctx context.Context, req *tarnv1.RegisterRequest) (*tarnv1.RegisterResponse, error) {
 	if err := gate.From(ctx).SpeaksFor(req.GetHost().GetId()); err != nil {
 		return nil, err
 	}
-	if err := s.decides(ctx); err != nil {
+	if err := s.proveLeadership(ctx); err != nil {
 		return nil, err
 	}
-	hold(s.State.View(), req.GetHost())
+	holdSettings(s.State.View(), req.GetHost())
 	if stored, ok := s.State.View().Host(req.GetHost().GetId()); ok && sameHost(stored, req.GetHost()) {
 		s.Leases.Registered(stored.GetId(), stored.GetSessionId(), false)
-		return s.registered(stored), nil
+		return s.registerResponse(stored), nil
 	}
-	// The log's machine does not know that these are output only, and needs no new version for it.
+	// Clear the output-only fields. The state machine would store them, and teaching it otherwise
+	// would need a new command version.
 	req.GetHost().AnotherLifeAt, req.GetHost().Refused, req.GetHost().UnreachableAt = nil, nil, nil
 	taken, err := s.admitMachine(req.GetHost())
 	if err != nil {
@@ -51,22 +52,22 @@ func (s *agentService) Register(ctx context.Context, req *tarnv1.RegisterRequest
 		return nil, err
 	}
 	s.placer.forget()
-	return s.registered(h), nil
+	return s.registerResponse(h), nil
 }
 
-// registered is the answer to a registration. It says whom to refuse, before the host
-// hears from its assignments whom to serve.
-func (s *agentService) registered(h *tarnv1.Host) *tarnv1.RegisterResponse {
-	return &tarnv1.RegisterResponse{Host: h, ClusterId: s.ClusterID, Revocations: s.revocations.of(s.State.View())}
+// registerResponse returns the response to a registration. It includes the revocations, so that the
+// host knows them before its assignments name any peer to serve.
+func (s *agentService) registerResponse(h *tarnv1.Host) *tarnv1.RegisterResponse {
+	return &tarnv1.RegisterResponse{Host: h, ClusterId: s.ClusterID, Revocations: s.revocations.list(s.State.View())}
 }
 
-// sameHost compares what an agent says of itself. Free space is none of it: it
-// changes all the time and travels in reports.
+// sameHost reports whether a registration equals the stored host in the fields that the agent
+// supplies. Free space is ignored: it changes all the time and is sent in reports.
 func sameHost(stored, said *tarnv1.Host) bool {
-	return proto.Equal(ownWords(stored), ownWords(said))
+	return proto.Equal(agentSuppliedFields(stored), agentSuppliedFields(said))
 }
 
-func ownWords(h *tarnv1.Host) *tarnv1.Host {
+func agentSuppliedFields(h *tarnv1.Host) *tarnv1.Host {
 	out := &tarnv1.Host{
 		Id: h.GetId(), Name: h.GetName(), AvailabilityZone: h.GetAvailabilityZone(), Address: h.GetAddress(),
 		Backend: h.GetBackend(), Version: h.GetVersion(), FenceClass: h.GetFenceClass(),
@@ -84,8 +85,8 @@ func ownWords(h *tarnv1.Host) *tarnv1.Host {
 	return out
 }
 
-// Assignments implements tarnv1connect.AgentServiceHandler. Any node answers: an
-// old answer is harmless, because agents ignore revisions that fall.
+// Assignments implements tarnv1connect.AgentServiceHandler. Any node answers. A stale response is
+// harmless, because agents ignore a revision lower than one they have seen.
 func (s *agentService) Assignments(ctx context.Context, req *tarnv1.AssignmentsRequest) (*tarnv1.AssignmentsResponse, error) {
 	if err := gate.From(ctx).SpeaksFor(req.GetHostId()); err != nil {
 		return nil, err
@@ -103,7 +104,8 @@ func (s *agentService) Assignments(ctx context.Context, req *tarnv1.AssignmentsR
 	return assignment.Answer(s.State.View(), req), nil
 }
 
-// awaitRevision waits until there is something newer for the host than it has.
+// awaitRevision waits until the host's assignments are newer than req.AfterRevision. It returns false
+// if max_wait passes first.
 func (s *agentService) awaitRevision(ctx context.Context, req *tarnv1.AssignmentsRequest) (bool, error) {
 	timer := time.After(req.GetMaxWait().AsDuration())
 	for {
@@ -126,14 +128,14 @@ func (s *agentService) Report(ctx context.Context, req *tarnv1.ReportRequest) (*
 	if err := gate.From(ctx).SpeaksFor(req.GetHostId()); err != nil {
 		return nil, err
 	}
-	if err := s.leading(); err != nil {
+	if err := s.checkLeading(); err != nil {
 		return nil, err
 	}
 	if req.GetAnotherLife() {
-		return s.anotherLife(req.GetHostId())
+		return s.noteAnotherLife(req.GetHostId())
 	}
 	v := s.State.View()
-	if err := currentSession(v, req.GetHostId(), req.GetSessionId()); err != nil {
+	if err := checkSession(v, req.GetHostId(), req.GetSessionId()); err != nil {
 		result := "stale"
 		if e, ok := errors.AsType[*raftfsm.Error](err); ok && e.Code == raftfsm.NotFound {
 			result = "unknown_host"
@@ -142,10 +144,10 @@ func (s *agentService) Report(ctx context.Context, req *tarnv1.ReportRequest) (*
 		return nil, err
 	}
 	s.Count("report", "taken", 1)
-	req.Replicas = slices.DeleteFunc(req.GetReplicas(), func(r *tarnv1.ReplicaReport) bool { return elsewhere(v, r.GetReplicaId(), req.GetHostId()) })
+	req.Replicas = slices.DeleteFunc(req.GetReplicas(), func(r *tarnv1.ReplicaReport) bool { return onOtherHost(v, r.GetReplicaId(), req.GetHostId()) })
 	full := s.Soft.Report(req, time.Now())
 	out := &tarnv1.ReportResponse{WantFull: full, Inquiries: s.Soft.Inquiries(req.GetHostId())}
-	out.Revocations = s.revocations.unless(v, req.GetRevocationsDigest())
+	out.Revocations = s.revocations.listIfChanged(v, req.GetRevocationsDigest())
 	if req.GetFull() {
 		out.Connections = s.connections.exchange(v, req)
 	}
@@ -155,16 +157,17 @@ func (s *agentService) Report(ctx context.Context, req *tarnv1.ReportRequest) (*
 	return out, nil
 }
 
-// elsewhere reports a replica of another host. What one host says of it would take the
-// place of what its own host says: a host that is not to be trusted any more could make
-// the leader blind for all others.
-func elsewhere(v *raftfsm.View, replicaID, hostID string) bool {
+// onOtherHost reports whether the replica belongs to a host other than hostID. Reports about such
+// replicas must be dropped: they would replace those of the real host, so that one compromised host
+// could hide the state of all others from the leader.
+func onOtherHost(v *raftfsm.View, replicaID, hostID string) bool {
 	r, ok := v.Replica(replicaID)
 	return ok && r.GetHostId() != hostID
 }
 
-// currentSession refuses agents of an earlier start, and two that share an identity.
-func currentSession(v *raftfsm.View, hostID, session string) error {
+// checkSession returns an error unless session is the host's latest registered one. That refuses an
+// agent from before a restart, and the older of two agents with one identity.
+func checkSession(v *raftfsm.View, hostID, session string) error {
 	h, ok := v.Host(hostID)
 	if !ok {
 		return gate.NotFound("host", hostID)
@@ -175,19 +178,19 @@ func currentSession(v *raftfsm.View, hostID, session string) error {
 	return nil
 }
 
-// RenewLease implements tarnv1connect.AgentServiceHandler. The quorum round begins after the
-// request has arrived. The grant is noted before the state that decides on it is read. Nothing
-// is granted while the share is fencing, nor to a copy of the agent, whose request must not be
-// noted as a grant either.
+// RenewLease implements tarnv1connect.AgentServiceHandler. The order matters: the quorum round begins
+// after the request has arrived, and the grant is recorded before the state that decides on it is
+// read. No lease is granted while the share is fencing. A duplicate of the agent gets none either, and
+// its request must not be recorded as a grant.
 func (s *agentService) RenewLease(ctx context.Context, req *tarnv1.RenewLeaseRequest) (*tarnv1.RenewLeaseResponse, error) {
 	if err := gate.From(ctx).SpeaksFor(req.GetHostId()); err != nil {
 		return nil, err
 	}
-	if err := s.decides(ctx); err != nil {
+	if err := s.proveLeadership(ctx); err != nil {
 		return nil, err
 	}
 	v := s.State.View()
-	out, err := s.answerTo(v, req)
+	out, err := s.beginRenewal(v, req)
 	if err != nil {
 		s.Count("lease", "refused", len(req.GetShares()))
 		return nil, err
@@ -196,7 +199,7 @@ func (s *agentService) RenewLease(ctx context.Context, req *tarnv1.RenewLeaseReq
 		s.Count("lease", "refused", len(req.GetShares()))
 		return out, nil
 	}
-	// A look ahead: a host that would get nothing must not seem to hold a lease.
+	// Check before recording the grant: a host that gets nothing must not seem to hold a lease.
 	if !assignment.EntitledToAny(v, req.GetHostId(), req.GetShares()) {
 		out.Revoked = req.GetShares()
 		s.Count("lease", "revoked", len(out.Revoked))
@@ -204,7 +207,7 @@ func (s *agentService) RenewLease(ctx context.Context, req *tarnv1.RenewLeaseReq
 	}
 	granted := s.Leases.Grant(req.GetHostId(), time.Now())
 	v = s.State.View()
-	err = currentSession(v, req.GetHostId(), req.GetSessionId())
+	err = checkSession(v, req.GetHostId(), req.GetSessionId())
 	if err == nil && !granted {
 		err = gate.Refused("session_id", "another machine is about to register as this host")
 	}

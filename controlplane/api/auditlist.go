@@ -17,7 +17,7 @@ func (s *operators) ListAuditRecords(ctx context.Context, req *tarnv1.ListAuditR
 	}
 	limit := cmp.Or(int(req.GetLimit()), gate.MaxPage)
 	out := &tarnv1.ListAuditRecordsResponse{HeadSeq: v.AuditHead().GetSeq(), HeadHash: v.AuditHead().GetHash()}
-	found := auditFound(v, req)
+	found := findAuditRecords(v, req)
 	switch {
 	case len(found) <= limit:
 		out.Records = found
@@ -34,24 +34,24 @@ func (s *operators) ListAuditRecords(ctx context.Context, req *tarnv1.ListAuditR
 	return out, nil
 }
 
-// auditFound returns all records that are asked for, in the order of their numbers.
-func auditFound(v *raftfsm.View, req *tarnv1.ListAuditRecordsRequest) (found []*tarnv1.AuditRecord) {
+// findAuditRecords returns all audit records that match the request, in ascending order.
+func findAuditRecords(v *raftfsm.View, req *tarnv1.ListAuditRecordsRequest) (found []*tarnv1.AuditRecord) {
 	if req.GetKept() {
 		for r := range v.KeptAudit(req.GetAfterSeq()) {
-			if auditWanted(req, r) {
+			if matchesAuditFilters(req, r) {
 				found = append(found, r)
 			}
 		}
 	}
 	for r := range v.AuditRecords(req.GetAfterSeq()) {
-		if auditWanted(req, r) {
+		if matchesAuditFilters(req, r) {
 			found = append(found, r)
 		}
 	}
 	return found
 }
 
-func auditWanted(req *tarnv1.ListAuditRecordsRequest, r *tarnv1.AuditRecord) bool {
+func matchesAuditFilters(req *tarnv1.ListAuditRecordsRequest, r *tarnv1.AuditRecord) bool {
 	return (req.GetBeforeSeq() == 0 || r.GetSeq() < req.GetBeforeSeq()) &&
 		matches(req.GetActor(), r.GetActor()) && matches(req.GetAction(), r.GetAction()) &&
 		(matches(req.GetObjectId(), r.GetObjectId()) || matches(req.GetObjectId(), r.GetShareId()))
@@ -59,7 +59,7 @@ func auditWanted(req *tarnv1.ListAuditRecordsRequest, r *tarnv1.AuditRecord) boo
 
 func linksOf(v *raftfsm.View, req *tarnv1.ListAuditRecordsRequest, first, last uint64) (links []*tarnv1.AuditLink) {
 	for r, l := range v.KeptAudit(first - 1) {
-		if r.GetSeq() <= last && auditWanted(req, r) {
+		if r.GetSeq() <= last && matchesAuditFilters(req, r) {
 			links = append(links, l)
 		}
 	}

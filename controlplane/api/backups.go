@@ -17,37 +17,38 @@ import (
 )
 
 const (
-	// backupPiece is how much of a backup one answer carries, in bytes.
+	// backupPiece is the number of backup bytes in one response.
 	backupPiece = 1 << 20
-	// maxDownloads at a time on one node: each holds on to a state.
+	// maxDownloads limits the concurrent downloads on one node, because each keeps a view of the state
+	// in memory.
 	maxDownloads = 4
-	// downloadLife is how long a download may rest before it is forgotten.
+	// downloadLife is how long a download may be idle before it is discarded.
 	downloadLife = 2 * time.Minute
 )
 
-// downloads are the backups being read from this node. The zero value works.
+// downloads holds the backups that are being read from this node. The zero value is ready to use.
 type downloads struct {
 	mu   sync.Mutex
 	open []*download
 }
 
-// download is a state of one moment on its way to somebody. Its mutex is held while
-// a piece is made.
+// download is one backup that a client is reading, made from a fixed view of the state. Its mutex is
+// held while a piece is produced.
 type download struct {
 	id   string
 	used time.Time   // guarded by downloads.mu
-	rest *time.Timer // ends it when it has rested for long; set by downloads.add
+	idle *time.Timer // idle timer; set by downloads.add
 
 	mu    sync.Mutex
 	next  func() ([]byte, error, bool)
 	stop  func()
-	piece *tarnv1.ReadBackupResponse // the one handed out last
+	piece *tarnv1.ReadBackupResponse // the piece returned last
 	count uint64                     // its number
-	ahead []byte                     // the one after it; nil: there is none
+	ahead []byte                     // the next piece; nil at the end
 }
 
-// ReadBackup implements tarnv1connect.OperatorServiceHandler. On the leader, so that
-// a backup holds everything that was acknowledged before it began.
+// ReadBackup implements tarnv1connect.OperatorServiceHandler. It runs on the leader, so that a backup
+// contains every change that was acknowledged before it began.
 func (s *operators) ReadBackup(ctx context.Context, req *tarnv1.ReadBackupRequest) (*tarnv1.ReadBackupResponse, error) {
 	if _, err := s.Log.ReadIndex(ctx); err != nil {
 		return nil, err
@@ -76,7 +77,7 @@ func (s *operators) newDownload() (*download, error) {
 		stop()
 		return nil, err
 	}
-	d.piece = nil // piece 0 is still ahead
+	d.piece = nil // piece 0 has not been returned yet
 	return d, nil
 }
 
@@ -84,7 +85,7 @@ func (s *operators) backupInfo(v *raftfsm.View) backup.Info {
 	_, _, term := s.Cluster.Leader()
 	info := backup.Describe(v)
 	info.TakenAt, info.Version, info.NodeID, info.Term = time.Now().UTC(), s.Version, s.NodeID, term
-	// Who takes part is told as far as it is known: a restore asks these first.
+	// Record the members as far as they are known: a restore contacts them first.
 	servers, _ := s.Cluster.Servers()
 	for _, m := range servers {
 		info.Servers = append(info.Servers, backup.Server{ID: m.ID, Address: m.Addr, Voter: m.Voter})
@@ -92,7 +93,7 @@ func (s *operators) backupInfo(v *raftfsm.View) backup.Info {
 	return info
 }
 
-// advance makes the piece after the present one.
+// advance produces the next piece and stores it in d.ahead.
 func (d *download) advance() error {
 	data, err, ok := d.next()
 	if err != nil {
@@ -105,7 +106,8 @@ func (d *download) advance() error {
 	return nil
 }
 
-// read returns the piece with the number: the next one, or the last one again.
+// read returns the piece with the given number, which must be the next one or, for a retry, the
+// previous one.
 func (d *download) read(number uint64) (*tarnv1.ReadBackupResponse, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -132,30 +134,30 @@ func (l *downloads) find(id string, now time.Time) (*download, bool) {
 	for _, d := range l.open {
 		if d.id == id {
 			d.used = now
-			d.rest.Reset(downloadLife)
+			d.idle.Reset(downloadLife)
 			return d, true
 		}
 	}
 	return nil, false
 }
 
-// add takes a download in. One that rests for long ends, and with too many of them the
-// one that rests longest.
+// add registers a download and starts its idle timer. If there are more than maxDownloads, it ends the
+// least recently used one.
 func (l *downloads) add(d *download, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	d.used, d.rest = now, time.AfterFunc(downloadLife, func() { l.forget(d, time.Now()) })
+	d.used, d.idle = now, time.AfterFunc(downloadLife, func() { l.forget(d, time.Now()) })
 	l.open = append(l.open, d)
 	slices.SortFunc(l.open, func(a, b *download) int { return b.used.Compare(a.used) })
 	for len(l.open) > maxDownloads {
 		last := l.open[len(l.open)-1]
-		last.rest.Stop()
+		last.idle.Stop()
 		last.end()
 		l.open = l.open[:len(l.open)-1]
 	}
 }
 
-// forget ends a download unless it was used a moment ago, after its rest was over.
+// forget ends a download whose idle timer has fired, unless it has been used since.
 func (l *downloads) forget(d *download, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -168,7 +170,7 @@ func (l *downloads) forget(d *download, now time.Time) {
 
 var errBackupEnded = connect.NewError(connect.CodeUnavailable, errors.New("the copy was given up; begin again"))
 
-// end gives the state free, in its own time: a piece may be in the making.
+// end releases the download's view of the state. It waits for a piece that is being produced.
 func (d *download) end() {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -7,11 +7,12 @@ import (
 	"tarn/raftfsm"
 )
 
-// connections passes on to the hosts of secondaries who is connected to a service address. It is
-// a hint, and only in memory. The zero value is ready.
+// connections forwards the list of clients of each service address from the owner's host to the hosts
+// of the secondaries. The lists are only hints, and are kept in memory. The zero value is ready to
+// use.
 type connections struct {
 	mu     sync.Mutex
-	byHost map[string]map[string]*tarnv1.Connections // and by share
+	byHost map[string]map[string]*tarnv1.Connections // by host id, then share id
 }
 
 func (c *connections) exchange(v *raftfsm.View, req *tarnv1.ReportRequest) (out []*tarnv1.Connections) {

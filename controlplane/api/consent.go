@@ -9,16 +9,16 @@ import (
 	"tarn/raftfsm"
 )
 
-// agreed refuses a forced promotion, before anything stops, when it would lose more than the
-// request agrees to. While the owner's host is heard of nothing is lost.
-func (s *replicas) agreed(v *raftfsm.View, share *tarnv1.Share, target *tarnv1.Replica, req *tarnv1.PromoteReplicaRequest) error {
+// checkConsent refuses a forced promotion, before anything is stopped, if it would lose more than the
+// request's consent allows. While the owner's host still reports, nothing would be lost.
+func (s *replicas) checkConsent(v *raftfsm.View, share *tarnv1.Share, target *tarnv1.Replica, req *tarnv1.PromoteReplicaRequest) error {
 	owner, ok := v.Replica(share.GetFencing().GetOwnerReplicaId())
 	if !req.GetForce() || !ok || owner.GetId() == target.GetId() {
 		return nil
 	}
 	consent := req.GetConsent()
 	if consent.GetMaxLoss() == nil && consent.GetHeadGuid() == 0 && !hasSnapshots(v, share) {
-		return nil // Nothing that is known could be objected to.
+		return nil // The consent sets no limit, and no snapshot can be lost.
 	}
 	if text := reconcile.Objection(s.Policy, v, s.Soft.Snapshot(time.Now(), s.Leases), target, consent); text != "" {
 		return gate.Refused("consent", "the promotion %s", text)
@@ -33,9 +33,10 @@ func hasSnapshots(v *raftfsm.View, share *tarnv1.Share) bool {
 	return false
 }
 
-// joined is the promotion that a forced one joins, whatever number it brings: somebody else
-// has asked for the same replica, and waits for a second person. "" for none.
-func joined(v *raftfsm.View, who gate.Caller, req *tarnv1.PromoteReplicaRequest) string {
+// pendingOpID returns the op_id of the promotion that this forced request joins as the second consent,
+// or "". It joins if another person has requested the promotion of the same replica and is waiting for
+// a second one. The request's own op_id does not matter then.
+func pendingOpID(v *raftfsm.View, who gate.Caller, req *tarnv1.PromoteReplicaRequest) string {
 	target, _ := v.Replica(req.GetId())
 	share, _ := v.Share(target.GetShareId())
 	p := share.GetFencing().GetPreparing()
@@ -46,9 +47,10 @@ func joined(v *raftfsm.View, who gate.Caller, req *tarnv1.PromoteReplicaRequest)
 	return p.GetOpId()
 }
 
-// prepares says if a promotion is prepared first. One of a restored share cannot be: nobody
-// may write that before it is over.
-func prepares(v *raftfsm.View, share *tarnv1.Share, req *tarnv1.PromoteReplicaRequest) bool {
+// needsPreparation reports whether the promotion begins with a phase in which the target catches up. A
+// share that is unsettled after a restore skips it, because no replica may write until the promotion
+// is over.
+func needsPreparation(v *raftfsm.View, share *tarnv1.Share, req *tarnv1.PromoteReplicaRequest) bool {
 	if req.GetForce() {
 		return v.CommandVersion() >= raftfsm.Version7 && !raftfsm.Unsettled(share)
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
+	"tarn/controlplane/consensus"
 	"tarn/controlplane/gate"
 	"tarn/controlplane/observe"
 	raftv1 "tarn/proto/tarn/raft/v1"
@@ -15,14 +16,14 @@ import (
 	"tarn/raftfsm"
 )
 
-// core is what all handlers share.
+// core holds the configuration and state that all handlers share.
 type core struct {
 	Config
 	placer *placer
 	lives  *observe.Lives
 }
 
-// read returns a view that is linearizable unless the caller asked for stale.
+// read returns a view of the state. It is linearizable unless the caller asked for a stale read.
 func (c *core) read(ctx context.Context, how tarnv1.Consistency) (*raftfsm.View, error) {
 	if how == tarnv1.Consistency_CONSISTENCY_STALE {
 		return c.State.View(), nil
@@ -33,32 +34,34 @@ func (c *core) read(ctx context.Context, how tarnv1.Consistency) (*raftfsm.View,
 	return c.State.View(), nil
 }
 
-// build turns a request into a command, or into the reason why there is none.
+// build is a function that turns a request into a command, given a view of the state.
 type build func(*raftfsm.View) (*raftv1.Command, error)
 
-// standing is the reason when what is asked for is there already: that is the answer.
-type standing struct{ record proto.Message }
+// alreadyDone is the error by which a build function says that the request is already fulfilled. The
+// function record turns it into a success that returns the existing record.
+type alreadyDone struct{ record proto.Message }
 
-func (*standing) Error() string { return "exists already" }
+func (*alreadyDone) Error() string { return "exists already" }
 
-// again answers who asks for something new with an id that old has: old is what the same
-// request made before, or the ids collide.
-func again(kind string, old interface {
+// repeatedCreate handles a create request whose id belongs to the existing record old. If the content
+// is the same, the request is a retry and it returns alreadyDone. Otherwise the ids collide and it
+// returns AlreadyExists.
+func repeatedCreate(kind string, old interface {
 	proto.Message
 	GetId() string
 }, same bool) error {
 	if !same {
 		return &raftfsm.Error{Code: raftfsm.AlreadyExists, Message: fmt.Sprintf("%s %q exists with other content", kind, old.GetId())}
 	}
-	return &standing{old}
+	return &alreadyDone{old}
 }
 
-// change proposes what b makes of the state and returns the stored record.
+// change builds a command with b, proposes it, and returns the stored record.
 //
-// It builds on the state that this node has: on the leader that is all but always
-// the newest, and the state machine checks again. Only a refusal is worth the
-// quorum round that proves it is not merely old news. What was done before under the
-// request's key is not built again: its outcome stands.
+// It builds on this node's state without a quorum round: on the leader that state is almost always
+// current, and the state machine checks again. Only if b refuses does it run a quorum round and call b
+// again, to rule out a stale view. If the request's idempotency key has a stored outcome, change
+// returns that and does not call b.
 func (c *core) change(ctx context.Context, b build) (proto.Message, error) {
 	key := gate.NextKey(ctx)
 	if first, known := c.outcome(ctx, key); known {
@@ -80,8 +83,8 @@ func (c *core) change(ctx context.Context, b build) (proto.Message, error) {
 	return c.propose(ctx, cmd)
 }
 
-// propose stamps who asked and sends the command through the log. Without a key it may
-// be done twice by a caller that asks twice: change is for what must not be.
+// propose adds the caller to cmd, appends it to the Raft log, and returns the stored record. It sets
+// no idempotency key, so a retried request runs twice. Use change where that matters.
 func (c *core) propose(ctx context.Context, cmd *raftv1.Command) (proto.Message, error) {
 	who := gate.From(ctx)
 	cmd.Actor, cmd.RequestId = who.Actor(), who.RequestID
@@ -100,10 +103,10 @@ func unpack(res *raftfsm.Result) (proto.Message, error) {
 	return res.Record, nil
 }
 
-// record gives the answer of a command its type.
+// record converts the result of a command to the type M. It treats alreadyDone as a success.
 func record[M proto.Message](msg proto.Message, err error) (M, error) {
 	var none M
-	if was, ok := errors.AsType[*standing](err); ok {
+	if was, ok := errors.AsType[*alreadyDone](err); ok {
 		msg, err = was.record, nil
 	}
 	if err != nil {
@@ -116,15 +119,15 @@ func record[M proto.Message](msg proto.Message, err error) (M, error) {
 	return typed, nil
 }
 
-// done answers commands that leave no record behind.
-func done(_ proto.Message, err error) (*tarnv1.Empty, error) {
+// emptyResponse converts the result of a command that returns no record.
+func emptyResponse(_ proto.Message, err error) (*tarnv1.Empty, error) {
 	if err != nil {
 		return nil, err
 	}
 	return &tarnv1.Empty{}, nil
 }
 
-// idOr returns the caller's id, or a new one.
+// idOr returns the id that the caller chose, or a new one if that is empty.
 func idOr(given string) string {
 	if given != "" {
 		return given
@@ -137,4 +140,26 @@ func newID() string { return uuid.Must(uuid.NewV7()).String() }
 
 func (c *core) outcome(ctx context.Context, key *raftv1.RequestKey) (*raftfsm.Result, bool) {
 	return c.State.View().Outcome(gate.From(ctx).Actor(), key)
+}
+
+// behind returns nil on a leader that has applied the whole log. On other nodes it returns the error
+// that names the leader.
+func (c *core) behind() *consensus.NotLeaderError {
+	if c.Cluster.IsLeader() {
+		return nil
+	}
+	id, addr, term := c.Cluster.Leader()
+	if id == c.NodeID { // this node leads but has not caught up yet
+		id, addr = "", ""
+	}
+	return &consensus.NotLeaderError{LeaderID: id, LeaderAddr: addr, Term: term}
+}
+
+// checkLeading returns a NotLeaderError unless this node believes that it leads. It runs no quorum
+// round, so use it only where a stale answer is harmless.
+func (c *core) checkLeading() error {
+	if id, addr, term := c.Cluster.Leader(); id != c.NodeID {
+		return &consensus.NotLeaderError{LeaderID: id, LeaderAddr: addr, Term: term}
+	}
+	return nil
 }

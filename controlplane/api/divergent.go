@@ -23,7 +23,7 @@ func (s *replicas) ListDivergentCopies(ctx context.Context, req *tarnv1.ListDive
 		return nil, err
 	}
 	who := gate.From(ctx)
-	if err := mayName(v, who, req); err != nil {
+	if err := checkCopyFilters(v, who, req); err != nil {
 		return nil, err
 	}
 	wanted := func(c *tarnv1.DivergentCopy) bool {
@@ -33,21 +33,21 @@ func (s *replicas) ListDivergentCopies(ctx context.Context, req *tarnv1.ListDive
 	out := &tarnv1.ListDivergentCopiesResponse{}
 	for c := range s.copies(v, who, req.GetAllProjects() || named && who.IsOperator()) {
 		if wanted(c) {
-			out.DivergentCopies = append(out.DivergentCopies, printCopy(who, c))
+			out.DivergentCopies = append(out.DivergentCopies, redactCopy(who, c))
 		}
 	}
 	slices.SortFunc(out.DivergentCopies, func(a, b *tarnv1.DivergentCopy) int {
 		return cmp.Or(a.GetCreatedAt().AsTime().Compare(b.GetCreatedAt().AsTime()), cmp.Compare(a.GetGuid(), b.GetGuid()))
 	})
 	if who.IsOperator() {
-		out.SilentHosts = s.untold(v)
+		out.SilentHosts = s.unreportedHosts(v)
 	}
 	return out, nil
 }
 
-// mayName refuses what does not exist for the caller. What is gone may have left
-// copies behind, which operators see.
-func mayName(v *raftfsm.View, who gate.Caller, req *tarnv1.ListDivergentCopiesRequest) error {
+// checkCopyFilters returns NotFound if the request filters by a share or replica that the caller
+// cannot see. Operators are exempt, because a deleted share or replica may have left copies behind.
+func checkCopyFilters(v *raftfsm.View, who gate.Caller, req *tarnv1.ListDivergentCopiesRequest) error {
 	if who.IsOperator() {
 		return nil
 	}
@@ -64,8 +64,8 @@ func mayName(v *raftfsm.View, who gate.Caller, req *tarnv1.ListDivergentCopiesRe
 	return nil
 }
 
-// copies walks the divergent copies that a caller may see: of the replicas of the
-// project or of all, and with all those that hosts have of replicas that are gone.
+// copies iterates over the divergent copies of the replicas in the caller's project. With all, it
+// covers every project that the caller may see, and for operators also the copies of deleted replicas.
 func (s *replicas) copies(v *raftfsm.View, who gate.Caller, all bool) iter.Seq[*tarnv1.DivergentCopy] {
 	return func(yield func(*tarnv1.DivergentCopy) bool) {
 		for r := range replicasIn(v, who, &tarnv1.ListReplicasRequest{AllProjects: all}) {
@@ -91,7 +91,7 @@ func (s *replicas) copies(v *raftfsm.View, who gate.Caller, all bool) iter.Seq[*
 	}
 }
 
-// copiesOf are a replica's copies, with the sizes of its host's last report.
+// copiesOf returns a replica's divergent copies, with the sizes from its host's last report.
 func (s *replicas) copiesOf(v *raftfsm.View, r *tarnv1.Replica) []*tarnv1.DivergentCopy {
 	if len(r.GetDivergentCopies()) == 0 {
 		return nil
@@ -108,12 +108,12 @@ func (s *replicas) copiesOf(v *raftfsm.View, r *tarnv1.Replica) []*tarnv1.Diverg
 		if n, ok := used[c.GetGuid()]; ok {
 			c.UsedBytes = n
 		}
-		list = append(list, s.ordered(h, c))
+		list = append(list, s.withPurgeOrder(h, c))
 	}
 	return list
 }
 
-// orphanedOn are copies on a host whose replicas are not there any more.
+// orphanedOn returns the divergent copies on h whose replica is no longer on that host.
 func (s *replicas) orphanedOn(v *raftfsm.View, h *tarnv1.Host) []*tarnv1.DivergentCopy {
 	seen, ok := s.Soft.Host(h.GetId())
 	if !ok {
@@ -122,17 +122,18 @@ func (s *replicas) orphanedOn(v *raftfsm.View, h *tarnv1.Host) []*tarnv1.Diverge
 	var list []*tarnv1.DivergentCopy
 	for _, told := range seen.Orphaned {
 		if r, ok := v.Replica(told.GetReplicaId()); ok && r.GetHostId() == h.GetId() {
-			continue // its assignment is on its way
+			continue // the host has not received this replica's assignment yet
 		}
 		c := proto.CloneOf(told)
 		c.HostId, c.Host, c.Orphaned = h.GetId(), h.GetName()+"@"+h.GetBackend()+"#"+poolOf(c.GetDataset()), true
-		list = append(list, s.ordered(h, c))
+		list = append(list, s.withPurgeOrder(h, c))
 	}
 	return list
 }
 
-// ordered adds the order to purge a copy, if one stands, and how that goes.
-func (s *replicas) ordered(h *tarnv1.Host, c *tarnv1.DivergentCopy) *tarnv1.DivergentCopy {
+// withPurgeOrder sets c.Purge to the pending order for the copy, if there is one, including the last
+// error that the host reported for it. It returns c.
+func (s *replicas) withPurgeOrder(h *tarnv1.Host, c *tarnv1.DivergentCopy) *tarnv1.DivergentCopy {
 	for _, o := range h.GetPurges() {
 		if o.GetGuid() != c.GetGuid() {
 			continue
@@ -148,8 +149,9 @@ func (s *replicas) ordered(h *tarnv1.Host, c *tarnv1.DivergentCopy) *tarnv1.Dive
 	return c
 }
 
-// untold are the hosts that have not said yet what they have of replicas that are gone.
-func (s *replicas) untold(v *raftfsm.View) []string {
+// unreportedHosts returns the sorted names of the hosts that have not yet reported their orphaned data
+// to this leader.
+func (s *replicas) unreportedHosts(v *raftfsm.View) []string {
 	var names []string
 	for h := range v.Hosts() {
 		if seen, ok := s.Soft.Host(h.GetId()); !ok || !seen.OrphansTold {
@@ -169,8 +171,8 @@ func poolOf(dataset string) string {
 	return dataset
 }
 
-// printCopy hides from users what names machines and datasets.
-func printCopy(who gate.Caller, c *tarnv1.DivergentCopy) *tarnv1.DivergentCopy {
+// redactCopy removes the names of hosts and datasets from c, unless the caller is an operator.
+func redactCopy(who gate.Caller, c *tarnv1.DivergentCopy) *tarnv1.DivergentCopy {
 	if who.IsOperator() {
 		return c
 	}
@@ -181,7 +183,8 @@ func printCopy(who gate.Caller, c *tarnv1.DivergentCopy) *tarnv1.DivergentCopy {
 	return c
 }
 
-// copyOf finds the one copy that a request names.
+// copyOf returns the divergent copy with the given GUID. It fails if two hosts have one and hostID
+// does not choose.
 func (s *replicas) copyOf(v *raftfsm.View, who gate.Caller, guid uint64, hostID string) (*tarnv1.DivergentCopy, error) {
 	var found *tarnv1.DivergentCopy
 	for c := range s.copies(v, who, who.IsOperator()) {
@@ -197,7 +200,7 @@ func (s *replicas) copyOf(v *raftfsm.View, who gate.Caller, guid uint64, hostID 
 		return found, nil
 	}
 	err := &raftfsm.Error{Code: raftfsm.NotFound, Field: "guid", Message: "no divergent copy of that GUID is known"}
-	if who.IsOperator() && len(s.untold(v)) > 0 {
+	if who.IsOperator() && len(s.unreportedHosts(v)) > 0 {
 		err.Message += "; not all hosts have told yet what they have of replicas that are gone"
 	}
 	return nil, err
@@ -228,7 +231,7 @@ func (s *replicas) GetDivergentCopy(ctx context.Context, req *tarnv1.GetDivergen
 	}
 	out := proto.CloneOf(answer.GetDivergent())
 	known.UsedBytes, known.BaseGuid = out.GetCopy().GetUsedBytes(), out.GetCopy().GetBaseGuid()
-	out.Copy = printCopy(who, known)
+	out.Copy = redactCopy(who, known)
 	if !who.IsOperator() {
 		out.Origin, out.Reading = "", nil
 		for _, snap := range out.GetSnapshots() {
@@ -257,7 +260,7 @@ func (s *replicas) PurgeDivergentCopy(ctx context.Context, req *tarnv1.PurgeDive
 	if err != nil {
 		return nil, err
 	}
-	if c == nil { // Asked again, and it may be gone by now.
+	if c == nil { // A retry: the command was not built again, and the copy may be gone.
 		c = &tarnv1.DivergentCopy{HostId: order.GetHostId(), Guid: order.GetGuid(), Dataset: order.GetDataset(), ShareId: order.GetShareId(), ReplicaId: order.GetReplicaId()}
 	}
 	c.Purge = order

@@ -1,9 +1,9 @@
 // Package api has the Connect handlers of tarn.v1. Package gate has admitted each request
 // before a handler sees it.
 //
-// Each handler is thin: it reads the view, places what has to be placed, proposes one
-// command and answers with the stored record. Answers for people who are not operators
-// leave out what names machines.
+// Each handler is thin: it reads a view of the state, chooses a pool if a replica is to be placed,
+// proposes one command, and returns the stored record. Responses to callers who are not operators omit
+// the names of hosts, pools and datasets.
 //
-// An outcome that a handler does not know is called unknown.
+// If a handler cannot know whether a command was applied, its error says so.
 package api

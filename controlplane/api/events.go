@@ -14,7 +14,8 @@ import (
 	"tarn/raftfsm"
 )
 
-// maxEvents bounds one answer. Events of one entry of the log are never parted.
+// maxEvents limits the events in one response. It is exceeded only to keep the events of one log entry
+// together.
 const maxEvents = 500
 
 // ListEvents implements tarnv1connect.MessageServiceHandler.
@@ -40,25 +41,25 @@ func (s *messages) ListEvents(ctx context.Context, req *tarnv1.ListEventsRequest
 
 func (s *messages) eventsIn(v *raftfsm.View, who gate.Caller, req *tarnv1.ListEventsRequest, after uint64) *tarnv1.ListEventsResponse {
 	changes, complete := v.Changes(after)
-	// A node may be behind the one that was asked before.
+	// This node may be behind the one that answered before; the index must not go back.
 	out := &tarnv1.ListEventsResponse{Index: max(v.Index(), after), Missed: !complete && after != 0}
 	shown := map[raftfsm.Kind]bool{}
 	for kind, action := range gate.ShowActions {
 		shown[kind] = who.May(s.Policies.Policy(), action)
 	}
-	changes = lasting(slices.DeleteFunc(changes, func(c raftfsm.Change) bool { return !shown[c.Kind] || !concerns(who, req, c) }))
+	changes = latestChanges(slices.DeleteFunc(changes, func(c raftfsm.Change) bool { return !shown[c.Kind] || !wantsChange(who, req, c) }))
 	for i, c := range changes {
 		if i >= maxEvents && c.Index != changes[i-1].Index {
 			out.Index = changes[i-1].Index
 			break
 		}
-		out.Events = append(out.Events, printEvent(v, who, c))
+		out.Events = append(out.Events, eventFor(v, who, c))
 	}
 	return out
 }
 
-// concerns tells whether a caller asks for a change, and may see it.
-func concerns(who gate.Caller, req *tarnv1.ListEventsRequest, c raftfsm.Change) bool {
+// wantsChange reports whether c matches the request and the caller may see it.
+func wantsChange(who gate.Caller, req *tarnv1.ListEventsRequest, c raftfsm.Change) bool {
 	if want := req.GetShareId(); want != "" {
 		return c.ShareID == want && who.MayWrite(c.ProjectID)
 	}
@@ -68,11 +69,11 @@ func concerns(who gate.Caller, req *tarnv1.ListEventsRequest, c raftfsm.Change) 
 	return req.GetAllProjects() || c.ProjectID == who.Project
 }
 
-// lasting keeps the last change of each record.
-func lasting(changes []raftfsm.Change) []raftfsm.Change {
+// latestChanges removes all but the last change of each record, in place.
+func latestChanges(changes []raftfsm.Change) []raftfsm.Change {
 	type record struct {
 		kind raftfsm.Kind
-		id   string // chosen by the caller, perhaps for several kinds
+		id   string // callers choose ids, so records of different kinds may share one
 	}
 	seen := make(map[record]bool, len(changes))
 	slices.Reverse(changes)
@@ -86,7 +87,7 @@ func lasting(changes []raftfsm.Change) []raftfsm.Change {
 	return changes
 }
 
-func printEvent(v *raftfsm.View, who gate.Caller, c raftfsm.Change) *tarnv1.Event {
+func eventFor(v *raftfsm.View, who gate.Caller, c raftfsm.Change) *tarnv1.Event {
 	e := &tarnv1.Event{At: timestamppb.New(c.At), Type: string(c.Kind), Id: c.ID, ProjectId: c.ProjectID}
 	if c.Kind != raftfsm.KindShare {
 		e.ShareId = c.ShareID
@@ -94,11 +95,11 @@ func printEvent(v *raftfsm.View, who gate.Caller, c raftfsm.Change) *tarnv1.Even
 	switch c.Kind {
 	case raftfsm.KindShare:
 		if r, ok := v.Share(c.ID); ok {
-			e.Record = &tarnv1.Event_Share{Share: printShare(v, who, r)}
+			e.Record = &tarnv1.Event_Share{Share: redactShare(v, who, r)}
 		}
 	case raftfsm.KindReplica:
 		if r, ok := v.Replica(c.ID); ok {
-			e.Record = &tarnv1.Event_Replica{Replica: printReplica(v, who, r, nil)}
+			e.Record = &tarnv1.Event_Replica{Replica: redactReplica(v, who, r, nil)}
 		}
 	case raftfsm.KindSnapshot:
 		if r, ok := v.Snapshot(c.ID); ok {
@@ -106,7 +107,7 @@ func printEvent(v *raftfsm.View, who gate.Caller, c raftfsm.Change) *tarnv1.Even
 		}
 	case raftfsm.KindMessage:
 		if r, ok := v.Message(c.ID); ok {
-			e.Record = &tarnv1.Event_Message{Message: printMessage(who, r)}
+			e.Record = &tarnv1.Event_Message{Message: redactMessage(who, r)}
 		}
 	case raftfsm.KindHost:
 		if r, ok := v.Host(c.ID); ok {

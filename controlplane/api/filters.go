@@ -10,8 +10,9 @@ import (
 	"tarn/raftfsm"
 )
 
-// checkFilters refuses a list that is to be of a host or a zone that does not exist: an
-// empty list would say that nothing is there. Hosts are known to operators only.
+// checkFilters returns NotFound if a list is filtered by a host or zone that does not exist, because
+// an empty list would hide the mistake. The host is checked for operators only, since others must not
+// learn which hosts exist.
 func checkFilters(v *raftfsm.View, who gate.Caller, host, zone string) error {
 	if host != "" && who.IsOperator() {
 		if _, err := hostByRef(v, hostPart(host)); err != nil {
@@ -29,14 +30,14 @@ func checkFilters(v *raftfsm.View, who gate.Caller, host, zone string) error {
 	return gate.NotFound("availability zone", zone)
 }
 
-// onHost tells whether a place, host@backend#pool, is the one asked for by its full name,
-// by host#pool, or by its host's name or id.
+// onHost reports whether place, a host@backend#pool on the host hostID, matches the filter asked. The
+// filter may be empty, the full name, host#pool, or the host's name or id.
 func onHost(place, hostID, asked string) bool {
 	_, pool, _ := strings.Cut(place, "#")
 	return asked == "" || asked == place || asked == hostPart(place) || asked == hostID || asked == hostPart(place)+"#"+pool
 }
 
-// zonesOf are the zones in which a host has pools; its own where it has none.
+// zonesOf returns the zones of a host's pools, or the host's own zone if it has no pools.
 func zonesOf(h *tarnv1.Host) []string {
 	if len(h.GetPools()) == 0 {
 		return []string{h.GetAvailabilityZone()}

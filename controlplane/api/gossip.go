@@ -7,21 +7,20 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Gossip is this node's part in what the members of the gossip ring are told over mTLS.
-// Nothing is decided by what the ring itself says. Errors of Rotate are the caller's to
-// read.
+// Gossip distributes the gossip ring's keys and roster to the members, over mutual TLS. No decision
+// depends on messages of the ring itself. Errors of Rotate are returned to the API's caller.
 type Gossip interface {
-	// KeyFile is what those who join are given: the key in use, and the whole file. Both
-	// are empty without a ring.
+	// KeyFile returns the key in use and the whole key file, for nodes that join. Both are empty if
+	// there is no ring.
 	KeyFile() (first, file []byte)
-	// Orders are what a storage host in the ring lacks; nil for nothing.
+	// Orders returns the keys and roster that a storage host lacks, or nil if it is up to date.
 	Orders(*tarnv1.GossipState) *tarnv1.GossipOrders
-	// Exchange takes what another control-plane node has and answers with what is here.
+	// Exchange accepts the keys and roster of another control-plane node and returns this node's.
 	Exchange(*tarnv1.ExchangeGossipRequest) (*tarnv1.ExchangeGossipResponse, error)
-	// Rotate begins a rotation of the key in the name of an actor, or lets one that is under
-	// way go on, in that of whoever began it.
+	// Rotate begins a key rotation on behalf of the actor by. A rotation that is under way continues,
+	// and keeps its original actor.
 	Rotate(ctx context.Context, by string) error
-	// Keys says how far the members are, as far as this leader knows.
+	// Keys returns the progress of the members, as far as this leader knows it.
 	Keys() *tarnv1.GossipKeys
 }
 
@@ -33,9 +32,8 @@ func (s *operators) GetGossipKeys(ctx context.Context, _ *tarnv1.GetGossipKeysRe
 	return s.Gossip.Keys(), nil
 }
 
-// RotateGossipKey implements tarnv1connect.OperatorServiceHandler. Who began it stands in
-// the key files, beside what they are for, and in the audit file of the leader: the log
-// knows nothing of the ring.
+// RotateGossipKey implements tarnv1connect.OperatorServiceHandler. The actor is recorded in the key
+// files and in the leader's audit file, because the Raft log knows nothing of the ring.
 func (s *operators) RotateGossipKey(ctx context.Context, _ *tarnv1.RotateGossipKeyRequest) (*tarnv1.GossipKeys, error) {
 	if _, err := s.Log.ReadIndex(ctx); err != nil {
 		return nil, err
@@ -48,8 +46,8 @@ func (s *operators) RotateGossipKey(ctx context.Context, _ *tarnv1.RotateGossipK
 	return s.Gossip.Keys(), nil
 }
 
-// ExchangeGossip implements tarnv1connect.OperatorServiceHandler. Control nodes only, which
-// have the keys anyway.
+// ExchangeGossip implements tarnv1connect.OperatorServiceHandler. Only control-plane nodes may call
+// it, and they have the keys anyway.
 func (s *operators) ExchangeGossip(ctx context.Context, req *tarnv1.ExchangeGossipRequest) (*tarnv1.ExchangeGossipResponse, error) {
 	if who := gate.From(ctx); who.Identity.ID != req.GetId() {
 		return nil, gate.Denied("field id: the certificate is of node %s", who.Identity.ID)

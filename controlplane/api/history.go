@@ -16,16 +16,16 @@ import (
 	"tarn/raftfsm"
 )
 
-// noAnswer stands for a host's error where the caller may not know of hosts.
+// noAnswer replaces a host's error message for callers who are not operators.
 const noAnswer = "the replica's host gave no answer; ask the operator"
 
 // clockSlack is how far a caller's "now" may be ahead of this node's clock.
 const clockSlack = time.Minute
 
-// history is what the hosts of a share's replicas said of its states.
+// history holds the states of a share as reported by the hosts of its replicas.
 type history struct {
 	share *tarnv1.Share
-	// replicas begin with the active one.
+	// replicas has the active replica first.
 	replicas []replicaStates
 	// at is the time that the hosts were asked for; nil for all states.
 	at *timestamppb.Timestamp
@@ -38,7 +38,7 @@ type replicaStates struct {
 	failure string
 }
 
-// activeFirst lists the replicas of a share.
+// activeFirst returns the replicas of a share, with the active one first.
 func activeFirst(v *raftfsm.View, share *tarnv1.Share) []*tarnv1.Replica {
 	all := v.ReplicasOfShare(share.GetId())
 	if i := slices.IndexFunc(all, func(r *tarnv1.Replica) bool { return r.GetId() == share.GetFencing().GetOwnerReplicaId() }); i > 0 {
@@ -47,7 +47,8 @@ func activeFirst(v *raftfsm.View, share *tarnv1.Share) []*tarnv1.Replica {
 	return all
 }
 
-// askHistory asks the hosts of all replicas at once.
+// askHistory queries the hosts of all replicas concurrently for their states: all of them, or with at
+// only the one at that time. A host's failure is recorded in the result.
 func (c *core) askHistory(ctx context.Context, shareID string, at *timestamppb.Timestamp, wait *durationpb.Duration) (*history, error) {
 	if now := time.Now(); at != nil && at.AsTime().After(now.Add(clockSlack)) {
 		return nil, gate.Invalid("at", "is %s, in the future: it is %s now", stamp(at), stamp(timestamppb.New(now)))
@@ -91,7 +92,7 @@ func (c *core) askStates(ctx context.Context, v *raftfsm.View, r *replicaStates,
 	}
 }
 
-// states merges the answers, oldest first.
+// states merges the hosts' answers into one list, oldest first.
 func (h *history) states() []*tarnv1.HistoryState {
 	var all []*tarnv1.HistoryState
 	byGUID := map[uint64]*tarnv1.HistoryState{}
@@ -105,7 +106,7 @@ func (h *history) states() []*tarnv1.HistoryState {
 		}
 	}
 	slices.SortStableFunc(all, byTakenAt)
-	return slices.DeleteFunc(all, func(s *tarnv1.HistoryState) bool { // another tool's snapshots of a copy repeat a state
+	return slices.DeleteFunc(all, func(s *tarnv1.HistoryState) bool { // omit another tool's snapshots of a copy: they repeat a state
 		return s.GetMaker() == tarnv1.StateMaker_STATE_MAKER_OTHER_TOOL && s.GetChangedBytes() == 0 && s.GetReplicaIds()[0] != h.share.GetFencing().GetOwnerReplicaId()
 	})
 }
@@ -114,7 +115,7 @@ func byTakenAt(a, b *tarnv1.HistoryState) int {
 	return a.GetTakenAt().AsTime().Compare(b.GetTakenAt().AsTime())
 }
 
-// only returns the answers of some replicas.
+// only returns the history restricted to the replicas that keep accepts.
 func (h *history) only(keep func(replicaStates) bool) *history {
 	return &history{h.share, slices.DeleteFunc(slices.Clone(h.replicas), func(r replicaStates) bool { return !keep(r) }), h.at}
 }
@@ -183,14 +184,15 @@ func nameSnapshots(v *raftfsm.View, h *tarnv1.ShareHistory) {
 	}
 }
 
-// histories says how far back each replica of a share reaches, by the last reports.
+// histories returns each replica's retention policy and the extent of its history, from the last
+// reports.
 func (c *core) histories(v *raftfsm.View, who gate.Caller, share *tarnv1.Share) (all []*tarnv1.ReplicaHistory) {
 	if !who.MayWrite(share.GetProjectId()) {
 		return nil
 	}
 	for _, r := range activeFirst(v, share) {
 		h := &tarnv1.ReplicaHistory{ReplicaId: r.GetId(), AvailabilityZone: r.GetAvailabilityZone(), Keep: extraspec.KeepText(share, r)}
-		if c.leading() == nil {
+		if c.checkLeading() == nil {
 			h.Extent = c.Soft.Observation(r.GetId(), time.Now()).GetHistory()
 		}
 		if who.IsOperator() {

@@ -3,7 +3,6 @@ package api
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -35,14 +34,15 @@ func hostByRef(v *raftfsm.View, ref string) (*tarnv1.Host, error) {
 	return nil, gate.NotFound("host", ref)
 }
 
-// heard takes a snapshot of what was heard when it is first needed: it is as large as the
-// cluster, and one is enough for any number of hosts.
-func (s *hosts) heard() func() *observe.Snapshot {
+// lazyReports returns a function that takes a snapshot of all hosts' reports on its first call. The
+// snapshot is as large as the cluster, so one is shared by all hosts of a response.
+func (s *hosts) lazyReports() func() *observe.Snapshot {
 	return sync.OnceValue(func() *observe.Snapshot { return s.Soft.Snapshot(time.Now(), s.Leases) })
 }
 
-// print adds what the leader heard and what the state promises on each pool.
-func (s *hosts) print(v *raftfsm.View, stored *tarnv1.Host, heard func() *observe.Snapshot) *tarnv1.Host {
+// expand returns a copy of a stored host, completed with the leader's observations and each pool's
+// provisioned capacity.
+func (s *hosts) expand(v *raftfsm.View, stored *tarnv1.Host, heard func() *observe.Snapshot) *tarnv1.Host {
 	h := v.ExpandHost(stored)
 	if seen, ok := s.Soft.Host(h.GetId()); ok {
 		h.LastReportAt, h.FenceClassNow, h.FenceTrouble = timestamppb.New(seen.At), seen.FenceClass, seen.FenceTrouble
@@ -63,7 +63,7 @@ func (s *hosts) print(v *raftfsm.View, stored *tarnv1.Host, heard func() *observ
 	return h
 }
 
-// unreachableAt is when a host failed the leader's probe; nil if it has reported since.
+// unreachableAt returns when the host failed the leader's probe, or nil if it has reported since.
 func (c *core) unreachableAt(h *tarnv1.Host) *timestamppb.Timestamp {
 	if seen, ok := c.Soft.Host(h.GetId()); ok && !seen.Unreachable.IsZero() {
 		return timestamppb.New(seen.Unreachable)
@@ -80,15 +80,16 @@ func (s *hosts) GetHost(ctx context.Context, req *tarnv1.GetRequest) (*tarnv1.Ho
 	refusals := s.refusals(v)
 	stored, err := hostByRef(v, req.GetId())
 	if err != nil {
-		return nil, unregistered(refusals, req.GetId(), err)
+		return nil, explainMissingHost(refusals, req.GetId(), err)
 	}
-	h := s.print(v, stored, s.heard())
+	h := s.expand(v, stored, s.lazyReports())
 	h.Refused = refusals[h.GetId()].GetRefused()
 	return h, nil
 }
 
-// unregistered says why a host that somebody asks for does not exist, if it would like to.
-func unregistered(refusals map[string]*tarnv1.Host, ref string, missing error) error {
+// explainMissingHost returns a NotFound error with the reason if ref names an agent whose registration
+// was refused. Otherwise it returns missing.
+func explainMissingHost(refusals map[string]*tarnv1.Host, ref string, missing error) error {
 	for id, h := range refusals {
 		if id == ref || h.GetName() == ref {
 			return &raftfsm.Error{Code: raftfsm.NotFound, Message: fmt.Sprintf("host %q is not registered: its agent (%s, %s) is refused: %s",
@@ -107,10 +108,10 @@ func (s *hosts) ListHosts(ctx context.Context, req *tarnv1.ListHostsRequest) (*t
 	if err := checkFilters(v, gate.From(ctx), "", req.GetAvailabilityZone()); err != nil {
 		return nil, err
 	}
-	out, heard, refusals := &tarnv1.ListHostsResponse{}, s.heard(), s.refusals(v)
+	out, heard, refusals := &tarnv1.ListHostsResponse{}, s.lazyReports(), s.refusals(v)
 	for stored := range v.Hosts() {
 		if (req.GetAvailabilityZone() == "" || slices.Contains(zonesOf(stored), req.GetAvailabilityZone())) && (req.GetState() == 0 || req.GetState() == stored.GetState()) {
-			h := s.print(v, stored, heard)
+			h := s.expand(v, stored, heard)
 			h.Refused = refusals[h.GetId()].GetRefused()
 			out.Hosts = append(out.Hosts, h)
 		}
@@ -157,9 +158,9 @@ func (s *hosts) previewDrain(ctx context.Context, req *tarnv1.DisableHostRequest
 	if err != nil {
 		return nil, err
 	}
-	heard, supposed := s.heard(), proto.CloneOf(stored)
+	heard, supposed := s.lazyReports(), proto.CloneOf(stored)
 	supposed.AdminState, supposed.DrainEndsAddresses = tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING, req.GetEndAddresses()
-	out := s.print(v, stored, heard)
+	out := s.expand(v, stored, heard)
 	out.DrainBlockers = reconcile.DrainPreview(s.Policy, v, heard(), supposed)
 	return out, nil
 }
@@ -177,12 +178,12 @@ func (s *hosts) setState(ctx context.Context, ref string, verb *raftv1.SetHostAd
 		return nil, err
 	}
 	s.placer.forget()
-	return s.print(s.State.View(), h, s.heard()), nil
+	return s.expand(s.State.View(), h, s.lazyReports()), nil
 }
 
 // RemoveHost implements tarnv1connect.HostServiceHandler.
 func (s *hosts) RemoveHost(ctx context.Context, req *tarnv1.GetRequest) (*tarnv1.Empty, error) {
-	return done(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
+	return emptyResponse(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		h, err := hostByRef(v, req.GetId())
 		if err != nil {
 			return nil, err
@@ -197,13 +198,13 @@ func (s *hosts) ListPools(ctx context.Context, req *tarnv1.ListPoolsRequest) (*t
 	if err != nil {
 		return nil, err
 	}
-	refusedPools, err := s.unfit(v, gate.From(ctx), req.GetShareType())
+	refusedPools, err := s.unfitPools(v, gate.From(ctx), req.GetShareType())
 	if err != nil {
 		return nil, err
 	}
-	out, heard := &tarnv1.ListPoolsResponse{}, s.heard()
+	out, heard := &tarnv1.ListPoolsResponse{}, s.lazyReports()
 	for stored := range v.Hosts() {
-		h := s.print(v, stored, heard)
+		h := s.expand(v, stored, heard)
 		for _, p := range h.GetPools() {
 			if !refusedPools[p.GetFullName()] {
 				out.Pools = append(out.Pools, &tarnv1.PoolView{
@@ -219,9 +220,9 @@ func (s *hosts) ListPools(ctx context.Context, req *tarnv1.ListPoolsRequest) (*t
 	return out, nil
 }
 
-// unfit returns the pools on which no share of the type could be placed now, by
-// asking the scheduler about each.
-func (s *hosts) unfit(v *raftfsm.View, who gate.Caller, ref string) (map[string]bool, error) {
+// unfitPools returns the full names of the pools on which no share of the type ref could be placed
+// now. It asks the scheduler about each pool.
+func (s *hosts) unfitPools(v *raftfsm.View, who gate.Caller, ref string) (map[string]bool, error) {
 	if ref == "" {
 		return nil, nil
 	}
@@ -246,18 +247,8 @@ func (s *hosts) unfit(v *raftfsm.View, who gate.Caller, ref string) (map[string]
 	return out, nil
 }
 
-// fits tells whether a request could be placed, without placing it.
-func (p *placer) fits(req *schedule.Request) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.refresh(inventoryAge)
-	_, err := schedule.Place(req, p.inv)
-	_, none := errors.AsType[*schedule.Failure](err)
-	return err == nil && !none
-}
-
-// ListAvailabilityZones implements tarnv1connect.HostServiceHandler. A zone is
-// there as long as a host has a pool in it. Order: name.
+// ListAvailabilityZones implements tarnv1connect.HostServiceHandler. A zone exists as long as a host
+// has a pool in it. Order: name.
 func (s *hosts) ListAvailabilityZones(ctx context.Context, req *tarnv1.ListAvailabilityZonesRequest) (*tarnv1.ListAvailabilityZonesResponse, error) {
 	v, err := s.read(ctx, req.GetConsistency())
 	if err != nil {

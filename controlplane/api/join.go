@@ -24,12 +24,12 @@ import (
 // joins is JoinService.
 type joins struct {
 	*core
-	// limit slows down who guesses; 256 bits do the rest.
+	// limit slows down the guessing of tokens. Their 256 bits make it hopeless anyway.
 	limit *rate.Limiter
 }
 
-// Join implements tarnv1connect.JoinServiceHandler. The token is used up in the
-// log before anything is signed, so that two nodes cannot both have it.
+// Join implements tarnv1connect.JoinServiceHandler. The token is marked as used in the log before a
+// certificate is signed, so that two nodes cannot both use it.
 func (s *joins) Join(ctx context.Context, req *tarnv1.JoinRequest) (*tarnv1.JoinResponse, error) {
 	if !s.limit.Allow() {
 		return nil, connect.NewError(connect.CodeResourceExhausted, errors.New("too many attempts to join, wait a second"))
@@ -43,8 +43,8 @@ func (s *joins) Join(ctx context.Context, req *tarnv1.JoinRequest) (*tarnv1.Join
 	}
 	id := req.GetNodeId()
 	if t, ok := s.State.View().JoinToken(token.Hash()); ok {
-		// Before the token is spent, and to nobody who has none.
-		if id, err = s.joinsAs(token, t, id); err != nil {
+		// Check the id before the token is spent, but only for a caller with a real token.
+		if id, err = s.identityFor(token, t, id); err != nil {
 			return nil, err
 		}
 	}
@@ -54,7 +54,8 @@ func (s *joins) Join(ctx context.Context, req *tarnv1.JoinRequest) (*tarnv1.Join
 	}
 	used, err := record[*raftv1.JoinToken](s.propose(ctx, &raftv1.Command{Verb: &raftv1.Command_UseJoinToken{UseJoinToken: use}}))
 	if refusal, ok := errors.AsType[*raftfsm.Error](err); ok && refusal.Code != raftfsm.Halted {
-		// One answer for wrong, expired and used: the difference helps only who guesses.
+		// Use one error for wrong, expired and used tokens: the difference would help only an
+		// attacker.
 		return nil, identity.ErrToken
 	}
 	if err != nil {
@@ -63,25 +64,27 @@ func (s *joins) Join(ctx context.Context, req *tarnv1.JoinRequest) (*tarnv1.Join
 	return s.admit(ctx, used, id, req.GetCsr())
 }
 
-// personID is the id of the person who joins by a token, made by nobody: who holds a
-// person's certificate is not in the state, and who could choose an id could choose theirs.
-// A repetition gets the same.
+// personID derives the id of a person who joins from the token, so that a retry gets the same id.
+// People must not choose their id: holders of certificates are not recorded in the state, so a chosen
+// id could be another person's.
 func personID(token identity.Token) string {
 	return uuid.NewSHA1(uuid.NameSpaceOID, []byte("tarn join token "+token.Hash())).String()
 }
 
-// serves reports a role of machines, which have their ids before they join.
-func serves(role identity.Role) bool {
+// isMachine reports whether role belongs to agents or control-plane nodes, which generate their ids
+// before they join.
+func isMachine(role identity.Role) bool {
 	return role == identity.RoleAgent || role == identity.RoleControl
 }
 
-// joinsAs is the identity that a token gives to who asks for id: the one that it was made
-// for, or a new one. Whoever repeats the request that spent the token may be known by now.
-func (s *joins) joinsAs(token identity.Token, t *raftv1.JoinToken, id string) (string, error) {
+// identityFor returns the id that a token grants to a caller who requests id: the id that the token
+// was made for, or else an unused one. A retry of the request that spent the token is accepted
+// although its id may be in use by now.
+func (s *joins) identityFor(token identity.Token, t *raftv1.JoinToken, id string) (string, error) {
 	switch {
 	case t.GetNodeId() != "":
 		id = t.GetNodeId()
-	case !serves(identity.Role(t.GetRole())):
+	case !isMachine(identity.Role(t.GetRole())):
 		id = personID(token)
 	}
 	if s.State.View().Revoked(id) {
@@ -90,16 +93,17 @@ func (s *joins) joinsAs(token identity.Token, t *raftv1.JoinToken, id string) (s
 	if id == t.GetNodeId() || id == t.GetUsedBy() {
 		return id, nil
 	}
-	return id, s.free(id)
+	return id, s.checkUnusedID(id)
 }
 
-// free refuses an id that is somebody's. Rules of a policy, limits and revocations go by it,
-// whatever the role: who takes a host's or a user's id takes their place.
-func (s *joins) free(id string) error {
+// checkUnusedID refuses an id that belongs to a user, host or control-plane node. Policy rules, limits
+// and revocations go by id regardless of role, so a caller with such an id would take its owner's
+// place.
+func (s *joins) checkUnusedID(id string) error {
 	v := s.State.View()
 	_, host := v.Host(id)
 	_, user := v.User(id)
-	node, err := s.member(id)
+	node, err := s.isMember(id)
 	if err != nil {
 		return err
 	}
@@ -109,19 +113,20 @@ func (s *joins) free(id string) error {
 	return nil
 }
 
-// member reports a control node of Raft's configuration.
-func (c *core) member(id string) (bool, error) {
+// isMember reports whether id is a control-plane node in Raft's configuration.
+func (c *core) isMember(id string) (bool, error) {
 	servers, err := c.Cluster.Servers()
 	return slices.ContainsFunc(servers, func(m consensus.Server) bool { return m.ID == id }), err
 }
 
-// admit signs the certificate that the token is good for.
+// admit signs a certificate with the role and project of the used token, and returns it with the
+// secrets that this role needs.
 func (s *joins) admit(ctx context.Context, used *raftv1.JoinToken, id string, csr []byte) (*tarnv1.JoinResponse, error) {
 	role := identity.Role(used.GetRole())
 	subject := identity.Subject{
 		Role: role, ID: id, Project: used.GetProjectId(), ProjectRole: used.GetProjectRole(),
 	}
-	if serves(role) {
+	if isMachine(role) {
 		subject.IPs = callerIP(ctx)
 	}
 	ca := s.Authority.CA
@@ -132,7 +137,7 @@ func (s *joins) admit(ctx context.Context, used *raftv1.JoinToken, id string, cs
 	out := &tarnv1.JoinResponse{
 		Certificate: cert, Ca: ca.CertPEM(), ClusterId: ca.Cluster(), ControlAddresses: s.Authority.Addresses(),
 	}
-	if serves(role) {
+	if isMachine(role) {
 		out.GossipKey, out.GossipKeyFile = s.Gossip.KeyFile()
 	}
 	if role == identity.RoleControl {
@@ -141,8 +146,8 @@ func (s *joins) admit(ctx context.Context, used *raftv1.JoinToken, id string, cs
 	return out, err
 }
 
-// Renew implements tarnv1connect.JoinServiceHandler. The new certificate says what
-// the caller's present one says, and nothing that the request asks for.
+// Renew implements tarnv1connect.JoinServiceHandler. The new certificate has the identity of the
+// caller's current one; any subject in the request is ignored.
 func (s *joins) Renew(ctx context.Context, req *tarnv1.RenewRequest) (*tarnv1.RenewResponse, error) {
 	if s.Authority.CA == nil {
 		return nil, gate.Refused("", "this node has no key of the authority; ask one that has ca.key")
@@ -162,7 +167,8 @@ func (s *joins) Renew(ctx context.Context, req *tarnv1.RenewRequest) (*tarnv1.Re
 	return &tarnv1.RenewResponse{Certificate: cert, Ca: s.Authority.CA.CertPEM()}, nil
 }
 
-// keyHash is the SHA-256 of the key in a request, which validation has read already.
+// keyHash returns the SHA-256, in hex, of the public key in a certificate request. Validation has
+// already checked that the request parses.
 func keyHash(csrDER []byte) string {
 	csr, err := x509.ParseCertificateRequest(csrDER)
 	if err != nil {
@@ -172,7 +178,8 @@ func keyHash(csrDER []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// callerIP lets standard HTTPS clients talk to the node under the address it came from.
+// callerIP returns the address from which the request came. It goes into the certificate, so that
+// standard HTTPS clients can verify the node under that address.
 func callerIP(ctx context.Context) []net.IP {
 	info, ok := connect.CallInfoForHandlerContext(ctx)
 	if !ok {

@@ -12,14 +12,15 @@ import (
 	"tarn/raftfsm"
 )
 
-// tokenID names a join token to operators. Nobody gets from it to the hash, nor from the
-// hash to the secret.
+// tokenID returns the id under which operators see a join token. The hash cannot be derived from the
+// id, nor the secret from the hash.
 func tokenID(hash string) string {
 	return uuid.NewSHA1(uuid.NameSpaceOID, []byte("tarn join token id "+hash)).String()
 }
 
-// returning is the id of the machine that a token is to give back its identity.
-func (s *operators) returning(role identity.Role, ref string) (string, error) {
+// returningID resolves ref to the id of the existing host or control-plane node that a join token lets
+// rejoin. It returns "" for an empty ref.
+func (s *operators) returningID(role identity.Role, ref string) (string, error) {
 	if ref == "" {
 		return "", nil
 	}
@@ -30,7 +31,7 @@ func (s *operators) returning(role identity.Role, ref string) (string, error) {
 			return "", err
 		}
 		id = host.GetId()
-	} else if node, err := s.member(ref); err != nil {
+	} else if node, err := s.isMember(ref); err != nil {
 		return "", err
 	} else if !node {
 		return "", gate.NotFound("control-plane node", ref)
@@ -60,7 +61,7 @@ func (s *operators) ListJoinTokens(ctx context.Context, req *tarnv1.ListJoinToke
 
 // RevokeJoinToken implements tarnv1connect.OperatorServiceHandler.
 func (s *operators) RevokeJoinToken(ctx context.Context, req *tarnv1.GetRequest) (*tarnv1.Empty, error) {
-	return done(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
+	return emptyResponse(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		for t := range v.JoinTokens() {
 			if tokenID(t.GetHash()) == req.GetId() {
 				return &raftv1.Command{Verb: &raftv1.Command_RevokeJoinToken{

@@ -65,18 +65,18 @@ func (s *locks) ListLocks(ctx context.Context, req *tarnv1.ListLocksRequest) (*t
 
 // UpdateLock implements tarnv1connect.LockServiceHandler.
 func (s *locks) UpdateLock(ctx context.Context, req *tarnv1.UpdateLockRequest) (*tarnv1.Lock, error) {
-	return record[*tarnv1.Lock](s.asHolder(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_UpdateLock{
+	return record[*tarnv1.Lock](s.proposeAsOwner(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_UpdateLock{
 		UpdateLock: &raftv1.UpdateLock{Id: req.GetId(), Action: req.GetAction(), LockReason: req.LockReason},
 	}}))
 }
 
 // DeleteLock implements tarnv1connect.LockServiceHandler.
 func (s *locks) DeleteLock(ctx context.Context, req *tarnv1.GetRequest) (*tarnv1.Empty, error) {
-	return done(s.asHolder(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_DeleteLock{DeleteLock: &raftv1.DeleteLock{Id: req.GetId()}}}))
+	return emptyResponse(s.proposeAsOwner(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_DeleteLock{DeleteLock: &raftv1.DeleteLock{Id: req.GetId()}}}))
 }
 
-// asHolder proposes cmd if the caller holds the lock.
-func (s *locks) asHolder(ctx context.Context, id string, cmd *raftv1.Command) (proto.Message, error) {
+// proposeAsOwner proposes cmd if the caller created the lock or is an operator.
+func (s *locks) proposeAsOwner(ctx context.Context, id string, cmd *raftv1.Command) (proto.Message, error) {
 	who := gate.From(ctx)
 	return s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		l, err := who.Lock(v, id)

@@ -20,5 +20,5 @@ func (s *shares) AcknowledgeLoss(ctx context.Context, req *tarnv1.AcknowledgeLos
 			ShareId: req.GetId(), Epoch: req.GetEpoch(),
 		}}}, nil
 	}))
-	return s.answer(who, share, err)
+	return s.respond(who, share, err)
 }

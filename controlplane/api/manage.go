@@ -16,33 +16,35 @@ import (
 func (s *shares) ManageShare(ctx context.Context, req *tarnv1.ManageShareRequest) (*tarnv1.Share, error) {
 	req.Id = idOr(req.GetId())
 	who := gate.From(ctx)
-	made, err := record[*tarnv1.Share](s.placed(ctx, func(v *raftfsm.View) (*raftv1.Command, *schedule.Request, error) {
+	made, err := record[*tarnv1.Share](s.placeAndPropose(ctx, func(v *raftfsm.View) (*raftv1.Command, *schedule.Request, error) {
 		if old, ok := v.Share(req.GetId()); ok {
-			return nil, nil, again("share", old, v.SameShare(old, askedShare(who, unplaced(req)), req.GetDataset()))
+			return nil, nil, repeatedCreate("share", old, v.SameShare(old, requestedShare(who, asCreateRequest(req)), req.GetDataset()))
 		}
 		return planManaged(v, who, req, nil)
 	}))
-	return s.answer(who, made, err)
+	return s.respond(who, made, err)
 }
 
-// unplaced is the share that a dataset becomes, whichever that is.
-func unplaced(req *tarnv1.ManageShareRequest) *tarnv1.CreateShareRequest {
+// asCreateRequest returns the fields of req that describe the new share, without the dataset and its
+// host.
+func asCreateRequest(req *tarnv1.ManageShareRequest) *tarnv1.CreateShareRequest {
 	return &tarnv1.CreateShareRequest{
 		Id: req.GetId(), Name: req.GetName(), Description: req.GetDescription(), SizeGib: req.GetSizeGib(),
 		ShareType: req.GetShareType(), Metadata: req.GetMetadata(), IsPublic: req.GetIsPublic(),
 	}
 }
 
-// planManaged says what share a dataset becomes. Its place is where it is: the type's
-// filters are asked all the same, but for the room that the data have already.
+// planManaged returns the command and the placement request that adopt a dataset as a share. The only
+// candidate is the dataset's own pool. The type's filters still apply, except for capacity, since the
+// data are already there.
 func planManaged(v *raftfsm.View, who gate.Caller, req *tarnv1.ManageShareRequest, typeSpecs map[string]string) (*raftv1.Command, *schedule.Request, error) {
-	create := unplaced(req)
+	create := asCreateRequest(req)
 	place, err := placeOf(v, "host", req.GetHost(), req.GetDataset())
 	if err != nil {
 		return nil, nil, err
 	}
 	kind, err := typeOfShare(v, who, create, nil)
-	if err != nil && len(typeSpecs) > 0 { // a preview with a type that is still to be made
+	if err != nil && len(typeSpecs) > 0 { // a preview with a type that does not exist yet
 		kind, err = &tarnv1.ShareType{ExtraSpecs: typeSpecs}, nil
 	}
 	if err != nil {
@@ -56,7 +58,7 @@ func planManaged(v *raftfsm.View, who gate.Caller, req *tarnv1.ManageShareReques
 		return nil, nil, gate.Refused("share_type", "a dataset cannot be taken into a share network; choose a type with %s=false", extraspec.ServersKey)
 	}
 	if req.GetSizeGib() > 0 {
-		if err := fitsSpecs(specs, create, nil); err != nil {
+		if err := checkTypeLimits(specs, create, nil); err != nil {
 			return nil, nil, err
 		}
 	}
@@ -68,8 +70,8 @@ func planManaged(v *raftfsm.View, who gate.Caller, req *tarnv1.ManageShareReques
 	}, nil
 }
 
-// placeOf is host@backend#pool of the host that ref names and the pool that dataset is
-// on; without a dataset it is ref.
+// placeOf returns host@backend#pool for the host that ref names and the pool of dataset. If dataset is
+// empty, it returns ref unchanged. field is the request field to name in errors.
 func placeOf(v *raftfsm.View, field, ref, dataset string) (string, error) {
 	if dataset == "" {
 		return ref, nil
@@ -109,12 +111,12 @@ func (s *shares) UnmanageShare(ctx context.Context, req *tarnv1.UnmanageShareReq
 			Id: req.GetId(), ExpectedRevision: req.GetRevision(),
 		}}}, nil
 	}))
-	return s.answer(who, share, err)
+	return s.respond(who, share, err)
 }
 
 // UnmanageReplica implements tarnv1connect.ReplicaServiceHandler.
 func (s *replicas) UnmanageReplica(ctx context.Context, req *tarnv1.UnmanageReplicaRequest) (*tarnv1.Replica, error) {
-	return s.verb(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_UnmanageReplica{UnmanageReplica: &raftv1.UnmanageReplica{
+	return s.proposeFor(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_UnmanageReplica{UnmanageReplica: &raftv1.UnmanageReplica{
 		Id: req.GetId(), ExpectedRevision: req.GetRevision(),
 	}}})
 }
@@ -130,7 +132,7 @@ func (s *snapshots) ManageSnapshot(ctx context.Context, req *tarnv1.ManageSnapsh
 
 // UnmanageSnapshot implements tarnv1connect.SnapshotServiceHandler.
 func (s *snapshots) UnmanageSnapshot(ctx context.Context, req *tarnv1.UnmanageSnapshotRequest) (*tarnv1.Snapshot, error) {
-	return s.verb(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_UnmanageSnapshot{UnmanageSnapshot: &raftv1.UnmanageSnapshot{
+	return s.proposeFor(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_UnmanageSnapshot{UnmanageSnapshot: &raftv1.UnmanageSnapshot{
 		Id: req.GetId(), ExpectedRevision: req.GetRevision(),
 	}}})
 }

@@ -14,8 +14,8 @@ import (
 	"tarn/raftfsm"
 )
 
-// ManageSharePreview implements tarnv1connect.ShareServiceHandler. What the control
-// plane would refuse is refused; what the dataset's host would is an answer.
+// ManageSharePreview implements tarnv1connect.ShareServiceHandler. A refusal by the control plane is
+// returned as an error. An obstacle that the dataset's host finds is part of the response.
 func (s *shares) ManageSharePreview(ctx context.Context, req *tarnv1.ManageSharePreviewRequest) (*tarnv1.ManagePreview, error) {
 	v, err := s.read(ctx, tarnv1.Consistency_CONSISTENCY_LINEARIZABLE)
 	if err != nil {
@@ -26,7 +26,7 @@ func (s *shares) ManageSharePreview(ctx context.Context, req *tarnv1.ManageShare
 	if err != nil {
 		return nil, err
 	}
-	out, err := s.foresee(ctx, v, cmd.GetCreateShare().GetReplica(), wanted, &tarnv1.ManageQuestion{
+	out, err := s.previewAdoption(ctx, v, cmd.GetCreateShare().GetReplica(), wanted, &tarnv1.ManageQuestion{
 		Dataset: m.GetDataset(), SizeGib: m.GetSizeGib(), Encrypted: extraspec.Encrypted(wanted.ExtraSpecs),
 	}, req.GetMaxWait())
 	if guids := out.GetFinding().GetGuids(); len(guids) > 0 && req.GetCopyHost() != "" {
@@ -35,7 +35,8 @@ func (s *shares) ManageSharePreview(ctx context.Context, req *tarnv1.ManageShare
 	return out, err
 }
 
-// findCopy asks a host for a dataset with one of some snapshots; nil if it has none.
+// findCopy asks the request's copy_host for a dataset that has one of the snapshots in q. It returns
+// nil if there is none.
 func (c *core) findCopy(ctx context.Context, v *raftfsm.View, req *tarnv1.ManageSharePreviewRequest, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	h, err := hostByRef(v, req.GetCopyHost())
 	if err != nil {
@@ -64,7 +65,7 @@ func (s *replicas) ManageReplicaPreview(ctx context.Context, req *tarnv1.ManageR
 		return nil, err
 	}
 	question := &tarnv1.ManageQuestion{Dataset: req.GetFromDataset(), Secondary: true, Encrypted: extraspec.Encrypted(wanted.ExtraSpecs)}
-	out, err := s.foresee(ctx, v, cmd.GetCreateReplica().GetReplica(), wanted, question, req.GetMaxWait())
+	out, err := s.previewAdoption(ctx, v, cmd.GetCreateReplica().GetReplica(), wanted, question, req.GetMaxWait())
 	if err != nil || out.GetFinding().GetObstacle() != "" {
 		return out, err
 	}
@@ -83,10 +84,11 @@ func (s *replicas) ManageReplicaPreview(ctx context.Context, req *tarnv1.ManageR
 	return out, nil
 }
 
-// foresee checks the place without taking it, and asks the host there.
-func (c *core) foresee(ctx context.Context, v *raftfsm.View, r *tarnv1.Replica, wanted *schedule.Request, q *tarnv1.ManageQuestion, wait *durationpb.Duration) (*tarnv1.ManagePreview, error) {
+// previewAdoption runs the scheduler's checks without reserving space, and then asks the chosen host
+// whether it could adopt the dataset.
+func (c *core) previewAdoption(ctx context.Context, v *raftfsm.View, r *tarnv1.Replica, wanted *schedule.Request, q *tarnv1.ManageQuestion, wait *durationpb.Duration) (*tarnv1.ManagePreview, error) {
 	chosen, err := c.placer.place(wanted)
-	c.placer.forget() // nothing is placed
+	c.placer.forget() // undo the reservation
 	if err != nil {
 		return nil, err
 	}

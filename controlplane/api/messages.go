@@ -20,7 +20,7 @@ func (s *messages) GetMessage(ctx context.Context, req *tarnv1.GetRequest) (*tar
 		return nil, err
 	}
 	m, err := gate.From(ctx).Message(v, req.GetId())
-	return printMessage(gate.From(ctx), m), err
+	return redactMessage(gate.From(ctx), m), err
 }
 
 // ListMessages implements tarnv1connect.MessageServiceHandler.
@@ -36,7 +36,7 @@ func (s *messages) ListMessages(ctx context.Context, req *tarnv1.ListMessagesReq
 	order := func(m *tarnv1.UserMessage) gate.Cursor { return byTime(m.GetCreatedAt(), m.GetId()) }
 	found, next, _ := page(messagesIn(v, gate.From(ctx), req), keep, order, window{limit: req.GetLimit(), token: req.GetPageToken()})
 	for i, m := range found {
-		found[i] = printMessage(gate.From(ctx), m)
+		found[i] = redactMessage(gate.From(ctx), m)
 	}
 	return &tarnv1.ListMessagesResponse{Messages: found, NextPageToken: next}, nil
 }
@@ -51,7 +51,7 @@ func messagesIn(v *raftfsm.View, who gate.Caller, req *tarnv1.ListMessagesReques
 // DeleteMessage implements tarnv1connect.MessageServiceHandler.
 func (s *messages) DeleteMessage(ctx context.Context, req *tarnv1.GetRequest) (*tarnv1.Empty, error) {
 	who := gate.From(ctx)
-	return done(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
+	return emptyResponse(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		if _, err := who.Message(v, req.GetId()); err != nil {
 			return nil, err
 		}

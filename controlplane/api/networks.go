@@ -25,7 +25,7 @@ func (s *networks) CreateShareNetwork(ctx context.Context, req *tarnv1.CreateSha
 			Id: idOr(req.GetId()), Name: req.GetName(), Description: req.GetDescription(), ProjectId: who.Project,
 		}}}, nil
 	}))
-	return printNetwork(who, n), err
+	return redactNetwork(who, n), err
 }
 
 // GetShareNetwork implements tarnv1connect.ShareNetworkServiceHandler.
@@ -35,7 +35,7 @@ func (s *networks) GetShareNetwork(ctx context.Context, req *tarnv1.GetRequest) 
 		return nil, err
 	}
 	n, err := gate.From(ctx).ShareNetwork(v, req.GetId())
-	return printNetwork(gate.From(ctx), n), err
+	return redactNetwork(gate.From(ctx), n), err
 }
 
 // ListShareNetworks implements tarnv1connect.ShareNetworkServiceHandler.
@@ -49,7 +49,7 @@ func (s *networks) ListShareNetworks(ctx context.Context, req *tarnv1.ListNetwor
 	if req.GetAllProjects() {
 		all = v.ShareNetworks()
 	}
-	found, next := pageOf(all, req, func(n *tarnv1.ShareNetwork) *tarnv1.ShareNetwork { return printNetwork(who, n) })
+	found, next := pageOf(all, req, func(n *tarnv1.ShareNetwork) *tarnv1.ShareNetwork { return redactNetwork(who, n) })
 	return &tarnv1.ListShareNetworksResponse{ShareNetworks: found, NextPageToken: next}, nil
 }
 
@@ -85,13 +85,13 @@ func (s *networks) RemoveSubnet(ctx context.Context, req *tarnv1.RemoveSubnetReq
 
 // DeleteShareNetwork implements tarnv1connect.ShareNetworkServiceHandler.
 func (s *networks) DeleteShareNetwork(ctx context.Context, req *tarnv1.GetRequest) (*tarnv1.Empty, error) {
-	return done(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
+	return emptyResponse(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		n, err := gate.From(ctx).ShareNetwork(v, req.GetId())
 		return &raftv1.Command{Verb: &raftv1.Command_DeleteShareNetwork{DeleteShareNetwork: &raftv1.DeleteNetwork{Id: n.GetId()}}}, err
 	}))
 }
 
-// edit stores what change makes of a copy of a network.
+// edit applies change to a copy of a share network and stores the result.
 func (s *networks) edit(ctx context.Context, ref string, change func(*tarnv1.ShareNetwork) error) (*tarnv1.ShareNetwork, error) {
 	who := gate.From(ctx)
 	n, err := record[*tarnv1.ShareNetwork](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
@@ -102,10 +102,10 @@ func (s *networks) edit(ctx context.Context, ref string, change func(*tarnv1.Sha
 		next := proto.CloneOf(old)
 		return &raftv1.Command{Verb: &raftv1.Command_PutShareNetwork{PutShareNetwork: next}}, change(next)
 	}))
-	return printNetwork(who, n), err
+	return redactNetwork(who, n), err
 }
 
-func printNetwork(who gate.Caller, n *tarnv1.ShareNetwork) *tarnv1.ShareNetwork {
+func redactNetwork(who gate.Caller, n *tarnv1.ShareNetwork) *tarnv1.ShareNetwork {
 	if who.IsOperator() {
 		return n
 	}
@@ -116,7 +116,7 @@ func printNetwork(who gate.Caller, n *tarnv1.ShareNetwork) *tarnv1.ShareNetwork 
 	return out
 }
 
-// checkZone requires that a zone, unless it is "", has a pool.
+// checkZone returns an error unless zone is "" or has a pool.
 func checkZone(v *raftfsm.View, zone string) error {
 	if zone == "" {
 		return nil

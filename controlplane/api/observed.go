@@ -8,10 +8,11 @@ import (
 	"tarn/raftfsm"
 )
 
-// observed is what the hosts said of a replica, and whose silence keeps it from what it has to
-// do: a copy from getting in sync, the active one from serving, any from being deleted.
-func (c *core) observed(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica, now time.Time) *tarnv1.ReplicaObservation {
-	if c.leading() != nil {
+// observation returns the last report about a replica, or nil on a follower. It sets WaitingFor if a
+// silent host keeps a copy from getting in sync, the active replica from serving, or any replica from
+// being deleted.
+func (c *core) observation(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica, now time.Time) *tarnv1.ReplicaObservation {
+	if c.checkLeading() != nil {
 		return nil // hosts report to the leader
 	}
 	share, _ := v.Share(r.GetShareId())

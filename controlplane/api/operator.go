@@ -51,8 +51,8 @@ func (s *operators) raftServers() (*tarnv1.ListRaftServersResponse, error) {
 	return out, nil
 }
 
-// AddRaftServer implements tarnv1connect.OperatorServiceHandler. A control node
-// can only bring itself in; nobody changes a member's address this way, see Hello.
+// AddRaftServer implements tarnv1connect.OperatorServiceHandler. A control-plane node may add only
+// itself. This method cannot change a member's address; see Hello.
 func (s *operators) AddRaftServer(ctx context.Context, req *tarnv1.AddRaftServerRequest) (*tarnv1.ListRaftServersResponse, error) {
 	who := gate.From(ctx)
 	if who.Grant == gate.ControlNode && who.Identity.ID != req.GetId() {
@@ -66,7 +66,7 @@ func (s *operators) AddRaftServer(ctx context.Context, req *tarnv1.AddRaftServer
 
 // RemoveRaftServer implements tarnv1connect.OperatorServiceHandler.
 func (s *operators) RemoveRaftServer(ctx context.Context, req *tarnv1.RemoveRaftServerRequest) (*tarnv1.ListRaftServersResponse, error) {
-	if !s.Quorum.Excludes(req.GetId()) { // else a takeover has removed it
+	if !s.Quorum.Excludes(req.GetId()) { // otherwise a takeover has already removed it
 		if err := s.Membership.RemoveServer(ctx, req.GetId()); err != nil {
 			return nil, err
 		}
@@ -82,7 +82,7 @@ func (s *operators) Hello(ctx context.Context, req *tarnv1.HelloRequest) (*tarnv
 	if who := gate.From(ctx); who.Identity.ID != req.GetId() {
 		return nil, gate.Denied("field id: the certificate is of node %s", who.Identity.ID)
 	}
-	if err := s.knowsCommands(req); err != nil {
+	if err := s.checkCommandVersion(req); err != nil {
 		return nil, err
 	}
 	answer, err := s.Membership.HandleJoin(ctx, consensus.JoinRequest{
@@ -109,8 +109,9 @@ func (s *operators) Hello(ctx context.Context, req *tarnv1.HelloRequest) (*tarnv
 	}, nil
 }
 
-// knowsCommands refuses a node that could not apply what this cluster's log holds.
-func (s *operators) knowsCommands(req *tarnv1.HelloRequest) error {
+// checkCommandVersion refuses a joining node that is too old to apply the commands in this cluster's
+// log.
+func (s *operators) checkCommandVersion(req *tarnv1.HelloRequest) error {
 	have := s.State.View().CommandVersion()
 	if knows := max(1, req.GetCommandVersion()); !req.GetStillMember() && knows < have {
 		return gate.Refused("command_version", "the cluster is at command version %d, this node knows up to %d: install a newer tarn on it", have, knows)
@@ -125,12 +126,12 @@ func (s *operators) CreateJoinToken(ctx context.Context, req *tarnv1.CreateJoinT
 	if ca == nil {
 		return nil, gate.Refused("", "this node has no key of the authority; ask one that has ca.key")
 	}
-	returning, err := s.returning(identity.Role(req.GetRole()), req.GetNodeId())
+	returning, err := s.returningID(identity.Role(req.GetRole()), req.GetNodeId())
 	if err != nil {
 		return nil, err
 	}
 	life := cmp.Or(req.GetTtl().AsDuration(), defaultTokenLife)
-	// It ends by the state's clock, which a leader may have set ahead.
+	// The token expires by the state's clock, which an earlier leader may have set ahead.
 	now := time.Now()
 	if state := s.State.View().Time(); state.After(now) {
 		now = state

@@ -9,21 +9,21 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// byTime is the position of a record in the order of creation.
+// byTime returns the position of a record in a list sorted by creation time.
 func byTime(created *timestamppb.Timestamp, id string) gate.Cursor {
 	return gate.Cursor{Number: created.AsTime().UnixNano(), ID: id}
 }
 
-// window says which part of a list is wanted.
+// window selects one page of a list.
 type window struct {
 	limit      int32
 	token      string
 	descending bool
 }
 
-// page walks all records, counts those that keep says yes to, and returns those
-// of the window in order, and the token of the next page ("" at the end). It
-// copies nothing: what is not printed costs one comparison.
+// page returns one sorted page of the records that keep accepts, the token of the next page ("" after
+// the last), and the total number of accepted records. at gives a record's sort position. Records are
+// not cloned, and one outside the page costs only a comparison.
 func page[T any](all iter.Seq[T], keep func(T) bool, at func(T) gate.Cursor, w window) (found []T, next string, total int32) {
 	start, paged := gate.Cursor{}, w.token != ""
 	if paged {
@@ -41,7 +41,7 @@ func page[T any](all iter.Seq[T], keep func(T) bool, at func(T) gate.Cursor, w w
 		return a.at.Compare(b.at)
 	}
 	limit := cmp.Or(int(w.limit), gate.MaxPage)
-	var entries []entry // the first ones in order, and one more if there is a next page
+	var entries []entry // sorted; one more than limit if there is a next page
 	for item := range all {
 		if !keep(item) {
 			continue

@@ -8,18 +8,19 @@ import (
 	"tarn/controlplane/gate"
 	"tarn/controlplane/observe"
 	"tarn/controlplane/schedule"
+	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
 
 const (
-	// inventoryAge is how old the picture of the pools may be. Placements made
-	// meanwhile are in it; what others changed, the state machine checks.
+	// inventoryAge is the maximum age of the cached inventory of pools. The inventory includes the
+	// placements made since it was built; the state machine catches other changes.
 	inventoryAge = time.Second
 	maxPlacings  = 3
 )
 
-// placer keeps the scheduler's inventory. Safe for concurrent use.
+// placer chooses pools for new replicas, using a cached inventory. It is safe for concurrent use.
 type placer struct {
 	state gate.State
 	soft  *observe.State
@@ -33,8 +34,8 @@ func newPlacer(state gate.State, soft *observe.State) *placer {
 	return &placer{state: state, soft: soft}
 }
 
-// place chooses a pool and charges it, so that the next one sees it taken. A
-// refusal is given only from a picture made for it.
+// place chooses a pool and charges the replica to it, so that the next placement sees the space as
+// taken. It refuses only on a freshly built inventory.
 func (p *placer) place(req *schedule.Request) (schedule.Placement, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -51,15 +52,15 @@ func (p *placer) place(req *schedule.Request) (schedule.Placement, error) {
 	return chosen, nil
 }
 
-// forget makes the next placement start from a new picture.
+// forget drops the cached inventory, so that the next placement rebuilds it.
 func (p *placer) forget() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.inv = nil
 }
 
-// refresh rebuilds the inventory if it is older than age and the state or the
-// measurements may have changed. It costs one pass over the hosts.
+// refresh rebuilds the inventory if there is none or it is older than age. That costs one pass over
+// the hosts.
 func (p *placer) refresh(age time.Duration) (rebuilt bool) {
 	now := time.Now()
 	if p.inv != nil && now.Sub(p.built) < age {
@@ -89,16 +90,16 @@ func (p *placer) measure(h *tarnv1.Host) {
 	}
 }
 
-// conflicting tells whether the state machine refused a placement for a reason
-// that another pool might not have.
-func conflicting(err error) bool {
+// isPlacementConflict reports whether the state machine refused a placement for a reason that might
+// not apply to another pool.
+func isPlacementConflict(err error) bool {
 	e, ok := errors.AsType[*raftfsm.Error](err)
 	return ok && (e.Code == raftfsm.FailedPrecondition || e.Code == raftfsm.Aborted)
 }
 
-// withoutPlaces makes of a refusal what its caller may know: to people of a project other
-// projects' reservations and the machines behind the shares are nothing.
-func withoutPlaces(who gate.Caller, err error) error {
+// redactPlacementError removes the names of hosts and pools, and other projects' reservations, from a
+// placement error, unless the caller is an operator.
+func redactPlacementError(who gate.Caller, err error) error {
 	if who.IsOperator() {
 		return err
 	}
@@ -109,4 +110,31 @@ func withoutPlaces(who gate.Caller, err error) error {
 		return &raftfsm.Error{Code: e.Code, Message: "the place that was chosen cannot take it any more; try again"}
 	}
 	return err
+}
+
+// setPlacement writes the chosen host and pool into the replica of a CreateShare or CreateReplica
+// command.
+func setPlacement(cmd *raftv1.Command, p schedule.Placement) error {
+	var r *tarnv1.Replica
+	switch verb := cmd.GetVerb().(type) {
+	case *raftv1.Command_CreateShare:
+		r = verb.CreateShare.GetReplica()
+	case *raftv1.Command_CreateReplica:
+		r = verb.CreateReplica.GetReplica()
+	}
+	if r == nil {
+		return errors.New("command places no replica")
+	}
+	r.HostId, r.Pool = p.HostID, p.Pool
+	return nil
+}
+
+// fits reports whether a request could be placed, without reserving any space.
+func (p *placer) fits(req *schedule.Request) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.refresh(inventoryAge)
+	_, err := schedule.Place(req, p.inv)
+	_, none := errors.AsType[*schedule.Failure](err)
+	return err == nil && !none
 }

@@ -12,7 +12,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// CountProblems returns the problems that an operator would be told now, by kind. It is for the leader.
+// CountProblems returns the number of problems of each kind, as GetStatus would show them to an
+// operator. Call it on the leader only.
 func CountProblems(cfg Config) []*tarnv1.ProblemCount {
 	c := &core{Config: cfg}
 	return c.status(cfg.State.View(), gate.Caller{Grant: gate.Operator}).GetProblemCounts()
@@ -27,7 +28,7 @@ type finding struct {
 	code    tarnv1.ReplicaErrorCode
 }
 
-func (t *tally) problem(f finding, format string, args ...any) {
+func (t *tally) addProblem(f finding, format string, args ...any) {
 	t.problems.Add(&tarnv1.Problem{Kind: f.kind, Resource: f.about, Since: f.since, Command: f.command, ErrorCode: f.code}, format, args...)
 }
 
@@ -51,17 +52,17 @@ func aboutReplica(s *tarnv1.Share, r *tarnv1.Replica) *tarnv1.ProblemResource {
 	return &tarnv1.ProblemResource{Kind: tarnv1.ResourceKind_RESOURCE_KIND_REPLICA, Id: r.GetId(), Name: s.GetName(), ProjectId: s.GetProjectId()}
 }
 
-// known is unset for the zero time.
-func known(at time.Time) *timestamppb.Timestamp {
+// timestampOrNil converts at to a Timestamp, and the zero time to nil.
+func timestampOrNil(at time.Time) *timestamppb.Timestamp {
 	if at.IsZero() {
 		return nil
 	}
 	return timestamppb.New(at)
 }
 
-// quoted is a share's name in a sentence. Members choose names, so any but a plain one is quoted, and
-// cannot pass for a command.
-func quoted(s *tarnv1.Share) string {
+// quotedName returns a share's name for use in a sentence. Members choose names, so a name with
+// unusual characters is quoted and escaped, and cannot pass for a command.
+func quotedName(s *tarnv1.Share) string {
 	odd := func(r rune) bool {
 		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("._-", r)
 	}
@@ -71,10 +72,10 @@ func quoted(s *tarnv1.Share) string {
 	return strings.ReplaceAll(strconv.Quote(s.GetName()), "`", `\x60`)
 }
 
-// called is a share's name and id in a sentence.
-func called(s *tarnv1.Share) string { return quoted(s) + " (" + s.GetId() + ")" }
+// nameAndID returns a share's name and id for use in a sentence.
+func nameAndID(s *tarnv1.Share) string { return quotedName(s) + " (" + s.GetId() + ")" }
 
-// word is a status or state as people read it.
-func word(e interface{ String() string }, prefix string) string {
+// enumWord returns the name of an enum value in lower case and without its prefix.
+func enumWord(e interface{ String() string }, prefix string) string {
 	return strings.ToLower(strings.TrimPrefix(e.String(), prefix))
 }

@@ -19,7 +19,7 @@ import (
 
 // PromoteReplica implements tarnv1connect.ReplicaServiceHandler.
 func (s *replicas) PromoteReplica(ctx context.Context, req *tarnv1.PromoteReplicaRequest) (*tarnv1.PromoteReplicaResponse, error) {
-	req.OpId = cmp.Or(joined(s.State.View(), gate.From(ctx), req), idOr(req.GetOpId()))
+	req.OpId = cmp.Or(pendingOpID(s.State.View(), gate.From(ctx), req), idOr(req.GetOpId()))
 	who := gate.From(ctx)
 	made, err := s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		target, err := who.Replica(v, req.GetId())
@@ -31,14 +31,14 @@ func (s *replicas) PromoteReplica(ctx context.Context, req *tarnv1.PromoteReplic
 			return nil, gate.NotFound("replica", req.GetId())
 		}
 		if target.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE {
-			return nil, &standing{target}
+			return nil, &alreadyDone{target}
 		}
-		if err := errors.Join(s.ownerHeard(v, who, share, target, req), s.keyed(who, share, target), s.fit(target, req.GetForce()), s.agreed(v, share, target, req)); err != nil {
+		if err := errors.Join(s.checkOwnerResponds(v, who, share, target, req), s.checkKey(who, share, target), s.checkTarget(target, req.GetForce()), s.checkConsent(v, share, target, req)); err != nil {
 			return nil, err
 		}
-		cmd := promotion(who, share, req)
-		cmd.GetPromoteReplica().CatchUp = prepares(v, share, req) && !s.rolledBack(target)
-		if wait := s.quiesce(req); wait > 0 && v.CommandVersion() >= raftfsm.Version6 {
+		cmd := promoteCommand(who, share, req)
+		cmd.GetPromoteReplica().CatchUp = needsPreparation(v, share, req) && !s.sourceRolledBack(target)
+		if wait := s.quiesceTime(req); wait > 0 && v.CommandVersion() >= raftfsm.Version6 {
 			cmd.GetPromoteReplica().Wait = durationpb.New(wait)
 		}
 		cmd.GetPromoteReplica().SecondRequired = req.GetForce() && s.Policies.Policy().NeedsSecond(gate.ActForcePromote)
@@ -52,16 +52,16 @@ func (s *replicas) PromoteReplica(ctx context.Context, req *tarnv1.PromoteReplic
 		return s.alreadyActive(who, req, r), nil
 	}
 	s.Policy.Watch(s.Soft, s.State.View(), r.GetId())
-	out, err := s.answer(who, r, nil)
+	out, err := s.respond(who, r, nil)
 	return &tarnv1.PromoteReplicaResponse{Replica: out, Started: true, OpId: req.GetOpId()}, err
 }
 
-// alreadyActive answers, as Manila does, a promotion of the replica that is the
-// active one: well, and unchanged. A repetition of the promotion that made it so, by its
-// key or its number, gets the same answer as the first.
+// alreadyActive returns the response to a promotion of the replica that is already active: a success
+// without change, as in Manila. A retry of the promotion that made it active, recognized by its
+// idempotency key or op_id, gets the same response as the first call.
 func (s *replicas) alreadyActive(who gate.Caller, req *tarnv1.PromoteReplicaRequest, r *tarnv1.Replica) *tarnv1.PromoteReplicaResponse {
 	v := s.State.View()
-	out := &tarnv1.PromoteReplicaResponse{Replica: s.printReplica(v, who, r)}
+	out := &tarnv1.PromoteReplicaResponse{Replica: s.replicaWithObservation(v, who, r)}
 	share, _ := v.Share(r.GetShareId())
 	if f := share.GetFencing(); f.GetOpId() == req.GetOpId() && f.GetProof() != tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED {
 		out.Started, out.OpId = true, req.GetOpId()
@@ -69,9 +69,9 @@ func (s *replicas) alreadyActive(who gate.Caller, req *tarnv1.PromoteReplicaRequ
 	return out
 }
 
-// keyed refuses, before anything stops, to promote a replica of an encrypted share
-// whose host could not serve it. Only that host knows: the key is never seen here.
-func (s *replicas) keyed(who gate.Caller, share *tarnv1.Share, target *tarnv1.Replica) error {
+// checkKey refuses, before anything is stopped, to promote a replica of an encrypted share whose host
+// lacks the key. It relies on the host's report, because the control plane never sees keys.
+func (s *replicas) checkKey(who gate.Caller, share *tarnv1.Share, target *tarnv1.Replica) error {
 	if !extraspec.Encrypted(share.GetExtraSpecs()) {
 		return nil
 	}
@@ -88,9 +88,10 @@ func (s *replicas) keyed(who gate.Caller, share *tarnv1.Share, target *tarnv1.Re
 		"the agent loads it by itself, then promote again", hostPart(target.GetHost()), seen.GetKeyFile())
 }
 
-// fit refuses a planned promotion of a replica that would not be the whole share. A forced
-// one may be the best that is left.
-func (s *replicas) fit(target *tarnv1.Replica, force bool) error {
+// checkTarget refuses a planned promotion of a replica that has damaged data or differing properties,
+// or whose source was rolled back. A forced one is allowed, since the replica may be the best that is
+// left.
+func (s *replicas) checkTarget(target *tarnv1.Replica, force bool) error {
 	switch seen := s.Soft.Observation(target.GetId(), time.Now()); {
 	case force:
 	case seen.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED:
@@ -98,18 +99,19 @@ func (s *replicas) fit(target *tarnv1.Replica, force bool) error {
 	case len(seen.GetDifferingProperties()) > 0:
 		return gate.Refused("id", "the replica does not have the share's %s, so that the wrong people could use its files; nothing was stopped: `tarn replica show %s` says why",
 			strings.Join(seen.GetDifferingProperties(), ", "), target.GetId())
-	case s.rolledBack(target):
+	case s.sourceRolledBack(target):
 		return gate.Refused("id", "nothing was stopped: %s", reconcile.RollbackAdvice(target.GetId()))
 	}
 	return nil
 }
 
-// rolledBack reports that a copy has newer data than the active replica. It must not catch up.
-func (s *replicas) rolledBack(target *tarnv1.Replica) bool {
+// sourceRolledBack reports whether the copy has newer data than the active replica. Such a copy must
+// not catch up.
+func (s *replicas) sourceRolledBack(target *tarnv1.Replica) bool {
 	return s.Soft.Observation(target.GetId(), time.Now()).GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK
 }
 
-func promotion(who gate.Caller, share *tarnv1.Share, req *tarnv1.PromoteReplicaRequest) *raftv1.Command {
+func promoteCommand(who gate.Caller, share *tarnv1.Share, req *tarnv1.PromoteReplicaRequest) *raftv1.Command {
 	mode := tarnv1.PromotionMode_PROMOTION_MODE_PLANNED
 	consent := req.GetConsent()
 	if req.GetForce() {
@@ -136,10 +138,10 @@ func promotion(who gate.Caller, share *tarnv1.Share, req *tarnv1.PromoteReplicaR
 	}}}
 }
 
-// quiesce is how long a planned promotion is given; 0 where the leader decides. One that
-// stops the owner at once gives it as long to do so as it has after a preparation: nobody
-// may write meanwhile, and an owner that cannot stop would hold that up for ever.
-func (s *replicas) quiesce(req *tarnv1.PromoteReplicaRequest) time.Duration {
+// quiesceTime returns the time limit of a planned promotion, or 0 to leave it to the leader. With
+// at_once the default is the time that the owner gets to stop after a preparation. It needs a limit
+// because writes are refused meanwhile, and an owner that cannot stop would block them for ever.
+func (s *replicas) quiesceTime(req *tarnv1.PromoteReplicaRequest) time.Duration {
 	wait := req.GetQuiesceWaitTime().AsDuration()
 	switch {
 	case req.GetForce():
@@ -170,7 +172,8 @@ func (s *replicas) CancelPromotion(ctx context.Context, req *tarnv1.CancelPromot
 		}
 		if op == running.GetOpId() && running.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING &&
 			running.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED && raftfsm.Unsettled(share) {
-			// It may have ended after the backup, and its target own the epoch that the former owner would get.
+			// The promotion may have finished after the backup. Its target would then own the epoch
+			// that a cancellation gives to the former owner.
 			return nil, gate.Refused("share_id", "the state was restored from a backup of the middle of this promotion, and not every replica has said what it has since; `tarn share show` names them")
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_CancelPromotion{CancelPromotion: &raftv1.CancelPromotion{
@@ -182,7 +185,7 @@ func (s *replicas) CancelPromotion(ctx context.Context, req *tarnv1.CancelPromot
 	}
 	s.Soft.Forget(op)
 	if target == "" {
-		// Asked again: what was cancelled is forgotten, who is active stands.
+		// A retry: the cancelled target is no longer recorded, so return the active replica.
 		target = share.GetFencing().GetOwnerReplicaId()
 	}
 	v := s.State.View()
@@ -190,11 +193,11 @@ func (s *replicas) CancelPromotion(ctx context.Context, req *tarnv1.CancelPromot
 	if err != nil {
 		return nil, gate.Refused("share_id", "the promotion was cancelled; its target is gone")
 	}
-	return s.printReplica(v, who, r), nil
+	return s.replicaWithObservation(v, who, r), nil
 }
 
-// nothingToCancel answers who names no promotion where none is running. That the last one
-// was cancelled is no error: the call may be a repetition.
+// nothingToCancel returns the error for a cancellation without op_id while no promotion is running. It
+// returns nil if the last promotion was cancelled, because the call may be a retry.
 func nothingToCancel(f *tarnv1.Fencing) error {
 	text := "no promotion of the share is running"
 	switch {

@@ -12,11 +12,13 @@ import (
 	"tarn/raftfsm"
 )
 
-// Quorum is what this node needs of the others. Package pair describes the methods without a comment.
+// Quorum describes this node's dependence on the other control-plane nodes. Package pair documents the
+// methods that have no comment here.
 type Quorum interface {
 	// Node describes this node.
 	Node() (*tarnv1.ControlNode, error)
-	// ThirdVote reports that the control plane outlives the loss of any storage host.
+	// ThirdVote reports whether the control plane keeps its quorum after the loss of any one storage
+	// host.
 	ThirdVote(*raftfsm.View) bool
 	TakeOver(ctx context.Context, off []string) error
 	Unsure() bool
@@ -62,8 +64,9 @@ func (s *operators) TakeOver(ctx context.Context, req *tarnv1.TakeOverRequest) (
 	return s.Quorum.Node()
 }
 
-// decides proves that this node leads, and that no other cluster may have taken its place.
-func (c *core) decides(ctx context.Context) error {
+// proveLeadership returns nil if a quorum round confirms that this node leads, and no takeover by the
+// other server can have replaced this cluster.
+func (c *core) proveLeadership(ctx context.Context) error {
 	if c.Quorum.Unsure() {
 		return connect.NewError(connect.CodeUnavailable, errors.New(c.Quorum.Advice()))
 	}
@@ -71,26 +74,27 @@ func (c *core) decides(ctx context.Context) error {
 	return err
 }
 
-// quorum tells whom the control plane waits for.
-func (t *tally) quorum() {
-	t.out.Node, _ = t.Quorum.Node() // a node that stops says nothing of itself
+// checkQuorum fills in this node's state, and adds a problem if it runs without its peer after a
+// takeover.
+func (t *tally) checkQuorum() {
+	t.out.Node, _ = t.Quorum.Node() // nil while the node is stopping
 	t.out.ThirdVote = t.Quorum.ThirdVote(t.view)
 	if other := t.out.GetNode().GetOther(); other.GetSaidOffAt() != nil && t.out.GetNode().GetWaitsFor() == "" {
 		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NODE_DOWN, about: aboutNode(other.GetId(), other.GetName()), since: other.GetSaidOffAt(), command: "tarn setup --invite --lost " + other.GetName()}
-		t.problem(f, "this server goes on without %s, which joins by itself when it is back. If it is lost for good, `%s` adds another", other.GetName(), f.command)
+		t.addProblem(f, "this server goes on without %s, which joins by itself when it is back. If it is lost for good, `%s` adds another", other.GetName(), f.command)
 	}
 }
 
-// leaderless tells that nothing can be decided.
-func (t *tally) leaderless() {
+// checkLeader adds a problem if the control plane has no leader or is waiting for another node.
+func (t *tally) checkLeader() {
 	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_NO_LEADER, about: t.aboutCluster(), command: "tarn runbook lost quorum"}
 	if other := t.out.GetNode().GetOther(); other.GetSilent() {
 		f.command = "tarn takeover --" + other.GetName() + "-is-off"
 	}
 	switch waits := t.out.GetNode().GetWaitsFor(); {
 	case waits != "":
-		t.problem(f, "%s", waits)
+		t.addProblem(f, "%s", waits)
 	case t.out.GetLeaderId() == "":
-		t.problem(f, "no control-plane node leads: see `%s`", f.command)
+		t.addProblem(f, "no control-plane node leads: see `%s`", f.command)
 	}
 }

@@ -22,14 +22,14 @@ func (s *quotas) GetQuota(ctx context.Context, req *tarnv1.GetQuotaRequest) (*ta
 	if err != nil {
 		return nil, err
 	}
-	user, err := countedUser(v, gate.From(ctx), req.GetUserId())
+	user, err := quotaUserID(v, gate.From(ctx), req.GetUserId())
 	if err != nil {
 		return nil, err
 	}
-	return printQuota(v, project, user, req.GetShareTypeId()), nil
+	return quotaSet(v, project, user, req.GetShareTypeId()), nil
 }
 
-func printQuota(v *raftfsm.View, project, user, shareType string) *tarnv1.QuotaSet {
+func quotaSet(v *raftfsm.View, project, user, shareType string) *tarnv1.QuotaSet {
 	usage := map[string]int64{}
 	if project != "" {
 		usage = v.Usage(project, user, shareType)
@@ -51,11 +51,11 @@ func (s *quotas) UpdateQuota(ctx context.Context, req *tarnv1.QuotaLimits) (*tar
 		limits.ProjectId = ""
 	}
 	_, err := s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
-		if err := quotaType(v, limits.GetShareTypeId()); err != nil {
+		if err := checkQuotaType(v, limits.GetShareTypeId()); err != nil {
 			return nil, err
 		}
 		var err error
-		if limits.UserId, err = countedUser(v, gate.From(ctx), req.GetUserId()); err != nil {
+		if limits.UserId, err = quotaUserID(v, gate.From(ctx), req.GetUserId()); err != nil {
 			return nil, err
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_PutQuota{PutQuota: &raftv1.PutQuota{Limits: limits, Force: req.GetForce() && v.CommandVersion() >= raftfsm.Version8}}}, nil
@@ -63,10 +63,10 @@ func (s *quotas) UpdateQuota(ctx context.Context, req *tarnv1.QuotaLimits) (*tar
 	if err != nil {
 		return nil, err
 	}
-	return printQuota(s.State.View(), limits.GetProjectId(), limits.GetUserId(), limits.GetShareTypeId()), nil
+	return quotaSet(s.State.View(), limits.GetProjectId(), limits.GetUserId(), limits.GetShareTypeId()), nil
 }
 
-func quotaType(v *raftfsm.View, id string) error {
+func checkQuotaType(v *raftfsm.View, id string) error {
 	if id == "" {
 		return nil
 	}
@@ -82,9 +82,10 @@ func (s *quotas) ResetQuota(ctx context.Context, req *tarnv1.GetQuotaRequest) (*
 	if err != nil {
 		return nil, err
 	}
-	return done(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
-		user, err := countedUser(v, gate.From(ctx), req.GetUserId())
-		// Limits under a name count for nobody and can still be taken away.
+	return emptyResponse(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
+		user, err := quotaUserID(v, gate.From(ctx), req.GetUserId())
+		// Limits that are stored under a user's name instead of an id apply to no user, but must
+		// remain removable.
 		if _, stored := v.QuotaLimits(project, req.GetUserId(), ""); stored {
 			user, err = req.GetUserId(), nil
 		}

@@ -21,17 +21,17 @@ type replicas struct{ *core }
 func (s *replicas) CreateReplica(ctx context.Context, req *tarnv1.CreateReplicaRequest) (*tarnv1.Replica, error) {
 	req.Id = idOr(req.GetId())
 	who := gate.From(ctx)
-	made, err := record[*tarnv1.Replica](s.placed(ctx, func(v *raftfsm.View) (*raftv1.Command, *schedule.Request, error) {
+	made, err := record[*tarnv1.Replica](s.placeAndPropose(ctx, func(v *raftfsm.View) (*raftv1.Command, *schedule.Request, error) {
 		if old, ok := v.Replica(req.GetId()); ok && who.MayWrite(old.GetProjectId()) {
-			return nil, nil, again("replica", old, raftfsm.SameReplica(old, askedReplica(req)))
+			return nil, nil, repeatedCreate("replica", old, raftfsm.SameReplica(old, requestedReplica(req)))
 		}
 		return planReplica(v, who, req)
 	}))
-	return s.answer(who, made, err)
+	return s.respond(who, made, err)
 }
 
-// askedReplica is a new replica as the request has it.
-func askedReplica(req *tarnv1.CreateReplicaRequest) *tarnv1.Replica {
+// requestedReplica returns the new replica that req describes, not yet placed.
+func requestedReplica(req *tarnv1.CreateReplicaRequest) *tarnv1.Replica {
 	return &tarnv1.Replica{
 		Id: req.GetId(), ShareId: req.GetShareId(), AvailabilityZone: req.GetAvailabilityZone(),
 		Metadata: req.GetMetadata(), ManagedFrom: req.GetFromDataset(), Keep: req.GetKeep(), NoHistory: req.GetNoHistory(),
@@ -59,7 +59,7 @@ func planReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequ
 		return nil, nil, err
 	}
 	cmd := &raftv1.Command{Verb: &raftv1.Command_CreateReplica{CreateReplica: &raftv1.CreateReplica{
-		Replica: askedReplica(req), SnapshotInstanceIds: instanceIDs(v, share.GetId()),
+		Replica: requestedReplica(req), SnapshotInstanceIds: instanceIDs(v, share.GetId()),
 	}}}
 	return cmd, &schedule.Request{
 		SizeGiB:          max(share.GetSizeGib(), share.GetPendingSizeGib()),
@@ -70,7 +70,7 @@ func planReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequ
 		OnlyHost:         onlyHost,
 		InPlace:          req.GetFromDataset() != "",
 		Active:           &schedule.PoolRef{HostID: active.GetHostId(), Pool: active.GetPool()},
-		Existing:         existing(siblings),
+		Existing:         existingPlacements(siblings),
 		Unreachable:      v.Unreachable(share),
 	}, nil
 }
@@ -88,7 +88,7 @@ func activeOf(share *tarnv1.Share, siblings []*tarnv1.Replica) (*tarnv1.Replica,
 	return nil, gate.Refused("share_id", "the share has no active replica that is available; wait for it, or repair it first")
 }
 
-func existing(siblings []*tarnv1.Replica) []schedule.Existing {
+func existingPlacements(siblings []*tarnv1.Replica) []schedule.Existing {
 	out := make([]schedule.Existing, 0, len(siblings))
 	for _, r := range siblings {
 		out = append(out, schedule.Existing{HostID: r.GetHostId(), Pool: r.GetPool(), Zone: r.GetAvailabilityZone()})
@@ -105,11 +105,11 @@ func instanceIDs(v *raftfsm.View, shareID string) map[string]string {
 	return ids
 }
 
-func (s *replicas) answer(who gate.Caller, r *tarnv1.Replica, err error) (*tarnv1.Replica, error) {
+func (s *replicas) respond(who gate.Caller, r *tarnv1.Replica, err error) (*tarnv1.Replica, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.printReplica(s.State.View(), who, r), nil
+	return s.replicaWithObservation(s.State.View(), who, r), nil
 }
 
 // GetReplica implements tarnv1connect.ReplicaServiceHandler.
@@ -123,7 +123,7 @@ func (s *replicas) GetReplica(ctx context.Context, req *tarnv1.GetRequest) (*tar
 	if err != nil {
 		return nil, err
 	}
-	return s.printReplica(v, who, r), nil
+	return s.replicaWithObservation(v, who, r), nil
 }
 
 // ListReplicas implements tarnv1connect.ReplicaServiceHandler.
@@ -141,12 +141,13 @@ func (s *replicas) ListReplicas(ctx context.Context, req *tarnv1.ListReplicasReq
 		window{limit: req.GetLimit(), token: req.GetPageToken()})
 	out := &tarnv1.ListReplicasResponse{NextPageToken: next, Total: total}
 	for _, r := range found {
-		out.Replicas = append(out.Replicas, s.printReplica(v, who, r))
+		out.Replicas = append(out.Replicas, s.replicaWithObservation(v, who, r))
 	}
 	return out, nil
 }
 
-// replicasIn walks the smallest set that holds all that is asked for.
+// replicasIn iterates over the smallest indexed set of replicas that covers the request. The caller
+// still has to filter it.
 func replicasIn(v *raftfsm.View, who gate.Caller, req *tarnv1.ListReplicasRequest) iter.Seq[*tarnv1.Replica] {
 	if req.GetShareId() != "" {
 		return slices.Values(v.ReplicasOfShare(req.GetShareId()))
@@ -175,19 +176,19 @@ func replicaFilter(who gate.Caller, req *tarnv1.ListReplicasRequest) func(*tarnv
 	}
 }
 
-// verb proposes a command about one replica that the caller may change.
-func (s *replicas) verb(ctx context.Context, id string, cmd *raftv1.Command) (*tarnv1.Replica, error) {
+// proposeFor proposes cmd if the caller may change the replica id, and returns that replica.
+func (s *replicas) proposeFor(ctx context.Context, id string, cmd *raftv1.Command) (*tarnv1.Replica, error) {
 	who := gate.From(ctx)
 	r, err := record[*tarnv1.Replica](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		_, err := who.Replica(v, id)
 		return cmd, err
 	}))
-	return s.answer(who, r, err)
+	return s.respond(who, r, err)
 }
 
 // ResyncReplica implements tarnv1connect.ReplicaServiceHandler.
 func (s *replicas) ResyncReplica(ctx context.Context, req *tarnv1.GetRequest) (*tarnv1.Replica, error) {
-	return s.verb(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_ResyncReplica{
+	return s.proposeFor(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_ResyncReplica{
 		ResyncReplica: &raftv1.ResyncReplica{Id: req.GetId()},
 	}})
 }
@@ -202,14 +203,14 @@ func (s *replicas) ResetReplicaStatus(ctx context.Context, req *tarnv1.ResetStat
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_ResetReplicaStatus{
 			ResetReplicaStatus: &raftv1.ResetReplicaStatus{Id: req.GetId(), Status: req.GetStatus()},
-		}}, keepsData(v, r.GetStatus(), req.GetStatus())
+		}}, checkResetKeepsData(v, r.GetStatus(), req.GetStatus())
 	}))
-	return s.answer(who, r, err)
+	return s.respond(who, r, err)
 }
 
-// keepsData refuses error_deleting for a replica that is not being deleted, where hosts would act on
-// that status and destroy the data: before command version 8.
-func keepsData(v *raftfsm.View, from, to tarnv1.Status) error {
+// checkResetKeepsData refuses to reset a replica that is not being deleted to error_deleting. Before
+// command version 8 its host would act on that status and destroy the data.
+func checkResetKeepsData(v *raftfsm.View, from, to tarnv1.Status) error {
 	deleting := from == tarnv1.Status_STATUS_DELETING || from == tarnv1.Status_STATUS_ERROR_DELETING
 	if to != tarnv1.Status_STATUS_ERROR_DELETING || deleting || v.CommandVersion() >= raftfsm.Version8 {
 		return nil
@@ -228,12 +229,12 @@ func (s *replicas) ResetReplicaState(ctx context.Context, req *tarnv1.ResetRepli
 		_, err := who.Replica(v, req.GetId())
 		return &raftv1.Command{Verb: &raftv1.Command_ResetReplicaState{ResetReplicaState: verb}}, err
 	}))
-	return s.answer(who, r, err)
+	return s.respond(who, r, err)
 }
 
 // SetReplicaMetadata implements tarnv1connect.ReplicaServiceHandler.
 func (s *replicas) SetReplicaMetadata(ctx context.Context, req *tarnv1.SetMetadataRequest) (*tarnv1.Replica, error) {
-	return s.verb(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_UpdateReplicaMetadata{
+	return s.proposeFor(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_UpdateReplicaMetadata{
 		UpdateReplicaMetadata: &raftv1.UpdateReplicaMetadata{
 			Id: req.GetId(), SetMetadata: req.GetMetadata(), ReplaceMetadata: req.GetReplace(),
 		},
@@ -242,14 +243,14 @@ func (s *replicas) SetReplicaMetadata(ctx context.Context, req *tarnv1.SetMetada
 
 // UnsetReplicaMetadata implements tarnv1connect.ReplicaServiceHandler.
 func (s *replicas) UnsetReplicaMetadata(ctx context.Context, req *tarnv1.UnsetMetadataRequest) (*tarnv1.Replica, error) {
-	return s.verb(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_UpdateReplicaMetadata{
+	return s.proposeFor(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_UpdateReplicaMetadata{
 		UpdateReplicaMetadata: &raftv1.UpdateReplicaMetadata{Id: req.GetId(), UnsetMetadata: req.GetKeys()},
 	}})
 }
 
 // SetReplicaKeep implements tarnv1connect.ReplicaServiceHandler.
 func (s *replicas) SetReplicaKeep(ctx context.Context, req *tarnv1.SetReplicaKeepRequest) (*tarnv1.Replica, error) {
-	return s.verb(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_SetReplicaKeep{
+	return s.proposeFor(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_SetReplicaKeep{
 		SetReplicaKeep: &raftv1.SetReplicaKeep{Id: req.GetId(), Keep: req.GetKeep()},
 	}})
 }
@@ -257,7 +258,7 @@ func (s *replicas) SetReplicaKeep(ctx context.Context, req *tarnv1.SetReplicaKee
 // DeleteReplica implements tarnv1connect.ReplicaServiceHandler.
 func (s *replicas) DeleteReplica(ctx context.Context, req *tarnv1.DeleteReplicaRequest) (*tarnv1.Empty, error) {
 	who := gate.From(ctx)
-	return done(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
+	return emptyResponse(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		if _, err := who.Replica(v, req.GetId()); err != nil {
 			return nil, err
 		}

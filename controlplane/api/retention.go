@@ -18,12 +18,12 @@ import (
 	"tarn/raftfsm"
 )
 
-// defaultInquiry is how long hosts are waited for: a report interval and a half, and
-// less than a client waits for an answer.
+// defaultInquiry is the default timeout of an inquiry. It is one and a half report intervals, and
+// shorter than a client's own timeout.
 const defaultInquiry = 8 * time.Second
 
-// inquire asks one host and waits for at most wait. The error is a sentence for whom
-// the answer was meant.
+// inquire sends a question to one host and waits for the answer, for at most wait or else
+// defaultInquiry. The error's text is meant for the API's caller.
 func (c *core) inquire(ctx context.Context, v *raftfsm.View, hostID string, question *tarnv1.Inquiry, wait *durationpb.Duration) (*tarnv1.InquiryAnswer, error) {
 	h, ok := v.Host(hostID)
 	if !ok {
@@ -75,9 +75,9 @@ func (s *shares) GetShareRetention(ctx context.Context, req *tarnv1.GetShareRete
 			if req.Keep == nil {
 				keep = extraspec.Keep(share, r)
 			}
-			out.Replicas[i] = s.retention(ctx, v, r, keep, req.GetMaxWait())
+			out.Replicas[i] = s.previewRetention(ctx, v, r, keep, req.GetMaxWait())
 			if !who.IsOperator() {
-				hideRetention(out.Replicas[i])
+				redactRetention(out.Replicas[i])
 			}
 			return nil
 		})
@@ -85,8 +85,8 @@ func (s *shares) GetShareRetention(ctx context.Context, req *tarnv1.GetShareRete
 	return out, group.Wait()
 }
 
-// retention asks the host of one replica.
-func (s *shares) retention(ctx context.Context, v *raftfsm.View, r *tarnv1.Replica, keep *tarnv1.KeepPolicy, wait *durationpb.Duration) *tarnv1.ReplicaRetention {
+// previewRetention asks the host of one replica for a dry run of retention under keep.
+func (s *shares) previewRetention(ctx context.Context, v *raftfsm.View, r *tarnv1.Replica, keep *tarnv1.KeepPolicy, wait *durationpb.Duration) *tarnv1.ReplicaRetention {
 	out := &tarnv1.ReplicaRetention{
 		ReplicaId: r.GetId(), Host: r.GetHost(), AvailabilityZone: r.GetAvailabilityZone(), ReplicaState: r.GetReplicaState(), Keep: r.GetKeep(),
 	}
@@ -97,7 +97,7 @@ func (s *shares) retention(ctx context.Context, v *raftfsm.View, r *tarnv1.Repli
 		out.Error = err.Error()
 		return out
 	}
-	// What came with a report is not this answer's to change.
+	// Clone it: the answer is part of a report and must not be modified.
 	out.Preview = proto.CloneOf(answer.GetRetention())
 	if out.Preview == nil {
 		out.Error = "the host does not know this question; upgrade its agent"
@@ -105,8 +105,8 @@ func (s *shares) retention(ctx context.Context, v *raftfsm.View, r *tarnv1.Repli
 	return out
 }
 
-// hideRetention blanks what names machines and datasets.
-func hideRetention(r *tarnv1.ReplicaRetention) {
+// redactRetention clears the fields of r that name hosts and datasets.
+func redactRetention(r *tarnv1.ReplicaRetention) {
 	r.Host = ""
 	if r.GetError() != "" && r.GetPreview() == nil {
 		r.Error = noAnswer

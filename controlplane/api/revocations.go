@@ -9,16 +9,16 @@ import (
 	"tarn/raftfsm"
 )
 
-// revocations is the list that storage hosts go by among themselves, made once for each
-// change of it. Safe for concurrent use.
+// revocations caches the list of revoked identities, which storage hosts use to refuse each other's
+// connections. The list is rebuilt only when the users change. It is safe for concurrent use.
 type revocations struct {
 	mu    sync.Mutex
 	stamp any
 	said  *tarnv1.Revocations
 }
 
-// of returns the list of the view, which nobody may change.
-func (r *revocations) of(v *raftfsm.View) *tarnv1.Revocations {
+// list returns the revocations in v. The caller must not modify the result.
+func (r *revocations) list(v *raftfsm.View) *tarnv1.Revocations {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.said != nil && r.stamp == v.UsersStamp() {
@@ -37,9 +37,9 @@ func (r *revocations) of(v *raftfsm.View) *tarnv1.Revocations {
 	return said
 }
 
-// unless returns the list, or nil if digest is of it.
-func (r *revocations) unless(v *raftfsm.View, digest []byte) *tarnv1.Revocations {
-	if said := r.of(v); !bytes.Equal(said.GetDigest(), digest) {
+// listIfChanged returns the revocations in v, or nil if digest already matches them.
+func (r *revocations) listIfChanged(v *raftfsm.View, digest []byte) *tarnv1.Revocations {
+	if said := r.list(v); !bytes.Equal(said.GetDigest(), digest) {
 		return said
 	}
 	return nil

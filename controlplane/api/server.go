@@ -24,48 +24,49 @@ import (
 )
 
 const (
-	// maxRequest bounds what anybody may send; only reports may be longer.
+	// maxRequest is the size limit of a request in bytes. Requests of agents may have up to maxReport.
 	maxRequest = 4 << 20
 	maxReport  = 64 << 20
-	// compressFrom keeps small answers, which are most, from being compressed.
+	// compressFrom is the size in bytes from which responses are compressed. Most are smaller.
 	compressFrom = 16 << 10
 )
 
 // Log is the replicated log. Errors are those of consensus.Node.
 type Log interface {
-	// Propose stamps time and term and returns what the state machine answered.
+	// Propose adds time and term to cmd, commits it, and returns the state machine's result.
 	Propose(ctx context.Context, cmd *raftv1.Command) (*raftfsm.Result, error)
 	ReadIndex(ctx context.Context) (uint64, error)
 }
 
-// Cluster tells who takes part. *consensus.Node is one.
+// Cluster reports the leader and the members of the Raft cluster. *consensus.Node implements it.
 type Cluster interface {
 	Leader() (id, addr string, term uint64)
-	// IsLeader tells whether this node leads and has applied the whole log.
+	// IsLeader reports whether this node leads and has applied the whole log.
 	IsLeader() bool
 	Servers() ([]consensus.Server, error)
 	Stats() consensus.Stats
 }
 
-// Membership changes who takes part. *consensus.Node is one.
+// Membership adds and removes members of the Raft cluster. *consensus.Node implements it.
 type Membership interface {
 	AddServer(ctx context.Context, id, addr string) error
 	RemoveServer(ctx context.Context, id string) error
 	HandleJoin(ctx context.Context, req consensus.JoinRequest) (consensus.JoinAnswer, error)
 }
 
-// Authority is what this node can give to those who join.
+// Authority holds the credentials and addresses that this node hands to joining nodes and users.
 type Authority struct {
-	// CA signs, and its key goes to joining control nodes, so that they can sign
-	// too; nil when this node has no key, then joining is refused here.
+	// CA signs certificates. Its key is given to joining control-plane nodes, so that they can sign
+	// too. If it is nil, this node has no key and refuses joins.
 	CA *identity.CA
-	// CAHash of the authority's certificate, for user tokens to pin. Empty: none are made here.
+	// CAHash is the hash of the CA's certificate, which user tokens pin. If it is empty, this node
+	// issues no user tokens.
 	CAHash string
-	// Addresses are those of control nodes worth trying.
+	// Addresses returns the addresses of control-plane nodes that a new member should try.
 	Addresses func() []string
 }
 
-// Config is what the handlers work with. All fields are required but where noted.
+// Config holds the dependencies of the handlers. All fields are required unless they say otherwise.
 type Config struct {
 	NodeID     string
 	ClusterID  string
@@ -75,47 +76,52 @@ type Config struct {
 	Cluster    Cluster
 	Membership Membership
 	Quorum     Quorum
-	// Soft and Leases are the leader's memory, empty on followers.
+	// Soft and Leases hold the hosts' reports and the granted leases in the leader's memory. They are
+	// empty on followers.
 	Soft      *observe.State
 	Leases    *observe.Leases
 	Authority Authority
 	Gossip    Gossip
-	// Behind says which members keep the version of the log's commands down.
+	// Behind describes the members that are too old for the cluster to raise its command version.
 	Behind func() []string
-	// OtherRules says which members follow other rules for people.
+	// OtherRules describes the members that use a different authorization policy.
 	OtherRules func() []string
-	// LeaseDuration is what RenewLease grants, counted from the request's sending.
+	// LeaseDuration is the length of the leases that RenewLease grants, counted from the sending of
+	// the request.
 	LeaseDuration time.Duration
-	// LeaseGrace is how much longer the leader waits than such a lease can last by any clock.
+	// LeaseGrace is the leader's additional wait after such a lease has expired by every clock.
 	LeaseGrace time.Duration
 	// KeepDeleted is how long softly deleted shares are kept.
 	KeepDeleted time.Duration
-	// HoldReset is how long a replica_state stays that was set by hand.
+	// HoldReset is how long a replica_state that was set by hand stays in force.
 	HoldReset time.Duration
-	// Policy is the reconcile loop's, to say what a drain waits for.
+	// Policy is the configuration of the reconcile loop. Handlers use it to predict and explain that
+	// loop's decisions.
 	Policy reconcile.Policy
-	// Policies say what people may do.
+	// Policies provides the authorization policy for people.
 	Policies gate.Policies
 	// Limit bounds the requests of each identity.
 	Limit gate.RateLimit
 	// Audit is this node's audit file.
 	Audit gate.Auditor
-	// Measure is called once per request.
+	// Measure is called once per request, to record metrics.
 	Measure func(procedure, code string, took time.Duration)
-	// Count is told of decisions: "placement" placed, refused or conflict; "report"
-	// taken, stale, another_life or unknown_host; "lease" granted, revoked or refused.
+	// Count adds n to the metric for a kind of decision and its result: "placement" is placed, refused
+	// or conflict; "report" is taken, stale, another_life or unknown_host; "lease" is granted, revoked
+	// or refused.
 	Count func(what, result string, n int)
-	// Placed is told how long deciding on one placement took.
+	// Placed is called with the duration of each placement decision.
 	Placed func(took time.Duration)
 	Logger *slog.Logger
 	// Reflection serves the gRPC reflection service to operators.
 	Reflection bool
-	// Nodes reaches other control-plane nodes, and Person checks the certificates of those whose
-	// requests they pass on. Nil: requests that only the leader can answer are refused elsewhere.
+	// Nodes is the transport that relays requests to other control-plane nodes, and Person checks the
+	// client certificates in relayed requests. If they are nil, a follower refuses requests that only
+	// the leader can answer.
 	Nodes  http.RoundTripper
 	Person func(der []byte) (identity.Identity, error)
-	// Keystone is asked for tokens that the cluster did not give out, and its answers hold for
-	// KeystoneCache. Nil: there is none.
+	// Keystone validates tokens that the cluster did not issue; its answers are cached for
+	// KeystoneCache. Nil if no Keystone is configured.
 	Keystone      gate.Keystone
 	KeystoneCache time.Duration
 }
@@ -139,9 +145,9 @@ func (c *Config) check() error {
 	return nil
 }
 
-// New returns the handler of every service of tarn.v1, and of Manila's API. Serve it with TLS whose
-// client certificates are verified if given: it refuses callers without one,
-// before it reads their request, on every method but Join.
+// New returns the handler for all services of tarn.v1 and for Manila's API. Serve it over TLS that
+// verifies client certificates if they are given. Except for Join, it refuses a caller without a
+// certificate or token before reading the request.
 func New(cfg Config) (http.Handler, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
@@ -160,11 +166,11 @@ func New(cfg Config) (http.Handler, error) {
 	if cfg.Reflection {
 		mountReflection(mux)
 	}
-	return besideOpenStack(g, cfg.State, g.Handler(mux)), nil
+	return withOpenStackAPIs(g, cfg.State, g.Handler(mux)), nil
 }
 
 func mount(mux *http.ServeMux, c *core, g *gate.Gate) {
-	chain := connect.WithHandlerOptions(g.Interceptors(noting{core: c}), connect.WithInterceptors(connect.UnaryInterceptorFunc(c.tellNodes)))
+	chain := connect.WithHandlerOptions(g.Interceptors(refusalRecorder{core: c}), connect.WithInterceptors(connect.UnaryInterceptorFunc(c.addNodesHeader)))
 	common := connect.WithHandlerOptions(chain, connect.WithReadMaxBytes(maxRequest), connect.WithCompressMinBytes(compressFrom))
 	people := connect.WithHandlerOptions(common, gate.Strict())
 	mux.Handle(tarnv1connect.NewShareTypeServiceHandler(&shareTypes{c}, people))

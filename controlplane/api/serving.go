@@ -11,20 +11,21 @@ import (
 	"tarn/raftfsm"
 )
 
-// serving returns what says of each share of a view whether it is served; nil on nodes that
-// do not lead, which heard nothing. One is for one request.
+// serving returns a function that computes whether a share of v is served. On a follower, which has no
+// reports, that function returns nil. Use it for one request only.
 func (c *core) serving(v *raftfsm.View, who gate.Caller) func(*tarnv1.Share) *tarnv1.Serving {
-	if c.leading() != nil {
+	if c.checkLeading() != nil {
 		return func(*tarnv1.Share) *tarnv1.Serving { return nil }
 	}
 	return Serving(c.Policy, v, c.Soft, c.Leases, who.IsOperator())
 }
 
-// Serving returns what says of each share of a view whether it is served, by what the leader
-// has heard. detail names machines.
+// Serving returns a function that computes from the leader's observations whether a share of v is
+// served. With detail the reasons name hosts.
 func Serving(policy reconcile.Policy, v *raftfsm.View, soft *observe.State, leases *observe.Leases, detail bool) func(*tarnv1.Share) *tarnv1.Serving {
 	now, wait := time.Now(), policy.Wait(v)
-	// As large as the cluster, and needed only where nobody may write.
+	// This snapshot is as large as the cluster, and is needed only for shares that no replica may
+	// write.
 	heard := sync.OnceValue(func() *observe.Snapshot { return soft.Snapshot(now, leases) })
 	return func(share *tarnv1.Share) *tarnv1.Serving {
 		o := reconcile.Owner{Now: now}

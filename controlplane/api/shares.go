@@ -27,21 +27,22 @@ func (s *shares) CreateShare(ctx context.Context, req *tarnv1.CreateShareRequest
 	req.Id = idOr(req.GetId())
 	who := gate.From(ctx)
 	past := s.finder(ctx, req.GetFromShareId(), req.GetAt())
-	made, err := record[*tarnv1.Share](s.placed(ctx, func(v *raftfsm.View) (*raftv1.Command, *schedule.Request, error) {
+	made, err := record[*tarnv1.Share](s.placeAndPropose(ctx, func(v *raftfsm.View) (*raftv1.Command, *schedule.Request, error) {
 		if old, ok := v.Share(req.GetId()); ok && who.MayWrite(old.GetProjectId()) {
-			asked := askedShare(who, req)
+			asked := requestedShare(who, req)
 			asked.ShareNetworkId = req.GetShareNetwork()
-			return nil, nil, again("share", old, v.SameShare(old, asked, ""))
+			return nil, nil, repeatedCreate("share", old, v.SameShare(old, asked, ""))
 		}
 		if req.GetFromShareId() != "" {
 			return planClone(v, who, req, past)
 		}
 		return planShare(v, who, req)
 	}))
-	return s.answer(who, made, err)
+	return s.respond(who, made, err)
 }
 
-// planShare resolves what the request names and says where the share may go.
+// planShare resolves the type, snapshot and network that req names. It returns the command that
+// creates the share, and the request for the scheduler.
 func planShare(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest) (*raftv1.Command, *schedule.Request, error) {
 	origin, err := shareOrigin(v, who, req)
 	if err != nil {
@@ -56,7 +57,7 @@ func planShare(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest)
 	if err != nil {
 		return nil, nil, err
 	}
-	if err := fitsSpecs(specs, req, origin); err != nil {
+	if err := checkTypeLimits(specs, req, origin); err != nil {
 		return nil, nil, err
 	}
 	if err := joinNetwork(v, who, share, req, parent); err != nil {
@@ -107,8 +108,8 @@ func typeOfShare(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareReques
 	return nil, gate.Invalid("share_type", "is required: no type is the default")
 }
 
-// fitsSpecs checks what the type allows of a share's size and origin.
-func fitsSpecs(specs extraspec.Specs, req *tarnv1.CreateShareRequest, origin *tarnv1.Snapshot) error {
+// checkTypeLimits checks a new share's size and source snapshot against its extra specs.
+func checkTypeLimits(specs extraspec.Specs, req *tarnv1.CreateShareRequest, origin *tarnv1.Snapshot) error {
 	size := req.GetSizeGib()
 	switch {
 	case specs.MinShareSizeGiB > 0 && size < specs.MinShareSizeGiB:
@@ -123,8 +124,8 @@ func fitsSpecs(specs extraspec.Specs, req *tarnv1.CreateShareRequest, origin *ta
 	return nil
 }
 
-// askedShare is a new share as the request has it.
-func askedShare(who gate.Caller, req *tarnv1.CreateShareRequest) *tarnv1.Share {
+// requestedShare returns the new share that req describes, with its type not yet resolved.
+func requestedShare(who gate.Caller, req *tarnv1.CreateShareRequest) *tarnv1.Share {
 	var origin *tarnv1.ShareOrigin
 	if id := req.GetFromShareId(); id != "" {
 		origin = &tarnv1.ShareOrigin{ShareId: id}
@@ -148,17 +149,18 @@ func askedShare(who gate.Caller, req *tarnv1.CreateShareRequest) *tarnv1.Share {
 }
 
 func newShare(who gate.Caller, req *tarnv1.CreateShareRequest, kind *tarnv1.ShareType) (*tarnv1.Share, extraspec.Specs, error) {
-	share, wanted := askedShare(who, req), maps.Clone(kind.GetExtraSpecs())
+	share, wanted := requestedShare(who, req), maps.Clone(kind.GetExtraSpecs())
 	share.ShareTypeId = kind.GetId()
 	if wanted == nil {
 		wanted = map[string]string{}
 	}
 	maps.Copy(wanted, req.GetExtraSpecs())
-	specs, err := promise(share, wanted, share.GetOwnSpecKeys())
+	specs, err := applySpecs(share, wanted, share.GetOwnSpecKeys())
 	return share, specs, err
 }
 
-// poolsWithSnapshot lists where a new share can be cloned in place.
+// poolsWithSnapshot returns the pools on which origin is available, so that a share can be cloned from
+// it locally.
 func poolsWithSnapshot(v *raftfsm.View, origin *tarnv1.Snapshot) []schedule.PoolRef {
 	if origin == nil {
 		return nil
@@ -186,15 +188,15 @@ func (s *shares) GetShare(ctx context.Context, req *tarnv1.GetRequest) (*tarnv1.
 	if err != nil {
 		return nil, err
 	}
-	return s.printShareAlone(v, who, share), nil
+	return s.shareDetail(v, who, share), nil
 }
 
-// answer prints a share that a command returned.
-func (s *shares) answer(who gate.Caller, share *tarnv1.Share, err error) (*tarnv1.Share, error) {
+// respond converts the result of a command into the response for the caller.
+func (s *shares) respond(who gate.Caller, share *tarnv1.Share, err error) (*tarnv1.Share, error) {
 	if err != nil {
 		return nil, err
 	}
-	return s.printServed(s.State.View(), who, share), nil
+	return s.shareWithServing(s.State.View(), who, share), nil
 }
 
 func (s *shares) update(ctx context.Context, id string, verb *raftv1.UpdateShare) (*tarnv1.Share, error) {
@@ -205,7 +207,7 @@ func (s *shares) update(ctx context.Context, id string, verb *raftv1.UpdateShare
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_UpdateShare{UpdateShare: verb}}, nil
 	}))
-	return s.answer(who, share, err)
+	return s.respond(who, share, err)
 }
 
 // UpdateShare implements tarnv1connect.ShareServiceHandler.
@@ -231,7 +233,7 @@ func (s *shares) UnsetShareMetadata(ctx context.Context, req *tarnv1.UnsetMetada
 // DeleteShare implements tarnv1connect.ShareServiceHandler.
 func (s *shares) DeleteShare(ctx context.Context, req *tarnv1.DeleteShareRequest) (*tarnv1.Empty, error) {
 	who := gate.From(ctx)
-	return done(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
+	return emptyResponse(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		if _, err := who.Share(v, req.GetId()); err != nil {
 			return nil, err
 		}
@@ -252,7 +254,7 @@ func (s *shares) SoftDeleteShare(ctx context.Context, req *tarnv1.SoftDeleteShar
 			Id: req.GetId(), ExpectedRevision: req.GetRevision(), Keep: durationpb.New(s.KeepDeleted),
 		}}}, nil
 	}))
-	return s.answer(who, share, err)
+	return s.respond(who, share, err)
 }
 
 // RestoreShare implements tarnv1connect.ShareServiceHandler.
@@ -264,7 +266,7 @@ func (s *shares) RestoreShare(ctx context.Context, req *tarnv1.GetRequest) (*tar
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_RestoreShare{RestoreShare: &raftv1.RestoreShare{Id: req.GetId()}}}, nil
 	}))
-	return s.answer(who, share, err)
+	return s.respond(who, share, err)
 }
 
 // RevertShare implements tarnv1connect.ShareServiceHandler.
@@ -278,7 +280,7 @@ func (s *shares) RevertShare(ctx context.Context, req *tarnv1.RevertShareRequest
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_RevertShare{RevertShare: verb}}, err
 	}))
-	return s.answer(who, share, err)
+	return s.respond(who, share, err)
 }
 
 // ExtendShare implements tarnv1connect.ShareServiceHandler.
@@ -298,18 +300,18 @@ func (s *shares) resize(ctx context.Context, req *tarnv1.ResizeShareRequest, shr
 		if err != nil {
 			return nil, err
 		}
-		if err := sizeAllowed(share, req.GetNewSizeGib(), shrink, who); err != nil {
+		if err := checkSize(share, req.GetNewSizeGib(), shrink, who); err != nil {
 			return nil, err
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_ResizeShare{ResizeShare: &raftv1.ResizeShare{
 			Id: req.GetId(), NewSizeGib: req.GetNewSizeGib(), Shrink: shrink,
 		}}}, nil
 	}))
-	return s.answer(who, share, err)
+	return s.respond(who, share, err)
 }
 
-// sizeAllowed applies the limits that the share has now.
-func sizeAllowed(share *tarnv1.Share, size int64, shrink bool, who gate.Caller) error {
+// checkSize checks a new size against the limits in the share's current extra specs.
+func checkSize(share *tarnv1.Share, size int64, shrink bool, who gate.Caller) error {
 	specs, err := extraspec.Parse(share.GetExtraSpecs())
 	if err != nil {
 		return err
@@ -336,9 +338,9 @@ func (s *shares) ResetShareStatus(ctx context.Context, req *tarnv1.ResetStatusRe
 		}
 		return &raftv1.Command{Verb: &raftv1.Command_ResetShareStatus{ResetShareStatus: &raftv1.ResetShareStatus{
 			Id: req.GetId(), Status: req.GetStatus(),
-		}}}, keepsData(v, v.ShareStatus(share), req.GetStatus())
+		}}}, checkResetKeepsData(v, v.ShareStatus(share), req.GetStatus())
 	}))
-	return s.answer(who, share, err)
+	return s.respond(who, share, err)
 }
 
 // ListShareExportLocations implements tarnv1connect.ShareServiceHandler.
@@ -355,11 +357,11 @@ func (s *shares) ListShareExportLocations(ctx context.Context, req *tarnv1.GetRe
 	return &tarnv1.ListExportLocationsResponse{ExportLocations: visibleLocations(who, v.ExpandShare(share).GetExportLocations())}, nil
 }
 
-// placed proposes a command that places a replica, again with another pool if
-// the chosen one was taken away meanwhile.
-func (c *core) placed(ctx context.Context, plan func(*raftfsm.View) (*raftv1.Command, *schedule.Request, error)) (proto.Message, error) {
+// placeAndPropose chooses a pool for the replica in plan's command and proposes the command. If the
+// state machine refuses that pool, it retries with another, up to maxPlacings attempts.
+func (c *core) placeAndPropose(ctx context.Context, plan func(*raftfsm.View) (*raftv1.Command, *schedule.Request, error)) (proto.Message, error) {
 	made, err := c.tryPlaces(ctx, plan)
-	return made, withoutPlaces(gate.From(ctx), err)
+	return made, redactPlacementError(gate.From(ctx), err)
 }
 
 func (c *core) tryPlaces(ctx context.Context, plan func(*raftfsm.View) (*raftv1.Command, *schedule.Request, error)) (proto.Message, error) {
@@ -381,17 +383,17 @@ func (c *core) tryPlaces(ctx context.Context, plan func(*raftfsm.View) (*raftv1.
 			if lastErr != nil && chosen.HostID == last.HostID && chosen.Pool == last.Pool {
 				return nil, lastErr
 			}
-			return cmd, putInto(cmd, chosen)
+			return cmd, setPlacement(cmd, chosen)
 		})
 		if err == nil {
 			c.Count("placement", "placed", 1)
 			return made, nil
 		}
-		if _, ok := errors.AsType[*standing](err); ok {
+		if _, ok := errors.AsType[*alreadyDone](err); ok {
 			return nil, err
 		}
 		c.placer.forget()
-		if !conflicting(err) || err == lastErr {
+		if !isPlacementConflict(err) || err == lastErr {
 			c.Count("placement", "refused", 1)
 			return nil, err
 		}

@@ -27,9 +27,9 @@ func (s *shares) ListShares(ctx context.Context, req *tarnv1.ListSharesRequest) 
 	out := &tarnv1.ListSharesResponse{NextPageToken: next, Total: total}
 	serving := s.serving(v, who)
 	for _, share := range found {
-		printed := printShare(v, who, share)
-		printed.Serving = serving(share)
-		out.Shares = append(out.Shares, printed)
+		redacted := redactShare(v, who, share)
+		redacted.Serving = serving(share)
+		out.Shares = append(out.Shares, redacted)
 	}
 	return out, nil
 }
@@ -62,7 +62,8 @@ func shareOrder(sort string) func(*tarnv1.Share) gate.Cursor {
 	}
 }
 
-// shareFilter asks the cheap questions first; projecting a share costs a clone.
+// shareFilter returns the predicate for the request's filters. It tests the stored fields first,
+// because the derived ones cost a clone of the share.
 func shareFilter(v *raftfsm.View, req *tarnv1.ListSharesRequest) func(*tarnv1.Share) bool {
 	host := req.GetHost()
 	if h, err := hostByRef(v, host); err == nil {
@@ -84,7 +85,7 @@ func shareFilter(v *raftfsm.View, req *tarnv1.ListSharesRequest) func(*tarnv1.Sh
 	}
 }
 
-// matches tells whether a filter that may be empty lets a value through.
+// matches reports whether filter is empty or equals value.
 func matches(filter, value string) bool { return filter == "" || filter == value }
 
 func containsPairs(have, want map[string]string) bool {

@@ -43,7 +43,7 @@ func (s *networks) DeleteShareServer(ctx context.Context, req *tarnv1.GetRequest
 	return nil, gate.Refused("id", "the share server is in use, and goes by itself with its last replica: `tarn share-server show %s` lists them", server.GetId())
 }
 
-// shareServers returns all of them by id. They have no records but those of their replicas.
+// shareServers returns all share servers by id. They are not stored, but derived from the replicas.
 func shareServers(v *raftfsm.View) map[string]*tarnv1.ShareServer {
 	all := map[string]*tarnv1.ShareServer{}
 	for n := range v.ShareNetworks() {
@@ -63,7 +63,8 @@ func shareServers(v *raftfsm.View) map[string]*tarnv1.ShareServer {
 	return all
 }
 
-// serverStatus adds what one more replica says to the status so far.
+// serverStatus returns a share server's status after combining the status so far with one more of its
+// replicas.
 func serverStatus(sofar string, h *tarnv1.Host, r *tarnv1.Replica) string {
 	deleting := r.GetStatus() == tarnv1.Status_STATUS_DELETING
 	switch {

@@ -19,7 +19,8 @@ func (s *snapshots) CreateSnapshot(ctx context.Context, req *tarnv1.CreateSnapsh
 	return s.create(ctx, req, "")
 }
 
-// create takes a snapshot, or takes over the one that the dataset has as from.
+// create creates a user snapshot. If from is not empty, it adopts the dataset's existing ZFS snapshot
+// of that name.
 func (s *snapshots) create(ctx context.Context, req *tarnv1.CreateSnapshotRequest, from string) (*tarnv1.Snapshot, error) {
 	who := gate.From(ctx)
 	asked := &tarnv1.Snapshot{
@@ -28,9 +29,9 @@ func (s *snapshots) create(ctx context.Context, req *tarnv1.CreateSnapshotReques
 		FromHistory: req.GetAt() != nil,
 	}
 	past := s.finder(ctx, req.GetShareId(), req.GetAt())
-	return s.answer(record[*tarnv1.Snapshot](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
+	return s.respond(record[*tarnv1.Snapshot](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		if old, ok := v.Snapshot(req.GetId()); ok && who.MayWrite(old.GetProjectId()) {
-			return nil, again("snapshot", old, raftfsm.SameSnapshot(old, asked))
+			return nil, repeatedCreate("snapshot", old, raftfsm.SameSnapshot(old, asked))
 		}
 		share, err := who.Share(v, req.GetShareId())
 		if err != nil {
@@ -40,7 +41,7 @@ func (s *snapshots) create(ctx context.Context, req *tarnv1.CreateSnapshotReques
 			return nil, gate.Refused("share_id", "the share has no snapshot_support; an operator can give it that: tarn share set %s --spec snapshot_support=true", share.GetId())
 		}
 		if asked.GetFromHistory() {
-			if err := planKeeping(asked, past); err != nil {
+			if err := planSnapshotOfState(asked, past); err != nil {
 				return nil, err
 			}
 		}
@@ -52,7 +53,7 @@ func (s *snapshots) create(ctx context.Context, req *tarnv1.CreateSnapshotReques
 	})))
 }
 
-func (s *snapshots) answer(snap *tarnv1.Snapshot, err error) (*tarnv1.Snapshot, error) {
+func (s *snapshots) respond(snap *tarnv1.Snapshot, err error) (*tarnv1.Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +70,7 @@ func (s *snapshots) GetSnapshot(ctx context.Context, req *tarnv1.GetRequest) (*t
 	if err != nil {
 		return nil, err
 	}
-	return printSnapshot(v, gate.From(ctx), snap), nil
+	return redactSnapshot(v, gate.From(ctx), snap), nil
 }
 
 // ListSnapshots implements tarnv1connect.SnapshotServiceHandler.
@@ -83,7 +84,7 @@ func (s *snapshots) ListSnapshots(ctx context.Context, req *tarnv1.ListSnapshots
 		window{limit: req.GetLimit(), token: req.GetPageToken()})
 	out := &tarnv1.ListSnapshotsResponse{NextPageToken: next, Total: total}
 	for _, snap := range found {
-		out.Snapshots = append(out.Snapshots, printSnapshot(v, gate.From(ctx), snap))
+		out.Snapshots = append(out.Snapshots, redactSnapshot(v, gate.From(ctx), snap))
 	}
 	return out, nil
 }
@@ -105,10 +106,10 @@ func snapshotFilter(v *raftfsm.View, who gate.Caller, req *tarnv1.ListSnapshotsR
 	}
 }
 
-// verb proposes a command about one snapshot that the caller may change.
-func (s *snapshots) verb(ctx context.Context, id string, cmd *raftv1.Command) (*tarnv1.Snapshot, error) {
+// proposeFor proposes cmd if the caller may change the snapshot id, and returns that snapshot.
+func (s *snapshots) proposeFor(ctx context.Context, id string, cmd *raftv1.Command) (*tarnv1.Snapshot, error) {
 	who := gate.From(ctx)
-	return s.answer(record[*tarnv1.Snapshot](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
+	return s.respond(record[*tarnv1.Snapshot](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		_, err := who.Snapshot(v, id)
 		return cmd, err
 	})))
@@ -116,14 +117,14 @@ func (s *snapshots) verb(ctx context.Context, id string, cmd *raftv1.Command) (*
 
 // UpdateSnapshot implements tarnv1connect.SnapshotServiceHandler.
 func (s *snapshots) UpdateSnapshot(ctx context.Context, req *tarnv1.UpdateSnapshotRequest) (*tarnv1.Snapshot, error) {
-	return s.verb(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_UpdateSnapshot{UpdateSnapshot: &raftv1.UpdateSnapshot{
+	return s.proposeFor(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_UpdateSnapshot{UpdateSnapshot: &raftv1.UpdateSnapshot{
 		Id: req.GetId(), ExpectedRevision: req.GetRevision(), Name: req.Name, Description: req.Description, Metadata: req.GetMetadata(),
 	}}})
 }
 
 // ResetSnapshotStatus implements tarnv1connect.SnapshotServiceHandler.
 func (s *snapshots) ResetSnapshotStatus(ctx context.Context, req *tarnv1.ResetStatusRequest) (*tarnv1.Snapshot, error) {
-	return s.verb(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_ResetSnapshotStatus{
+	return s.proposeFor(ctx, req.GetId(), &raftv1.Command{Verb: &raftv1.Command_ResetSnapshotStatus{
 		ResetSnapshotStatus: &raftv1.ResetSnapshotStatus{Id: req.GetId(), Status: req.GetStatus()},
 	}})
 }
@@ -131,7 +132,7 @@ func (s *snapshots) ResetSnapshotStatus(ctx context.Context, req *tarnv1.ResetSt
 // DeleteSnapshot implements tarnv1connect.SnapshotServiceHandler.
 func (s *snapshots) DeleteSnapshot(ctx context.Context, req *tarnv1.DeleteSnapshotRequest) (*tarnv1.Empty, error) {
 	who := gate.From(ctx)
-	return done(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
+	return emptyResponse(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		if _, err := who.Snapshot(v, req.GetId()); err != nil {
 			return nil, err
 		}
@@ -155,7 +156,7 @@ func (s *snapshots) GetSnapshotInstance(ctx context.Context, req *tarnv1.GetRequ
 	if _, err := who.Share(v, instance.GetShareId()); err != nil {
 		return nil, gate.NotFound("snapshot instance", req.GetId())
 	}
-	return printInstance(v, who, instance), nil
+	return redactInstance(v, who, instance), nil
 }
 
 // ListSnapshotInstances implements tarnv1connect.SnapshotServiceHandler.
@@ -172,12 +173,13 @@ func (s *snapshots) ListSnapshotInstances(ctx context.Context, req *tarnv1.ListS
 	found, next, _ := page(instancesIn(v, who, req), keep, order, window{limit: req.GetLimit(), token: req.GetPageToken()})
 	out := &tarnv1.ListSnapshotInstancesResponse{NextPageToken: next}
 	for _, i := range found {
-		out.SnapshotInstances = append(out.SnapshotInstances, printInstance(v, who, i))
+		out.SnapshotInstances = append(out.SnapshotInstances, redactInstance(v, who, i))
 	}
 	return out, nil
 }
 
-// instancesIn walks the instances of one snapshot, of one share, or of the project.
+// instancesIn iterates over the snapshot instances of one snapshot, of one share, or of the caller's
+// project.
 func instancesIn(v *raftfsm.View, who gate.Caller, req *tarnv1.ListSnapshotInstancesRequest) iter.Seq[*tarnv1.SnapshotInstance] {
 	wanted := v.SnapshotsOfProject(who.Project)
 	if id := req.GetSnapshotId(); id != "" {

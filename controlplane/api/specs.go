@@ -17,9 +17,9 @@ import (
 	"tarn/raftfsm"
 )
 
-// promise gives a share its extra specs and all that follows from them: a new one as one
-// that exists.
-func promise(s *tarnv1.Share, specs map[string]string, own []string) (extraspec.Specs, error) {
+// applySpecs validates specs and stores them in s, with the fields derived from them. own lists the
+// keys that the share overrides. It serves both new and existing shares.
+func applySpecs(s *tarnv1.Share, specs map[string]string, own []string) (extraspec.Specs, error) {
 	parsed, err := extraspec.Parse(specs)
 	if bad, ok := errors.AsType[*extraspec.Error](err); ok {
 		return parsed, &gate.InvalidError{Violations: bad.Violations}
@@ -43,7 +43,7 @@ func (s *shares) SetShareSpecs(ctx context.Context, req *tarnv1.SetShareSpecsReq
 		if err != nil {
 			return nil, err
 		}
-		return &tarnv1.SetShareSpecsResponse{Share: s.printServed(v, who, share), Change: planSpecs(v, share, req).report}, nil
+		return &tarnv1.SetShareSpecsResponse{Share: s.shareWithServing(v, who, share), Change: planSpecs(v, share, req).report}, nil
 	}
 	var plan *specsPlan
 	var err error
@@ -58,13 +58,13 @@ func (s *shares) SetShareSpecs(ctx context.Context, req *tarnv1.SetShareSpecsReq
 			return &raftv1.Command{Verb: &raftv1.Command_SetShareSpecs{SetShareSpecs: plan.verb}}, plan.err
 		}))
 		if err == nil {
-			out := &tarnv1.SetShareSpecsResponse{Share: s.printServed(s.State.View(), who, share)}
-			if plan != nil { // else it was done under the request's key before
+			out := &tarnv1.SetShareSpecsResponse{Share: s.shareWithServing(s.State.View(), who, share)}
+			if plan != nil { // nil for a retry, which returns the stored outcome
 				out.Change = plan.report
 			}
 			return out, nil
 		}
-		// Without a revision it does not matter what else happened to the share.
+		// If the caller named no revision, retry after a concurrent change of the share.
 		if no, ok := errors.AsType[*raftfsm.Error](err); !ok || no.Code != raftfsm.Aborted || req.GetRevision() != 0 {
 			break
 		}
@@ -96,11 +96,11 @@ func (s *shareTypes) ApplyShareTypePreview(ctx context.Context, req *tarnv1.Appl
 	return out, nil
 }
 
-// specsPlan is what a request comes to for one share.
+// specsPlan is the command and the report that a SetShareSpecs request yields for one share.
 type specsPlan struct {
 	verb   *raftv1.SetShareSpecs
 	report *tarnv1.ShareSpecsChange
-	// err is why it cannot be done; the report has it as obstacles.
+	// err is set if the change is impossible. The report lists it as obstacles.
 	err error
 }
 
@@ -113,18 +113,18 @@ func planSpecs(v *raftfsm.View, share *tarnv1.Share, req *tarnv1.SetShareSpecsRe
 	if req.GetFollowType() {
 		p.keepFixed(share.GetExtraSpecs(), specs)
 	}
-	p.compare(share.GetExtraSpecs(), specs)
+	p.listChanges(share.GetExtraSpecs(), specs)
 	if req.GetFollowType() {
-		p.keep(specs, kind.GetExtraSpecs(), own)
+		p.listKeptKeys(specs, kind.GetExtraSpecs(), own)
 	}
 	p.verb = &raftv1.SetShareSpecs{Id: share.GetId(), ExpectedRevision: cmp.Or(req.GetRevision(), share.GetRevision()), Promise: &tarnv1.Share{}}
 	var next *tarnv1.Share
-	if next, p.err = p.possible(v, share, specs, own); p.err != nil {
+	if next, p.err = p.preview(v, share, specs, own); p.err != nil {
 		p.report.Obstacles = violationsOf(p.err)
 		return p
 	}
 	unmet := unmetPromises(v, next)
-	if !req.GetFollowType() { // what was so before is no news
+	if !req.GetFollowType() { // report only the specs that this change leaves newly unmet
 		before := unmetPromises(v, share)
 		unmet = slices.DeleteFunc(unmet, func(u *tarnv1.UnmetPromise) bool {
 			return slices.ContainsFunc(before, func(o *tarnv1.UnmetPromise) bool { return proto.Equal(o, u) })
@@ -134,7 +134,8 @@ func planSpecs(v *raftfsm.View, share *tarnv1.Share, req *tarnv1.SetShareSpecsRe
 	return p
 }
 
-// wantedSpecs are the extra specs that a share shall have, and which are its own.
+// wantedSpecs returns the extra specs that the share has after req, and the sorted keys that it
+// overrides.
 func wantedSpecs(share *tarnv1.Share, kind *tarnv1.ShareType, req *tarnv1.SetShareSpecsRequest) (specs map[string]string, own []string) {
 	specs = maps.Clone(share.GetExtraSpecs())
 	if specs == nil {
@@ -171,8 +172,8 @@ func wantedSpecs(share *tarnv1.Share, kind *tarnv1.ShareType, req *tarnv1.SetSha
 	return specs, slices.Sorted(maps.Keys(mine))
 }
 
-// compare lists what changes.
-func (p *specsPlan) compare(old, next map[string]string) {
+// listChanges adds each key whose value differs between old and next to the report.
+func (p *specsPlan) listChanges(old, next map[string]string) {
 	keys := slices.Concat(slices.Collect(maps.Keys(old)), slices.Collect(maps.Keys(next)))
 	slices.Sort(keys)
 	for _, key := range slices.Compact(keys) {
@@ -182,8 +183,8 @@ func (p *specsPlan) compare(old, next map[string]string) {
 	}
 }
 
-// keep lists what stays although the type has it otherwise.
-func (p *specsPlan) keep(next, kind map[string]string, own []string) {
+// listKeptKeys adds to the report each overridden key whose value differs from the type's.
+func (p *specsPlan) listKeptKeys(next, kind map[string]string, own []string) {
 	for _, key := range own {
 		if next[key] != kind[key] {
 			p.report.KeptKeys = append(p.report.KeptKeys, key)
@@ -191,7 +192,7 @@ func (p *specsPlan) keep(next, kind map[string]string, own []string) {
 	}
 }
 
-// violationsOf is an error as a preview shows it.
+// violationsOf converts err into the obstacles of a preview.
 func violationsOf(err error) []*tarnv1.FieldViolation {
 	if bad, ok := errors.AsType[*gate.InvalidError](err); ok {
 		return bad.Violations

@@ -30,51 +30,53 @@ func (c *core) status(v *raftfsm.View, who gate.Caller) *tarnv1.ClusterStatus {
 		ClusterId: c.ClusterID, LeaderId: leader, LeaderAddress: addr, Term: term,
 		AppliedIndex: v.Index(), AnsweredBy: c.NodeID, Version: c.Version,
 	}
-	t := &tally{core: c, view: v, out: out, who: who, now: time.Now(), leads: c.leading() == nil, serving: c.serving(v, who), unserved: unserved{}}
+	t := &tally{core: c, view: v, out: out, who: who, now: time.Now(), leads: c.checkLeading() == nil, serving: c.serving(v, who), unserved: unserved{}}
 	t.heard = sync.OnceValue(func() *observe.Snapshot { return c.Soft.Snapshot(t.now, c.Leases) })
 	t.shortfall = sync.OnceValue(func() func(*tarnv1.Share) error { return reconcile.Shortfalls(v, t.heard()) })
 	switch who.Grant {
 	case gate.Operator:
-		t.machines()
-		t.shares(v.Shares())
-		t.leftovers()
-		t.tokens()
+		t.checkMachines()
+		t.checkShares(v.Shares())
+		t.checkLeftovers()
+		t.checkTokens()
 	case gate.Reader, gate.Member:
-		t.shares(v.SharesOfProject(who.Project))
-		t.tokens()
+		t.checkShares(v.SharesOfProject(who.Project))
+		t.checkTokens()
 	}
-	t.leaderless()
+	t.checkLeader()
 	t.problems.Fill(out)
 	return out
 }
 
-// tally fills a status.
+// tally collects the counts and problems of one ClusterStatus. Its check methods add to them.
 type tally struct {
 	*core
 	view *raftfsm.View
 	out  *tarnv1.ClusterStatus
 	who  gate.Caller
 	now  time.Time
-	// leads is false on nodes that hear no reports.
+	// leads is false on followers, which receive no reports.
 	leads bool
-	// serving says whether a share is served.
+	// serving computes whether a share is served.
 	serving func(*tarnv1.Share) *tarnv1.Serving
-	// heard and shortfall cost as much as the cluster is large, and are made at their first use.
+	// heard returns a snapshot of all reports, and shortfall a function that says why a share cannot
+	// get more replicas. Both cost time in proportion to the cluster, so they are computed on first
+	// use.
 	heard     func() *observe.Snapshot
 	shortfall func() func(*tarnv1.Share) error
 	problems  problem.List
 	unserved  unserved
 }
 
-func (t *tally) shares(all iter.Seq[*tarnv1.Share]) {
+func (t *tally) checkShares(all iter.Seq[*tarnv1.Share]) {
 	for s := range all {
 		replicas, serving := t.view.ReplicasOfShare(s.GetId()), t.serving(s)
-		t.share(s)
-		t.serve(s, serving)
-		t.copies(s, replicas)
+		t.checkShare(s)
+		t.checkServing(s, serving)
+		t.checkCopies(s, replicas)
 		for _, r := range replicas {
-			t.replica(s, r, serving)
+			t.checkReplica(s, r, serving)
 		}
 	}
-	t.outages()
+	t.checkOutages()
 }

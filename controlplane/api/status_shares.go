@@ -13,25 +13,25 @@ import (
 	"tarn/raftfsm"
 )
 
-// share counts a share, and finds the problems of its record.
-func (t *tally) share(s *tarnv1.Share) {
+// checkShare counts a share, and finds the problems in its stored record.
+func (t *tally) checkShare(s *tarnv1.Share) {
 	t.out.Shares++
 	if raftfsm.MayStand(s) {
 		t.out.SharesServedInIsolation++
 	}
-	t.awaited(s)
-	t.lost(s)
+	t.checkSecondConsent(s)
+	t.checkLosses(s)
 	if unknown := raftfsm.Undecided(s); len(unknown) > 0 {
-		t.problem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_UNKNOWN_REPLICAS, about: aboutShare(s), since: unknown[0].GetFoundAt(), command: "tarn replica unknown list"},
-			"share %s: after the restore a host has newer data of it in %d replicas that the state does not know, and nobody may write: tarn replica unknown list", called(s), len(unknown))
+		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_UNKNOWN_REPLICAS, about: aboutShare(s), since: unknown[0].GetFoundAt(), command: "tarn replica unknown list"},
+			"share %s: after the restore a host has newer data of it in %d replicas that the state does not know, and nobody may write: tarn replica unknown list", nameAndID(s), len(unknown))
 	}
 	if p := s.GetFencing().GetPreparing(); s.GetFencing().GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING || p != nil && !p.GetCancelled() {
 		t.out.PromotionsRunning++
 	}
-	t.shareStatus(s)
+	t.checkShareStatus(s)
 }
 
-func (t *tally) shareStatus(s *tarnv1.Share) {
+func (t *tally) checkShareStatus(s *tarnv1.Share) {
 	var text string
 	switch status := t.view.ShareStatus(s); status {
 	case tarnv1.Status_STATUS_AVAILABLE:
@@ -44,23 +44,23 @@ func (t *tally) shareStatus(s *tarnv1.Share) {
 	case tarnv1.Status_STATUS_UNMANAGE_ERROR:
 		text = "cannot be unmanaged as it is; its replica's error says why"
 	case tarnv1.Status_STATUS_EXTENDING_ERROR, tarnv1.Status_STATUS_SHRINKING_ERROR, tarnv1.Status_STATUS_SHRINKING_POSSIBLE_DATA_LOSS_ERROR, tarnv1.Status_STATUS_REVERTING_ERROR:
-		text = "is " + word(status, "STATUS_") + ": `tarn message list --resource " + s.GetId() + "` says why"
+		text = "is " + enumWord(status, "STATUS_") + ": `tarn message list --resource " + s.GetId() + "` says why"
 	default:
 		return
 	}
 	t.out.SharesError++
 	owner, _ := t.view.Replica(s.GetFencing().GetOwnerReplicaId())
-	t.problem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SHARE_ERROR, about: aboutShare(s), since: owner.GetError().GetSince(), command: "tarn share show " + s.GetId()},
-		"share %s %s", called(s), text)
+	t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SHARE_ERROR, about: aboutShare(s), since: owner.GetError().GetSince(), command: "tarn share show " + s.GetId()},
+		"share %s %s", nameAndID(s), text)
 }
 
-// copies finds shares that have fewer copies than their type promises.
-func (t *tally) copies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
+// checkCopies adds a problem if a share has fewer complete copies than its extra specs require.
+func (t *tally) checkCopies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
 	owner, _ := t.view.Replica(s.GetFencing().GetOwnerReplicaId())
-	if s.GetIsSoftDeleted() || removing(owner) {
+	if s.GetIsSoftDeleted() || isBeingRemoved(owner) {
 		return
 	}
-	copies := slices.DeleteFunc(slices.Clone(replicas), func(r *tarnv1.Replica) bool { return r.GetId() == owner.GetId() || removing(r) })
+	copies := slices.DeleteFunc(slices.Clone(replicas), func(r *tarnv1.Replica) bool { return r.GetId() == owner.GetId() || isBeingRemoved(r) })
 	complete := slices.ContainsFunc(copies, func(r *tarnv1.Replica) bool { return r.GetLaunchedAt() != nil })
 	if !complete {
 		t.out.SharesWithoutCopy++
@@ -70,22 +70,22 @@ func (t *tally) copies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
 	case s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED || owner.GetLaunchedAt() == nil || wanted == 1:
 	case len(replicas) < wanted && t.shortfall()(s) != nil:
 		f.kind, f.command = tarnv1.ProblemKind_PROBLEM_KIND_TOO_FEW_REPLICAS, "tarn runbook share without a copy"
-		t.problem(f, "share %s has %d of the %d replicas that tarn:replicas asks for: %v", called(s), len(replicas), wanted, t.shortfall()(s))
+		t.addProblem(f, "share %s has %d of the %d replicas that tarn:replicas asks for: %v", nameAndID(s), len(replicas), wanted, t.shortfall()(s))
 	case len(copies) == 0:
 		f.command = "tarn replica create " + s.GetId() + " --wait"
-		t.problem(f, "share %s has no copy, so nothing can take it over: `%s` makes one", called(s), f.command)
+		t.addProblem(f, "share %s has no copy, so nothing can take it over: `%s` makes one", nameAndID(s), f.command)
 	case !complete:
 		f.since, f.command = copies[0].GetCreatedAt(), "tarn replica show "+copies[0].GetId()
-		t.problem(f, "share %s has no complete copy yet, so nothing can take it over: `%s` says how far it is", called(s), f.command)
+		t.addProblem(f, "share %s has no complete copy yet, so nothing can take it over: `%s` says how far it is", nameAndID(s), f.command)
 	}
 }
 
-func removing(r *tarnv1.Replica) bool {
+func isBeingRemoved(r *tarnv1.Replica) bool {
 	return r.GetStatus() == tarnv1.Status_STATUS_DELETING || r.GetStatus() == tarnv1.Status_STATUS_ERROR_DELETING || raftfsm.Unmanaging(r.GetStatus())
 }
 
-// replica counts a replica by its measured state, and finds its problems.
-func (t *tally) replica(s *tarnv1.Share, r *tarnv1.Replica, serving *tarnv1.Serving) {
+// checkReplica counts a replica by its measured state, and finds its problems.
+func (t *tally) checkReplica(s *tarnv1.Share, r *tarnv1.Replica, serving *tarnv1.Serving) {
 	t.out.Replicas++
 	t.out.DivergentCopies += int32(len(r.GetDivergentCopies()))
 	switch r.GetReplicaState() {
@@ -98,22 +98,23 @@ func (t *tally) replica(s *tarnv1.Share, r *tarnv1.Replica, serving *tarnv1.Serv
 	case tarnv1.ReplicaState_REPLICA_STATE_ERROR:
 		t.out.ReplicasError++
 	}
-	active, report := r.GetId() == s.GetFencing().GetOwnerReplicaId(), t.report(r)
-	if !active || serving.GetCause() != tarnv1.ServingCause_SERVING_CAUSE_ERROR { // which has the error's text
-		t.replicaError(s, r, report.GetError())
+	active, report := r.GetId() == s.GetFencing().GetOwnerReplicaId(), t.lastReport(r)
+	if !active || serving.GetCause() != tarnv1.ServingCause_SERVING_CAUSE_ERROR { // otherwise checkServing has reported the error
+		t.checkReplicaError(s, r, report.GetError())
 	}
-	t.refusedParts(s, r, report)
+	t.checkRulesAndSnapshots(s, r, report)
 	if status := r.GetManualReset().GetStatus(); status != 0 {
 		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_STATUS_RESET, about: aboutReplica(s, r), command: "tarn replica reset-state " + r.GetId() + " available"}
-		t.problem(f, "the status of replica %s of share %s was set to %s by hand: `%s` ends that", r.GetId(), quoted(s), word(status, "STATUS_"), f.command)
+		t.addProblem(f, "the status of replica %s of share %s was set to %s by hand: `%s` ends that", r.GetId(), quotedName(s), enumWord(status, "STATUS_"), f.command)
 	}
 	if !active && t.leads {
-		t.lag(s, r)
+		t.checkLag(s, r)
 	}
 }
 
-// report is the last one on a replica; nil if its host is silent or has started anew.
-func (t *tally) report(r *tarnv1.Replica) *tarnv1.ReplicaReport {
+// lastReport returns the last report about a replica, or nil if its host is silent or has restarted
+// since.
+func (t *tally) lastReport(r *tarnv1.Replica) *tarnv1.ReplicaReport {
 	c := t.Soft.Contact(r)
 	if !t.leads || c.Host == nil || c.Replica == nil || c.Replica.Stale || t.now.Sub(c.Host.At) > c.TTL {
 		return nil
@@ -121,14 +122,15 @@ func (t *tally) report(r *tarnv1.Replica) *tarnv1.ReplicaReport {
 	return c.Replica.Report
 }
 
-// replicaError makes a problem of the error that a replica's host reports, or that the log has.
-func (t *tally) replicaError(s *tarnv1.Share, r *tarnv1.Replica, reported *tarnv1.ReplicaError) {
+// checkReplicaError adds a problem for the error that a replica's host reports, or else for the stored
+// one.
+func (t *tally) checkReplicaError(s *tarnv1.Share, r *tarnv1.Replica, reported *tarnv1.ReplicaError) {
 	e, inError := cmp.Or(reported, r.GetError()), r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ERROR
 	if e == nil && !inError {
 		return
 	}
 	if !t.who.IsOperator() {
-		e = forUsers(e)
+		e = redactError(e)
 	}
 	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_REPLICA_FAILING, about: aboutReplica(s, r), since: e.GetSince(), command: "tarn replica show " + r.GetId(), code: e.GetCode()}
 	verb := "reports an error"
@@ -142,11 +144,11 @@ func (t *tally) replicaError(s *tarnv1.Share, r *tarnv1.Replica, reported *tarnv
 	default:
 		f.kind = cmp.Or(t.rootCause(s, r, e), f.kind)
 	}
-	t.problem(f, "replica %s of share %s %s: %s", r.GetId(), quoted(s), verb, e.GetMessage())
+	t.addProblem(f, "replica %s of share %s %s: %s", r.GetId(), quotedName(s), verb, e.GetMessage())
 }
 
-// rootCause is the kind of the host's or pool's problem that explains a replica's error, so that one
-// cause fires one alert; unspecified if there is none.
+// rootCause returns the kind of the host's or pool's problem that explains a replica's error, so that
+// one cause fires one alert. It returns UNSPECIFIED if there is none.
 func (t *tally) rootCause(s *tarnv1.Share, r *tarnv1.Replica, e *tarnv1.ReplicaError) tarnv1.ProblemKind {
 	owner, _ := t.view.Replica(s.GetFencing().GetOwnerReplicaId())
 	source, _ := t.view.Host(owner.GetHostId())
@@ -160,8 +162,9 @@ func (t *tally) rootCause(s *tarnv1.Share, r *tarnv1.Replica, e *tarnv1.ReplicaE
 	return tarnv1.ProblemKind_PROBLEM_KIND_UNSPECIFIED
 }
 
-// refusedParts finds the access rules and snapshots that a replica's host could not make or remove.
-func (t *tally) refusedParts(s *tarnv1.Share, r *tarnv1.Replica, report *tarnv1.ReplicaReport) {
+// checkRulesAndSnapshots finds the access rules and snapshots that a replica's host could not apply or
+// remove.
+func (t *tally) checkRulesAndSnapshots(s *tarnv1.Share, r *tarnv1.Replica, report *tarnv1.ReplicaReport) {
 	told := func(text string) string {
 		if t.who.IsOperator() {
 			return text
@@ -169,18 +172,18 @@ func (t *tally) refusedParts(s *tarnv1.Share, r *tarnv1.Replica, report *tarnv1.
 		return reconcile.Sentence(nil)
 	}
 	for _, e := range r.GetRuleErrors() {
-		t.problem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_ACCESS_RULE_FAILED, about: aboutReplica(s, r), command: "tarn access list " + s.GetId()},
-			"access rule %s of share %s is not in force on replica %s: %s", e.GetAccessRuleId(), quoted(s), r.GetId(), told(e.GetMessage()))
+		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_ACCESS_RULE_FAILED, about: aboutReplica(s, r), command: "tarn access list " + s.GetId()},
+			"access rule %s of share %s is not in force on replica %s: %s", e.GetAccessRuleId(), quotedName(s), r.GetId(), told(e.GetMessage()))
 	}
 	for _, snap := range report.GetSnapshots() {
 		if snap.GetError() != "" {
-			t.problem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SNAPSHOT_FAILED, about: aboutReplica(s, r), command: "tarn snapshot show " + snap.GetSnapshotId()},
-				"snapshot %s of share %s fails on replica %s: %s", snap.GetSnapshotId(), quoted(s), r.GetId(), told(snap.GetError()))
+			t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SNAPSHOT_FAILED, about: aboutReplica(s, r), command: "tarn snapshot show " + snap.GetSnapshotId()},
+				"snapshot %s of share %s fails on replica %s: %s", snap.GetSnapshotId(), quotedName(s), r.GetId(), told(snap.GetError()))
 		}
 	}
 }
 
-func (t *tally) lag(s *tarnv1.Share, r *tarnv1.Replica) {
+func (t *tally) checkLag(s *tarnv1.Share, r *tarnv1.Replica) {
 	seen := t.Soft.Following(r, s.GetFencing().GetOwnerReplicaId(), t.now)
 	if seen.GetLag() == nil || r.GetStatus() == tarnv1.Status_STATUS_DELETING {
 		return
@@ -191,7 +194,7 @@ func (t *tally) lag(s *tarnv1.Share, r *tarnv1.Replica) {
 	}
 	if rpo := assignment.RPO(s); lag > rpo {
 		t.out.MissedRpo++
-		t.problem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_RPO_MISSED, about: aboutReplica(s, r), since: known(t.now.Add(rpo - lag)), command: "tarn replica show " + r.GetId()},
-			"replica %s of share %s lags %s, its type promises %s", r.GetId(), quoted(s), lag.Round(time.Millisecond), rpo)
+		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_RPO_MISSED, about: aboutReplica(s, r), since: timestampOrNil(t.now.Add(rpo - lag)), command: "tarn replica show " + r.GetId()},
+			"replica %s of share %s lags %s, its type promises %s", r.GetId(), quotedName(s), lag.Round(time.Millisecond), rpo)
 	}
 }

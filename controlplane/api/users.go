@@ -57,8 +57,8 @@ func (s *operators) ListUsers(ctx context.Context, req *tarnv1.ListUsersRequest)
 	return out, nil
 }
 
-// RevokeUser implements tarnv1connect.OperatorServiceHandler. An id that no user has is
-// a certificate's: its holder is refused from now on, and its renewal too.
+// RevokeUser implements tarnv1connect.OperatorServiceHandler. An id that belongs to no user is taken
+// as a certificate's. Its holder is refused from now on, and cannot renew it.
 func (s *operators) RevokeUser(ctx context.Context, req *tarnv1.RevokeUserRequest) (*tarnv1.User, error) {
 	who := gate.From(ctx)
 	return record[*tarnv1.User](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {

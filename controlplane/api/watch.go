@@ -16,17 +16,17 @@ import (
 )
 
 const (
-	// quietTime is how long a stream says nothing.
+	// quietTime is the longest time between two responses of a stream.
 	quietTime = 30 * time.Second
-	// eventPause bounds the answers of a stream when much changes.
+	// eventPause is the shortest time between two responses of a stream.
 	eventPause = 100 * time.Millisecond
-	// watchBody is how long the request of a stream may take to arrive.
+	// watchBody is the timeout for reading the request of a stream.
 	watchBody = 5 * time.Second
 )
 
-// watcher implements tarnv1connect.EventServiceHandler. It asks ListEvents in the caller's name
-// for each answer. So a stream shows what the caller may see at that moment, and ends when the
-// caller is revoked.
+// watcher implements tarnv1connect.EventServiceHandler. It calls ListEvents on the caller's behalf for
+// each response. So a stream follows the caller's current permissions, and ends when the caller is
+// revoked.
 type watcher struct {
 	state    gate.State
 	services http.Handler
@@ -34,17 +34,17 @@ type watcher struct {
 
 type watchKey struct{}
 
-// watching is the HTTP side of a stream.
+// watching holds the HTTP request and response writer of a stream.
 type watching struct {
 	w http.ResponseWriter
 	r *http.Request
 }
 
-// newWatcher serves EventService under a path. services are those behind the gate.
+// newWatcher returns the path and handler of EventService. services must include the gate's checks.
 func newWatcher(state gate.State, services http.Handler) (path string, h http.Handler) {
 	path, stream := tarnv1connect.NewEventServiceHandler(&watcher{state, services}, connect.WithReadMaxBytes(4<<10))
 	return path, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// Not every writer of tests can; those of net/http do.
+		// Only test ResponseWriters lack deadlines; those of net/http support them.
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(watchBody))
 		stream.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), watchKey{}, watching{w, r})))
 	})
@@ -53,7 +53,7 @@ func newWatcher(state gate.State, services http.Handler) (path string, h http.Ha
 // WatchEvents implements tarnv1connect.EventServiceHandler.
 func (s *watcher) WatchEvents(ctx context.Context, req *tarnv1.WatchEventsRequest, out *connect.ServerStream[tarnv1.ListEventsResponse]) error {
 	caller := ctx.Value(watchKey{}).(watching)
-	// The request is here. Over HTTP/1.1 the deadline would end the stream, too.
+	// The request has been read. Clear the deadline, which over HTTP/1.1 would end the stream too.
 	_ = http.NewResponseController(caller.w).SetReadDeadline(time.Time{})
 	header := http.Header{}
 	for _, name := range []string{"Authorization", client.ProjectHeader} {

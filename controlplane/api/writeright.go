@@ -3,23 +3,23 @@ package api
 import (
 	"time"
 
-	"tarn/controlplane/consensus"
 	"tarn/controlplane/gate"
 	"tarn/controlplane/reconcile"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
 
-// printServed says of a share whether it is served, too.
-func (c *core) printServed(v *raftfsm.View, who gate.Caller, stored *tarnv1.Share) *tarnv1.Share {
-	out := printShare(v, who, stored)
+// shareWithServing returns the result of redactShare with the field Serving filled in.
+func (c *core) shareWithServing(v *raftfsm.View, who gate.Caller, stored *tarnv1.Share) *tarnv1.Share {
+	out := redactShare(v, who, stored)
 	out.Serving = c.serving(v, who)(stored)
 	return out
 }
 
-// printShareAlone is for answers about one share: it also says who may write it.
-func (c *core) printShareAlone(v *raftfsm.View, who gate.Caller, stored *tarnv1.Share) *tarnv1.Share {
-	out := c.printServed(v, who, stored)
+// shareDetail returns the full response about one share. It adds the replicas' histories and the write
+// right to shareWithServing.
+func (c *core) shareDetail(v *raftfsm.View, who gate.Caller, stored *tarnv1.Share) *tarnv1.Share {
+	out := c.shareWithServing(v, who, stored)
 	out.Histories = c.histories(v, who, stored)
 	if stored.GetFencing() == nil {
 		return out
@@ -28,8 +28,8 @@ func (c *core) printShareAlone(v *raftfsm.View, who gate.Caller, stored *tarnv1.
 	return out
 }
 
-// writeRight puts together who may write a share, under which epoch and by which proof.
-// Of the lease only the leader can say something.
+// writeRight returns which replica may write to a share, under which epoch and by which proof. Only
+// the leader fills in the state of the lease.
 func (c *core) writeRight(v *raftfsm.View, who gate.Caller, share *tarnv1.Share) *tarnv1.WriteRight {
 	f := share.GetFencing()
 	out := &tarnv1.WriteRight{Epoch: f.GetEpoch()}
@@ -43,7 +43,7 @@ func (c *core) writeRight(v *raftfsm.View, who gate.Caller, share *tarnv1.Share)
 		out.FenceClass = min(out.GetFenceClass(), seen.FenceClass)
 	}
 	now := time.Now()
-	leads := c.leading() == nil
+	leads := c.checkLeading() == nil
 	if leads {
 		w := c.waitingFor(v, who, share, now)
 		out.WaitingFor, out.WaitReason = w.Text, w.Reason
@@ -68,8 +68,8 @@ func (c *core) writeRight(v *raftfsm.View, who gate.Caller, share *tarnv1.Share)
 	return out
 }
 
-// waitingFor looks at what was heard only of a share that waits at all: a snapshot of that
-// is as large as the cluster.
+// waitingFor returns the condition that a share's promotion or restore waits for. It returns early for
+// a share that does not wait, because the snapshot of the reports is as large as the cluster.
 func (c *core) waitingFor(v *raftfsm.View, who gate.Caller, share *tarnv1.Share, now time.Time) reconcile.Wait {
 	f := share.GetFencing()
 	preparing := f.GetPreparing() != nil && !f.GetPreparing().GetCancelled()
@@ -87,24 +87,4 @@ func (c *core) writeState(v *raftfsm.View, owner *tarnv1.Replica, now time.Time)
 		return tarnv1.WriteState_WRITE_STATE_SERVING
 	}
 	return tarnv1.WriteState_WRITE_STATE_LEASED
-}
-
-// behind is nil on a leader that has applied the whole log, and names the leader elsewhere.
-func (c *core) behind() *consensus.NotLeaderError {
-	if c.Cluster.IsLeader() {
-		return nil
-	}
-	id, addr, term := c.Cluster.Leader()
-	if id == c.NodeID { // it is not ready yet
-		id, addr = "", ""
-	}
-	return &consensus.NotLeaderError{LeaderID: id, LeaderAddr: addr, Term: term}
-}
-
-// leading refuses on followers. A hint is enough where nothing is promised.
-func (c *core) leading() error {
-	if id, addr, term := c.Cluster.Leader(); id != c.NodeID {
-		return &consensus.NotLeaderError{LeaderID: id, LeaderAddr: addr, Term: term}
-	}
-	return nil
 }

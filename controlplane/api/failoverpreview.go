@@ -11,8 +11,8 @@ import (
 	"tarn/raftfsm"
 )
 
-// PreviewFailover implements tarnv1connect.HostServiceHandler. Only the leader has heard
-// what it is about.
+// PreviewFailover implements tarnv1connect.HostServiceHandler. It runs on the leader, because only the
+// leader has the hosts' reports.
 func (s *hosts) PreviewFailover(ctx context.Context, req *tarnv1.PreviewFailoverRequest) (*tarnv1.PreviewFailoverResponse, error) {
 	v, err := s.read(ctx, tarnv1.Consistency_CONSISTENCY_LINEARIZABLE)
 	if err != nil {
@@ -28,12 +28,12 @@ func (s *hosts) PreviewFailover(ctx context.Context, req *tarnv1.PreviewFailover
 		TakeoverIn: durationpb.New(lost.TakeoverIn), MissingProof: lost.Missing, LostPools: lost.Pools,
 	}
 	for _, f := range lost.Shares {
-		out.Shares = append(out.Shares, printFailover(v, f))
+		out.Shares = append(out.Shares, describeFailover(v, f))
 	}
 	return out, nil
 }
 
-func printFailover(v *raftfsm.View, f reconcile.ShareForecast) *tarnv1.ShareFailover {
+func describeFailover(v *raftfsm.View, f reconcile.ShareForecast) *tarnv1.ShareFailover {
 	out := &tarnv1.ShareFailover{
 		ShareId: f.Share.GetId(), ShareName: f.Share.GetName(), ProjectId: f.Share.GetProjectId(),
 		Obstacle: f.Obstacle, Obstacles: f.Obstacles, OpId: f.OpID, WaitingFor: f.Waits.Text, WaitReason: f.Waits.Reason,

@@ -14,55 +14,57 @@ import (
 	"tarn/raftfsm"
 )
 
-// ListUnknownReplicas implements tarnv1connect.ReplicaServiceHandler: those that shares
-// wait for a decision about, then what else hosts tell of, and what they are to destroy.
+// ListUnknownReplicas implements tarnv1connect.ReplicaServiceHandler. It lists first the replicas that
+// block a share until an operator decides, then the other orphans that hosts report, and last those
+// with a pending purge order.
 func (s *replicas) ListUnknownReplicas(ctx context.Context, req *tarnv1.ListUnknownReplicasRequest) (*tarnv1.ListUnknownReplicasResponse, error) {
 	v, err := s.read(ctx, req.GetConsistency())
 	if err != nil {
 		return nil, err
 	}
-	out := &tarnv1.ListUnknownReplicasResponse{SilentHosts: s.untold(v)}
+	out := &tarnv1.ListUnknownReplicasResponse{SilentHosts: s.unreportedHosts(v)}
 	listed := map[string]bool{}
 	for share := range v.Shares() {
 		for _, u := range share.GetFencing().GetUnknownReplicas() {
 			listed[u.GetReplicaId()+" "+u.GetHostId()] = true
 			if matches(req.GetShareId(), u.GetShareId()) {
-				out.UnknownReplicas = append(out.UnknownReplicas, located(v, u))
+				out.UnknownReplicas = append(out.UnknownReplicas, withHostName(v, u))
 			}
 		}
 	}
 	for u := range reconcile.Unknown(v, s.Soft.Snapshot(time.Now(), nil)) {
-		if !listed[u.GetReplicaId()+" "+u.GetHostId()] && !ordered(v, u, u.GetHostId()) && matches(req.GetShareId(), u.GetShareId()) {
+		if !listed[u.GetReplicaId()+" "+u.GetHostId()] && !hasPurgeOrder(v, u, u.GetHostId()) && matches(req.GetShareId(), u.GetShareId()) {
 			out.UnknownReplicas = append(out.UnknownReplicas, u)
 		}
 	}
 	for o := range v.Removals() {
 		if matches(req.GetShareId(), o.GetShareId()) {
-			out.UnknownReplicas = append(out.UnknownReplicas, s.leaving(v, o))
+			out.UnknownReplicas = append(out.UnknownReplicas, s.describePurge(v, o))
 		}
 	}
 	return out, nil
 }
 
-// ordered reports that the data are to be destroyed already.
-func ordered(v *raftfsm.View, u *tarnv1.UnknownReplica, hostID string) bool {
+// hasPurgeOrder reports whether the host has already been ordered to destroy the data of u.
+func hasPurgeOrder(v *raftfsm.View, u *tarnv1.UnknownReplica, hostID string) bool {
 	o, stands := v.Removal(u.GetReplicaId())
 	return stands && o.GetHostId() == hostID
 }
 
-// leaving is what a host is to destroy, with what stands in the way.
-func (s *replicas) leaving(v *raftfsm.View, o *tarnv1.PurgeOrder) *tarnv1.UnknownReplica {
+// describePurge returns the unknown replica that a purge order refers to, with the last error that its
+// host reported.
+func (s *replicas) describePurge(v *raftfsm.View, o *tarnv1.PurgeOrder) *tarnv1.UnknownReplica {
 	u := &tarnv1.UnknownReplica{
 		ReplicaId: o.GetReplicaId(), ShareId: o.GetShareId(), HostId: o.GetHostId(), Pool: o.GetPool(), Epoch: o.GetEpoch(), Purge: proto.CloneOf(o),
 	}
 	if seen := s.Soft.Contact(&tarnv1.Replica{Id: o.GetReplicaId(), HostId: o.GetHostId()}); seen.Replica != nil {
 		u.UsedBytes, u.Purge.Error = seen.Replica.Report.GetUsedBytes(), seen.Replica.Report.GetError().GetMessage()
 	}
-	return located(v, u)
+	return withHostName(v, u)
 }
 
-// located is a stored one with the name of its host.
-func located(v *raftfsm.View, stored *tarnv1.UnknownReplica) *tarnv1.UnknownReplica {
+// withHostName returns a copy of stored with the field Host filled in.
+func withHostName(v *raftfsm.View, stored *tarnv1.UnknownReplica) *tarnv1.UnknownReplica {
 	u := proto.CloneOf(stored)
 	if h, ok := v.Host(u.GetHostId()); ok {
 		u.Host = h.GetName() + "@" + h.GetBackend() + "#" + u.GetPool()
@@ -70,40 +72,40 @@ func located(v *raftfsm.View, stored *tarnv1.UnknownReplica) *tarnv1.UnknownRepl
 	return u
 }
 
-// orphan finds what a host has of a replica that is none any more.
-func (s *replicas) orphan(v *raftfsm.View, replicaID string) (*tarnv1.UnknownReplica, error) {
+// findOrphan returns the dataset that a host reports for a replica that no longer exists.
+func (s *replicas) findOrphan(v *raftfsm.View, replicaID string) (*tarnv1.UnknownReplica, error) {
 	for u := range reconcile.Unknown(v, s.Soft.Snapshot(time.Now(), nil)) {
 		if u.GetReplicaId() == replicaID {
 			return u, nil
 		}
 	}
 	err := &raftfsm.Error{Code: raftfsm.NotFound, Field: "replica_id", Message: "no host tells of data of a replica " + replicaID + " that is none any more"}
-	if silent := s.untold(v); len(silent) > 0 {
+	if silent := s.unreportedHosts(v); len(silent) > 0 {
 		err.Message += "; not told yet what they have: " + strings.Join(silent, ", ")
 	}
 	return nil, err
 }
 
-// decidable refuses data that are newer than what a restored state knows of their share: the
-// share is about to wait for a decision about them.
-func decidable(v *raftfsm.View, shareID string, epoch uint64) error {
+// checkNotNewer refuses data whose epoch is above that of their share in a restored state. The share
+// is about to record them and wait for an operator's decision.
+func checkNotNewer(v *raftfsm.View, shareID string, epoch uint64) error {
 	if share, ok := v.Share(shareID); ok && epoch > share.GetFencing().GetEpoch() {
 		return gate.Refused("replica_id", "its data are newer than what the state knows of share %s: `tarn share show %s` says what has to be decided first", shareID, shareID)
 	}
 	return nil
 }
 
-// adoptable finds what can be made a replica again: what a restored share waits for a
-// decision about, or an orphan.
-func (s *replicas) adoptable(v *raftfsm.View, replicaID string) (*tarnv1.UnknownReplica, error) {
-	if _, u, err := undecided(v, replicaID); err == nil {
+// findAdoptable returns the unknown replica with this id if it can become a replica again: either a
+// restored share waits for a decision about it, or it is an orphan of an existing share.
+func (s *replicas) findAdoptable(v *raftfsm.View, replicaID string) (*tarnv1.UnknownReplica, error) {
+	if _, u, err := findUndecided(v, replicaID); err == nil {
 		return u, nil
 	}
-	u, err := s.orphan(v, replicaID)
+	u, err := s.findOrphan(v, replicaID)
 	if err != nil {
 		return nil, err
 	}
-	if err := decidable(v, u.GetShareId(), u.GetEpoch()); err != nil {
+	if err := checkNotNewer(v, u.GetShareId(), u.GetEpoch()); err != nil {
 		return nil, err
 	}
 	if _, ok := v.Share(u.GetShareId()); !ok {
@@ -113,8 +115,9 @@ func (s *replicas) adoptable(v *raftfsm.View, replicaID string) (*tarnv1.Unknown
 	return u, nil
 }
 
-// undecided finds an unknown replica that a share waits for a decision about.
-func undecided(v *raftfsm.View, replicaID string) (*tarnv1.Share, *tarnv1.UnknownReplica, error) {
+// findUndecided returns the unknown replica with this id that is recorded in a share's fencing state,
+// and that share.
+func findUndecided(v *raftfsm.View, replicaID string) (*tarnv1.Share, *tarnv1.UnknownReplica, error) {
 	for share := range v.Shares() {
 		for _, u := range share.GetFencing().GetUnknownReplicas() {
 			if u.GetReplicaId() == replicaID {
@@ -129,7 +132,7 @@ func undecided(v *raftfsm.View, replicaID string) (*tarnv1.Share, *tarnv1.Unknow
 func (s *replicas) AdoptUnknownReplica(ctx context.Context, req *tarnv1.UnknownReplicaRequest) (*tarnv1.Replica, error) {
 	who := gate.From(ctx)
 	made, err := record[*tarnv1.Replica](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
-		u, err := s.adoptable(v, req.GetReplicaId())
+		u, err := s.findAdoptable(v, req.GetReplicaId())
 		if err != nil {
 			return nil, err
 		}
@@ -138,14 +141,14 @@ func (s *replicas) AdoptUnknownReplica(ctx context.Context, req *tarnv1.UnknownR
 			SnapshotInstanceIds: instanceIDs(v, u.GetShareId()),
 		}}}, nil
 	}))
-	return s.answer(who, made, err)
+	return s.respond(who, made, err)
 }
 
 // DismissUnknownReplica implements tarnv1connect.ReplicaServiceHandler.
 func (s *replicas) DismissUnknownReplica(ctx context.Context, req *tarnv1.UnknownReplicaRequest) (*tarnv1.Share, error) {
 	who := gate.From(ctx)
 	share, err := record[*tarnv1.Share](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
-		share, _, err := undecided(v, req.GetReplicaId())
+		share, _, err := findUndecided(v, req.GetReplicaId())
 		if err != nil {
 			return nil, err
 		}
@@ -157,7 +160,7 @@ func (s *replicas) DismissUnknownReplica(ctx context.Context, req *tarnv1.Unknow
 		return nil, err
 	}
 	s.Logger.Warn("a share goes on without a replica that has newer data", "by", who.Actor(), "share", share.GetId(), "replica", req.GetReplicaId())
-	return s.printShareAlone(s.State.View(), who, share), nil
+	return s.shareDetail(s.State.View(), who, share), nil
 }
 
 // PurgeUnknownReplica implements tarnv1connect.ReplicaServiceHandler.
@@ -169,13 +172,13 @@ func (s *replicas) PurgeUnknownReplica(ctx context.Context, req *tarnv1.PurgeUnk
 		}
 		order, stands := v.Removal(req.GetReplicaId())
 		if !stands {
-			u, err := s.orphan(v, req.GetReplicaId())
+			u, err := s.findOrphan(v, req.GetReplicaId())
 			if err != nil {
 				return nil, err
 			}
 			order = &tarnv1.PurgeOrder{HostId: u.GetHostId(), Pool: u.GetPool(), ShareId: u.GetShareId(), ReplicaId: u.GetReplicaId(), Epoch: u.GetEpoch()}
 		}
-		if err := decidable(v, order.GetShareId(), order.GetEpoch()); err != nil {
+		if err := checkNotNewer(v, order.GetShareId(), order.GetEpoch()); err != nil {
 			return nil, err
 		}
 		order = proto.CloneOf(order)
@@ -186,5 +189,5 @@ func (s *replicas) PurgeUnknownReplica(ctx context.Context, req *tarnv1.PurgeUnk
 		return nil, err
 	}
 	s.Logger.Warn("data of a former replica may be destroyed", "by", who.Actor(), "host", order.GetHostId(), "replica", order.GetReplicaId(), "reason", req.GetReason())
-	return s.leaving(s.State.View(), order), nil
+	return s.describePurge(s.State.View(), order), nil
 }

@@ -12,19 +12,21 @@ import (
 	"tarn/raftfsm"
 )
 
-// outage is the shares of one host that are not served, because it is silent or has lost their pool.
+// outage counts the shares of one host that are not served, because the host is silent or has lost
+// their pool.
 type outage struct {
-	host   *tarnv1.Host // nil for callers who may not know it
+	host   *tarnv1.Host // nil unless the caller is an operator
 	first  *tarnv1.Share
 	why    *tarnv1.Serving
 	shares int
 }
 
-// unserved has the outages by host id, so that a host with thousands of shares is one problem.
+// unserved maps host ids to outages, so that a host with thousands of shares yields one problem.
 type unserved map[string]*outage
 
-// serve counts a share by whether it is served.
-func (t *tally) serve(s *tarnv1.Share, why *tarnv1.Serving) {
+// checkServing counts a share that is not served, and adds its problem or adds it to its host's
+// outage.
+func (t *tally) checkServing(s *tarnv1.Share, why *tarnv1.Serving) {
 	if why.GetState() != tarnv1.ServingState_SERVING_STATE_NOT_SERVED || s.GetIsSoftDeleted() {
 		return
 	}
@@ -35,16 +37,16 @@ func (t *tally) serve(s *tarnv1.Share, why *tarnv1.Serving) {
 	case tarnv1.ServingCause_SERVING_CAUSE_CONSENT:
 		t.out.ConsentsAwaited++
 		f.kind = tarnv1.ProblemKind_PROBLEM_KIND_CONSENT_AWAITED
-		t.problem(f, "share %s is not served%s: %s", called(s), ago(why), why.GetReason())
+		t.addProblem(f, "share %s is not served%s: %s", nameAndID(s), outageDuration(why), why.GetReason())
 	case tarnv1.ServingCause_SERVING_CAUSE_HOST_SILENT, tarnv1.ServingCause_SERVING_CAUSE_NO_LEASE, tarnv1.ServingCause_SERVING_CAUSE_POOL_LOST:
 		t.addOutage(owner, s, why)
 		if reason := reconcile.FailoverBlocked(t.Policy, t.view, t.heard(), s); reason != "" {
 			f.kind = tarnv1.ProblemKind_PROBLEM_KIND_FAILOVER_BLOCKED
-			t.problem(f, "share %s does not fail over by itself: %s", called(s), reason)
+			t.addProblem(f, "share %s does not fail over by itself: %s", nameAndID(s), reason)
 		}
 	default:
-		f.code = t.report(owner).GetError().GetCode()
-		t.problem(f, "share %s is not served%s: %s; see `%s`", called(s), ago(why), why.GetReason(), f.command)
+		f.code = t.lastReport(owner).GetError().GetCode()
+		t.addProblem(f, "share %s is not served%s: %s; see `%s`", nameAndID(s), outageDuration(why), why.GetReason(), f.command)
 	}
 }
 
@@ -59,27 +61,27 @@ func (t *tally) addOutage(owner *tarnv1.Replica, s *tarnv1.Share, why *tarnv1.Se
 	t.unserved[host.GetId()].shares++
 }
 
-// outages says which hosts' shares are not served, those with the most first.
-func (t *tally) outages() {
+// checkOutages adds one problem per outage, beginning with the one that affects most shares.
+func (t *tally) checkOutages() {
 	all := slices.SortedFunc(maps.Values(t.unserved), func(a, b *outage) int {
 		return cmp.Or(cmp.Compare(b.shares, a.shares), cmp.Compare(a.host.GetName(), b.host.GetName()))
 	})
 	for _, o := range all {
-		advice, command := o.wayOut()
+		advice, command := o.remedy()
 		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SHARE_NOT_SERVED, about: aboutShare(o.first), since: o.why.GetSince(), command: command}
-		subject := fmt.Sprintf("share %s is", called(o.first))
+		subject := fmt.Sprintf("share %s is", nameAndID(o.first))
 		if o.shares > 1 {
 			subject = fmt.Sprintf("%d shares are", o.shares)
 		}
 		if o.shares > 1 && o.host != nil {
 			f.about = aboutHost(o.host)
 		}
-		t.problem(f, "%s not served%s: %s; %s", subject, ago(o.why), o.why.GetReason(), advice)
+		t.addProblem(f, "%s not served%s: %s; %s", subject, outageDuration(o.why), o.why.GetReason(), advice)
 	}
 }
 
-// wayOut gives an operator's remedy for an outage.
-func (o *outage) wayOut() (advice, command string) {
+// remedy returns the advice and the command that end an outage.
+func (o *outage) remedy() (advice, command string) {
 	command = "tarn host failover " + o.host.GetName()
 	switch {
 	case o.host == nil:
@@ -93,32 +95,33 @@ func (o *outage) wayOut() (advice, command string) {
 	return "start its agent, or `" + command + "` takes over what has other replicas", command
 }
 
-// ago says since when a share is not served.
-func ago(s *tarnv1.Serving) string {
+// outageDuration returns " for DURATION", the time for which a share has not been served, or "" if
+// that is unknown.
+func outageDuration(s *tarnv1.Serving) string {
 	if s.GetSince() == nil {
 		return ""
 	}
 	return " for " + max(0, time.Since(s.GetSince().AsTime())).Round(time.Second).String()
 }
 
-// awaited tells of a promotion that begins when a second person has agreed.
-func (t *tally) awaited(s *tarnv1.Share) {
+// checkSecondConsent adds a problem for a promotion that waits for a second person to agree.
+func (t *tally) checkSecondConsent(s *tarnv1.Share) {
 	p := s.GetFencing().GetPreparing()
 	if p == nil || p.GetCancelled() || p.GetSecond() == nil || p.GetSecond().GetGivenBy() != "" {
 		return
 	}
 	t.out.ConsentsAwaited++
-	t.problem(finding{
+	t.addProblem(finding{
 		kind: tarnv1.ProblemKind_PROBLEM_KIND_CONSENT_AWAITED, about: aboutShare(s), since: p.GetSince(),
 		command: reconcile.Repetition(p.GetTargetReplicaId(), p.GetOpId(), p.GetConsent(), p.GetAttestation() != ""),
-	}, "a promotion of share %s waits for %s", called(s), t.waitingFor(t.view, t.who, s, t.now).Text)
+	}, "a promotion of share %s waits for %s", nameAndID(s), t.waitingFor(t.view, t.who, s, t.now).Text)
 }
 
-// lost tells of the writes that forced promotions lost, until an operator has acknowledged it.
-func (t *tally) lost(s *tarnv1.Share) {
+// checkLosses adds a problem for unacknowledged data losses of forced promotions.
+func (t *tally) checkLosses(s *tarnv1.Share) {
 	if losses := s.GetLosses(); len(losses) > 0 {
 		t.out.Losses += int32(len(losses))
 		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_WRITES_LOST, about: aboutShare(s), since: losses[0].GetAt(), command: "tarn share acknowledge-loss " + s.GetId()}
-		t.problem(f, "share %s lost writes when it was taken over by force: `tarn share show %s` says which, `%s` that it was seen", called(s), s.GetId(), f.command)
+		t.addProblem(f, "share %s lost writes when it was taken over by force: `tarn share show %s` says which, `%s` that it was seen", nameAndID(s), s.GetId(), f.command)
 	}
 }

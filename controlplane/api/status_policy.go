@@ -12,20 +12,21 @@ import (
 	"tarn/raftfsm"
 )
 
-// rules says what is odd about the rules for people: nodes that follow others, and names
-// that nobody has.
-func (t *tally) rules() {
+// checkPolicy finds problems with the authorization policy: nodes that use a different one, and names
+// in it that do not exist.
+func (t *tally) checkPolicy() {
 	p := t.Policies.Policy()
 	t.out.RulesHash = p.Hash()
 	for _, who := range t.OtherRules() {
-		t.problem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_POLICY_MISMATCH, about: t.aboutCluster(), command: "tarn runbook TarnProblem"}, "%s: give all control-plane nodes the same policy.yaml", who)
+		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_POLICY_MISMATCH, about: t.aboutCluster(), command: "tarn runbook TarnProblem"}, "%s: give all control-plane nodes the same policy.yaml", who)
 	}
 	for _, text := range unknownNames(t.view, p) {
-		t.problem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_POLICY_MISMATCH, about: t.aboutCluster(), command: "tarn user list"}, "the policy names %s", text)
+		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_POLICY_MISMATCH, about: t.aboutCluster(), command: "tarn user list"}, "the policy names %s", text)
 	}
 }
 
-// unknownNames are the users and projects of rules that there are not.
+// unknownNames returns a description of each user and project that the policy mentions but that does
+// not exist.
 func unknownNames(v *raftfsm.View, p *policy.Policy) (all []string) {
 	names := p.Names()
 	if len(names.Users)+len(names.Projects) == 0 {
@@ -52,12 +53,14 @@ func unknownNames(v *raftfsm.View, p *policy.Policy) (all []string) {
 	return all
 }
 
-// A token that was made for longer than tokenWarning is a problem in the last quarter of its life, and in
-// its last tokenWarning at the most: a program may depend on it.
+// tokenWarning is the longest time before its expiry at which a token becomes a problem, since a
+// program may depend on it. The warning begins in the last quarter of the token's life at the
+// earliest. Tokens that live shorter than tokenWarning get none.
 const tokenWarning = 14 * 24 * time.Hour
 
-// tokens finds the tokens that end soon: all for operators, their own for others.
-func (t *tally) tokens() {
+// checkTokens finds the user tokens that expire soon. Operators see all of them, others only their
+// own.
+func (t *tally) checkTokens() {
 	for u := range t.view.Users() {
 		end := u.GetExpiresAt().AsTime()
 		life, left := end.Sub(u.GetCreatedAt().AsTime()), end.Sub(t.now)
@@ -66,9 +69,9 @@ func (t *tally) tokens() {
 			continue
 		}
 		f := finding{
-			kind: tarnv1.ProblemKind_PROBLEM_KIND_TOKEN_ENDS, since: known(end.Add(-warning)), command: "tarn user renew " + u.GetId(),
+			kind: tarnv1.ProblemKind_PROBLEM_KIND_TOKEN_ENDS, since: timestampOrNil(end.Add(-warning)), command: "tarn user renew " + u.GetId(),
 			about: &tarnv1.ProblemResource{Kind: tarnv1.ResourceKind_RESOURCE_KIND_USER, Id: u.GetId(), Name: u.GetName(), ProjectId: u.GetProjectId()},
 		}
-		t.problem(f, "the token of user %s ends at %s: `%s` makes a new one", u.GetName(), end.Format(time.RFC3339), f.command)
+		t.addProblem(f, "the token of user %s ends at %s: `%s` makes a new one", u.GetName(), end.Format(time.RFC3339), f.command)
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"tarn/raftfsm"
 )
 
-// ownerSilentError refuses a planned promotion whose owner cannot take part in it.
+// ownerSilentError refuses a planned promotion because the owner's host does not respond.
 type ownerSilentError struct {
 	text   string
 	detail *tarnv1.OwnerSilent
@@ -21,13 +21,13 @@ type ownerSilentError struct {
 // Error implements error.
 func (e *ownerSilentError) Error() string { return e.text }
 
-// Detail is for programs.
+// Detail returns the machine-readable error detail.
 func (e *ownerSilentError) Detail() proto.Message { return e.detail }
 
-// ownerHeard refuses a planned promotion, before it is prepared and before anything stops,
-// when nothing comes from the host of the active replica. One that runs already is the
-// leader's to end.
-func (s *replicas) ownerHeard(v *raftfsm.View, who gate.Caller, share *tarnv1.Share, target *tarnv1.Replica, req *tarnv1.PromoteReplicaRequest) error {
+// checkOwnerResponds refuses a planned promotion, before it is prepared or stops anything, if the
+// active replica's host sends no reports or has lost the pool. A promotion that is already running
+// passes; the leader ends it if necessary.
+func (s *replicas) checkOwnerResponds(v *raftfsm.View, who gate.Caller, share *tarnv1.Share, target *tarnv1.Replica, req *tarnv1.PromoteReplicaRequest) error {
 	f := share.GetFencing()
 	if req.GetForce() || f.GetOpId() == req.GetOpId() || f.GetPreparing().GetOpId() == req.GetOpId() {
 		return nil
@@ -42,10 +42,10 @@ func (s *replicas) ownerHeard(v *raftfsm.View, who gate.Caller, share *tarnv1.Sh
 	if !forecast.Silent {
 		return nil
 	}
-	return &ownerSilentError{text: forecast.Refusal(target.GetId(), who.IsOperator()), detail: ownerSilent(forecast, who)}
+	return &ownerSilentError{text: forecast.Refusal(target.GetId(), who.IsOperator()), detail: ownerSilentDetail(forecast, who)}
 }
 
-func ownerSilent(f reconcile.Forecast, who gate.Caller) *tarnv1.OwnerSilent {
+func ownerSilentDetail(f reconcile.Forecast, who gate.Caller) *tarnv1.OwnerSilent {
 	out := &tarnv1.OwnerSilent{
 		SilentFor: durationpb.New(f.SilentFor), TakeoverIn: durationpb.New(f.TakeoverIn), MissingProof: f.Missing, Loss: f.Loss,
 	}

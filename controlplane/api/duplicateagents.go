@@ -13,11 +13,12 @@ import (
 	"tarn/raftfsm"
 )
 
-// answerTo begins the answer to a renewal, with a token or with the word that another life
-// of the agent goes on. v was read in a leadership that was proved after the request came.
-func (s *agentService) answerTo(v *raftfsm.View, req *tarnv1.RenewLeaseRequest) (*tarnv1.RenewLeaseResponse, error) {
+// beginRenewal checks the session of a lease renewal and returns the response without grants. The
+// response has a new token, or says that a duplicate of the agent continues the session. v must have
+// been read after a proof of leadership that began after the request arrived.
+func (s *agentService) beginRenewal(v *raftfsm.View, req *tarnv1.RenewLeaseRequest) (*tarnv1.RenewLeaseResponse, error) {
 	host, session := req.GetHostId(), req.GetSessionId()
-	if err := currentSession(v, host, session); err != nil {
+	if err := checkSession(v, host, session); err != nil {
 		return nil, err
 	}
 	if !s.Policy.MayGrant(v) {
@@ -25,12 +26,12 @@ func (s *agentService) answerTo(v *raftfsm.View, req *tarnv1.RenewLeaseRequest) 
 	}
 	_, _, term := s.Cluster.Leader()
 	verdict, token := s.lives.Judge(term, host, session, req.GetEcho(), func() bool {
-		return currentSession(s.State.View(), host, session) == nil
+		return checkSession(s.State.View(), host, session) == nil
 	})
 	switch verdict {
 	case observe.Another:
-		// It may be a request that nobody waits for any more: only who hears the answer
-		// can make an alarm of it.
+		// This may be only a late request that its sender has abandoned. So do not raise an alarm
+		// here; an agent that receives this response reports it.
 		s.Logger.Debug("renewal of another life", "host", host, "session", session)
 	case observe.Outdated:
 		return nil, connect.NewError(connect.CodeUnavailable, errors.New("leadership or session changed meanwhile, ask again"))
@@ -41,9 +42,9 @@ func (s *agentService) answerTo(v *raftfsm.View, req *tarnv1.RenewLeaseRequest) 
 	}, nil
 }
 
-// anotherLife takes the word of a host's life that had to stop. It is no sign of life of
-// the host, and counts for nothing but to be shown.
-func (s *agentService) anotherLife(hostID string) (*tarnv1.ReportResponse, error) {
+// noteAnotherLife handles the report of a duplicate agent that had to stop. The report is recorded for
+// display only, and does not count as a heartbeat of the host.
+func (s *agentService) noteAnotherLife(hostID string) (*tarnv1.ReportResponse, error) {
 	h, ok := s.State.View().Host(hostID)
 	if !ok {
 		return nil, gate.NotFound("host", hostID)

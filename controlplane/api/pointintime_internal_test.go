@@ -32,7 +32,7 @@ func TestRevertLeavesACopyItsOlderHistory(t *testing.T) {
 		"only a very old one in common":  {[]uint64{3, 4, 5, 6, 12}, "put 3 older states aside that only it has. Promote it and go back to its state of 1970-01-01T06"},
 	} {
 		h := &history{share: &tarnv1.Share{Id: "s"}, replicas: []replicaStates{replica("active", 3, 9, 10, 12), replica("copy", c.copied...)}}
-		err := sparesCopies(func() (*history, error) { return h, nil }, h.replicas[0].answer.GetStates()[2])
+		err := checkCopiesKeepHistory(func() (*history, error) { return h, nil }, h.replicas[0].answer.GetStates()[2])
 		if (err == nil) != (c.refusal == "") || err != nil && !strings.Contains(err.Error(), c.refusal) {
 			t.Errorf("%s: %v", name, err)
 		}

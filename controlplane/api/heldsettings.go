@@ -7,10 +7,10 @@ import (
 	"tarn/raftfsm"
 )
 
-// hold keeps what a registration may not change while the host has replicas as it is, and
-// notes what waits: the host goes on serving, under the old values. What the agent holds by
-// itself it has noted already.
-func hold(v *raftfsm.View, next *tarnv1.Host) {
+// holdSettings resets those settings in the registration next that must not change while the host has
+// replicas, and lists them in next.HeldSettings. The host keeps serving with the old values. Settings
+// that the agent holds back itself are already in that list.
+func holdSettings(v *raftfsm.View, next *tarnv1.Host) {
 	if v.CommandVersion() < raftfsm.Version7 {
 		for _, p := range next.GetPools() {
 			p.AvailabilityZone = ""
@@ -20,7 +20,7 @@ func hold(v *raftfsm.View, next *tarnv1.Host) {
 	if !known {
 		return
 	}
-	used, copied := holding(v, old.GetId())
+	used, copied := poolsInUse(v, old.GetId())
 	if len(used) == 0 {
 		return
 	}
@@ -31,7 +31,7 @@ func hold(v *raftfsm.View, next *tarnv1.Host) {
 	for _, p := range next.GetPools() {
 		pools[p.GetName()] = p
 	}
-	h.zones(old, pools, used)
+	h.keepZones(old, pools, used)
 	for _, was := range old.GetPools() {
 		p, here := pools[was.GetName()]
 		switch {
@@ -43,8 +43,9 @@ func hold(v *raftfsm.View, next *tarnv1.Host) {
 	}
 }
 
-// holding tells which pools of a host have replicas, and which have some with copies elsewhere.
-func holding(v *raftfsm.View, hostID string) (used, copied map[string]bool) {
+// poolsInUse returns the pools of a host that have replicas, and those that have a replica of a share
+// with more than one.
+func poolsInUse(v *raftfsm.View, hostID string) (used, copied map[string]bool) {
 	used, copied = map[string]bool{}, map[string]bool{}
 	for r := range v.ReplicasOnHost(hostID) {
 		used[r.GetPool()] = true
@@ -53,7 +54,7 @@ func holding(v *raftfsm.View, hostID string) (used, copied map[string]bool) {
 	return used, copied
 }
 
-// holder notes what is held of one registration.
+// holder collects the held settings of one registration.
 type holder struct {
 	host  *tarnv1.Host
 	drain string
@@ -70,9 +71,9 @@ func (h *holder) keep(key string, value *string, old string) {
 	}
 }
 
-// zones keeps the zone of the host, and of each pool that has replicas, whichever of the
-// two says it.
-func (h *holder) zones(old *tarnv1.Host, pools map[string]*tarnv1.Pool, used map[string]bool) {
+// keepZones keeps the zone of the host, and the zone of each pool that has replicas, whether it is
+// configured for the pool or for the host.
+func (h *holder) keepZones(old *tarnv1.Host, pools map[string]*tarnv1.Pool, used map[string]bool) {
 	configured := h.host.GetAvailabilityZone()
 	h.keep("availability_zone", &h.host.AvailabilityZone, old.GetAvailabilityZone())
 	for _, was := range old.GetPools() {
@@ -81,7 +82,7 @@ func (h *holder) zones(old *tarnv1.Host, pools map[string]*tarnv1.Pool, used map
 			continue
 		}
 		if p.GetAvailabilityZone() == "" && configured == was.GetAvailabilityZone() {
-			p.AvailabilityZone = was.GetAvailabilityZone() // the same, once the host's is in force
+			p.AvailabilityZone = was.GetAvailabilityZone() // no change once the host's new zone is in force
 			continue
 		}
 		h.keep("pool.availability_zone of "+was.GetName(), &p.AvailabilityZone, was.GetAvailabilityZone())

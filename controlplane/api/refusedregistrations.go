@@ -12,22 +12,23 @@ import (
 	"tarn/raftfsm"
 )
 
-// noting keeps in the leader's memory why agents cannot register, so that people need not
-// look for the reason in the agents' logs. It stands before the request is validated.
-type noting struct {
+// refusalRecorder is an interceptor that records in the leader's memory why an agent's registration
+// was refused, so that operators need not search the agent's log. It runs before validation, to see
+// those errors too.
+type refusalRecorder struct {
 	gate.UnaryOnly
 	*core
 }
 
 // WrapUnary implements connect.Interceptor.
-func (n noting) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
+func (n refusalRecorder) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
 		msg, ok := req.Any().(*tarnv1.RegisterRequest)
 		if !ok || req.Spec().Procedure != tarnv1connect.AgentServiceRegisterProcedure {
 			return next(ctx, req)
 		}
-		if err := n.leading(); err != nil {
-			return nil, err // the caller goes on to the leader
+		if err := n.checkLeading(); err != nil {
+			return nil, err // redirects the caller to the leader
 		}
 		id := gate.From(ctx).Identity.ID
 		res, err := next(ctx, req)
@@ -41,8 +42,8 @@ func (n noting) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	}
 }
 
-// isRefusal tells an answer that stays the same until somebody acts from one that asks for
-// patience.
+// isRefusal reports whether err persists until a person acts, as opposed to a temporary error or a
+// redirect.
 func isRefusal(err error) bool {
 	switch rpc := gate.ToConnect(err, ""); rpc.Code() {
 	case connect.CodeInvalidArgument, connect.CodeAlreadyExists, connect.CodePermissionDenied, connect.CodeNotFound:
@@ -53,14 +54,14 @@ func isRefusal(err error) bool {
 	return false
 }
 
-// refusals are the agents that cannot register, by the identity in their certificates.
+// refusals returns the agents that cannot register, keyed by the id in their certificates.
 func (c *core) refusals(v *raftfsm.View) map[string]*tarnv1.Host {
 	out := map[string]*tarnv1.Host{}
 	for _, h := range c.Soft.Refused(time.Now()) {
 		out[h.GetId()] = h
 	}
 	for h := range v.Hosts() {
-		// A revoked one does not get as far as to ask.
+		// A revoked agent is refused at authentication, before refusalRecorder sees it.
 		if u, ok := v.User(h.GetId()); ok && u.GetRevokedAt() != nil {
 			out[h.GetId()] = &tarnv1.Host{Id: h.GetId(), Refused: &tarnv1.RefusedRegistration{
 				At: u.GetRevokedAt(), Reason: "its certificate was revoked: " + u.GetRevokedReason(),

@@ -10,8 +10,8 @@ import (
 	"tarn/raftfsm"
 )
 
-// fixedSpecs are those that a share has from its creation on, with the reason and what to
-// do in place of a change.
+// fixedSpecs returns the extra specs that cannot change after a share's creation, each with a text
+// that gives the reason and the alternative.
 func fixedSpecs() map[string]string {
 	return map[string]string{
 		extraspec.EncryptionKey: "is decided when the dataset is made; make a new share of a type that has it so, and copy the files",
@@ -19,7 +19,8 @@ func fixedSpecs() map[string]string {
 	}
 }
 
-// keepFixed leaves what cannot change as it is when a share follows its type, and says so.
+// keepFixed restores the old values of fixedSpecs in next when a share follows its type, and reports
+// each as unmet.
 func (p *specsPlan) keepFixed(old, next map[string]string) {
 	for key, why := range fixedSpecs() {
 		if extraspec.Truth(old[key]) == extraspec.Truth(next[key]) {
@@ -34,14 +35,14 @@ func (p *specsPlan) keepFixed(old, next map[string]string) {
 	}
 }
 
-// possible is the share with its new promise, or why it cannot have that.
-func (p *specsPlan) possible(v *raftfsm.View, share *tarnv1.Share, specs map[string]string, own []string) (*tarnv1.Share, error) {
+// preview returns the share as it would be with the new specs, or the reason why it cannot have them.
+func (p *specsPlan) preview(v *raftfsm.View, share *tarnv1.Share, specs map[string]string, own []string) (*tarnv1.Share, error) {
 	for key, why := range fixedSpecs() {
 		if extraspec.Truth(share.GetExtraSpecs()[key]) != extraspec.Truth(specs[key]) {
 			return nil, gate.Refused("extra_specs."+key, "%s", why)
 		}
 	}
-	if _, err := promise(p.verb.GetPromise(), specs, own); err != nil {
+	if _, err := applySpecs(p.verb.GetPromise(), specs, own); err != nil {
 		return nil, err
 	}
 	next, no := v.PlanShareSpecs(p.verb)
@@ -51,7 +52,7 @@ func (p *specsPlan) possible(v *raftfsm.View, share *tarnv1.Share, specs map[str
 	if next.GetReplicationType() == share.GetReplicationType() {
 		return next, nil
 	}
-	// A pool from which nothing can be replicated, or not in this way.
+	// Every replica's pool must support the new replication type.
 	for _, r := range v.ReplicasOfShare(share.GetId()) {
 		if reason := unmetBy(v, share, r, &schedule.Request{ReplicationType: next.GetReplicationType()}); reason != "" {
 			return nil, gate.Refused("extra_specs.replication_type", "replica %s: %s", r.GetId(), reason)
@@ -60,7 +61,7 @@ func (p *specsPlan) possible(v *raftfsm.View, share *tarnv1.Share, specs map[str
 	return next, nil
 }
 
-// unmetPromises lists what the extra specs of s promise and its replicas do not keep.
+// unmetPromises returns the extra specs of s that its size or its replicas' pools do not satisfy.
 func unmetPromises(v *raftfsm.View, s *tarnv1.Share) (out []*tarnv1.UnmetPromise) {
 	specs, err := extraspec.Parse(s.GetExtraSpecs())
 	if err != nil {
@@ -81,7 +82,7 @@ func unmetPromises(v *raftfsm.View, s *tarnv1.Share) (out []*tarnv1.UnmetPromise
 	return out
 }
 
-// unmetBy asks the pool of a replica for what is wanted of it.
+// unmetBy returns why the pool of r does not satisfy wanted, or "" if it does.
 func unmetBy(v *raftfsm.View, share *tarnv1.Share, r *tarnv1.Replica, wanted *schedule.Request) string {
 	host, _ := v.Host(r.GetHostId())
 	for _, pool := range host.GetPools() {
@@ -89,7 +90,7 @@ func unmetBy(v *raftfsm.View, share *tarnv1.Share, r *tarnv1.Replica, wanted *sc
 			continue
 		}
 		if r.GetId() != share.GetFencing().GetOwnerReplicaId() {
-			wanted.Active = &schedule.PoolRef{} // share_backend_name is for the first one
+			wanted.Active = &schedule.PoolRef{} // share_backend_name does not apply to secondaries
 		}
 		return wanted.Unmet(host, pool)
 	}

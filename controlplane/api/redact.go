@@ -2,23 +2,20 @@ package api
 
 import (
 	"cmp"
-	"errors"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/reconcile"
-	"tarn/controlplane/schedule"
-	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
 
-// The print functions make answers of stored records: a clone with the projected
-// fields, without what only operators may see.
+// The redact functions turn a stored record into a response for one caller. They return a clone with
+// the derived fields filled in, and without the fields that only operators may see.
 
-func printShare(v *raftfsm.View, who gate.Caller, s *tarnv1.Share) *tarnv1.Share {
+func redactShare(v *raftfsm.View, who gate.Caller, s *tarnv1.Share) *tarnv1.Share {
 	out := v.ExpandShare(s)
 	out.ExportLocations = visibleLocations(who, out.GetExportLocations())
 	if !who.IsOperator() {
@@ -29,7 +26,7 @@ func printShare(v *raftfsm.View, who gate.Caller, s *tarnv1.Share) *tarnv1.Share
 				u.HostId, u.Host, u.Pool, u.Dataset, u.DismissedBy = "", "", "", "", ""
 			}
 			for _, l := range out.GetLosses() {
-				l.DivergentCopy = copyForUsers(l.GetDivergentCopy())
+				l.DivergentCopy = copySummary(l.GetDivergentCopy())
 			}
 			for _, second := range []*tarnv1.SecondConsent{f.GetSecond(), f.GetPreparing().GetSecond()} {
 				if second != nil {
@@ -44,11 +41,11 @@ func printShare(v *raftfsm.View, who gate.Caller, s *tarnv1.Share) *tarnv1.Share
 	return out
 }
 
-func (c *core) printReplica(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica) *tarnv1.Replica {
-	return printReplica(v, who, r, c.observed(v, who, r, time.Now()))
+func (c *core) replicaWithObservation(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica) *tarnv1.Replica {
+	return redactReplica(v, who, r, c.observation(v, who, r, time.Now()))
 }
 
-func printReplica(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica, observed *tarnv1.ReplicaObservation) *tarnv1.Replica {
+func redactReplica(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica, observed *tarnv1.ReplicaObservation) *tarnv1.Replica {
 	out := v.ExpandReplica(r)
 	out.Observed = observed
 	out.ExportLocations = visibleLocations(who, out.GetExportLocations())
@@ -58,31 +55,32 @@ func printReplica(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica, observed 
 	return out
 }
 
-// hideHost blanks whatever names machines and pools.
+// hideHost clears all fields of r that name hosts, pools or datasets.
 func hideHost(r *tarnv1.Replica) {
 	r.Host, r.HostId, r.Pool, r.ManagedFrom = "", "", "", ""
 	if r.GetShareServer() != nil {
 		r.ShareServer.Id = ""
 	}
-	r.Error = forUsers(r.GetError())
+	r.Error = redactError(r.GetError())
 	if r.GetObserved() != nil {
 		r.Observed.Mountpoint, r.Observed.KeyFile = "", ""
-		r.Observed.Error = forUsers(r.Observed.GetError())
+		r.Observed.Error = redactError(r.Observed.GetError())
 	}
 	for i, d := range r.GetDivergentCopies() {
-		r.DivergentCopies[i] = copyForUsers(d)
+		r.DivergentCopies[i] = copySummary(d)
 	}
 }
 
-func copyForUsers(d *tarnv1.DivergentCopy) *tarnv1.DivergentCopy {
+func copySummary(d *tarnv1.DivergentCopy) *tarnv1.DivergentCopy {
 	if d == nil {
 		return nil
 	}
 	return &tarnv1.DivergentCopy{Epoch: d.GetEpoch(), UsedBytes: d.GetUsedBytes(), CreatedAt: d.GetCreatedAt()}
 }
 
-// forUsers is an error without the agent's own words, which may name datasets and hosts.
-func forUsers(e *tarnv1.ReplicaError) *tarnv1.ReplicaError {
+// redactError replaces an error's message with a generic one, because the agent's text may name
+// datasets and hosts.
+func redactError(e *tarnv1.ReplicaError) *tarnv1.ReplicaError {
 	if e == nil {
 		return nil
 	}
@@ -102,8 +100,8 @@ func visibleLocations(who gate.Caller, all []*tarnv1.ExportLocation) []*tarnv1.E
 	return visible
 }
 
-// printRule hides the address of a rule that somebody else has locked against being shown.
-func printRule(v *raftfsm.View, who gate.Caller, r *tarnv1.AccessRule) *tarnv1.AccessRule {
+// redactRule masks the address of a rule that another user has locked against being shown.
+func redactRule(v *raftfsm.View, who gate.Caller, r *tarnv1.AccessRule) *tarnv1.AccessRule {
 	out := v.ExpandRule(r)
 	for l := range v.LocksOfRule(r) {
 		if l.GetAction() == tarnv1.LockAction_LOCK_ACTION_SHOW && !who.OwnsLock(l) {
@@ -113,7 +111,7 @@ func printRule(v *raftfsm.View, who gate.Caller, r *tarnv1.AccessRule) *tarnv1.A
 	return out
 }
 
-func printSnapshot(v *raftfsm.View, who gate.Caller, snap *tarnv1.Snapshot) *tarnv1.Snapshot {
+func redactSnapshot(v *raftfsm.View, who gate.Caller, snap *tarnv1.Snapshot) *tarnv1.Snapshot {
 	out := v.ExpandSnapshot(snap)
 	// As in Manila, the snapshot of a replicated share has no location of its own.
 	if share, _ := v.Share(snap.GetShareId()); who.IsOperator() && share.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED {
@@ -123,8 +121,9 @@ func printSnapshot(v *raftfsm.View, who gate.Caller, snap *tarnv1.Snapshot) *tar
 	return out
 }
 
-// printInstance shows a status that was set by hand on the active replica's instance.
-func printInstance(v *raftfsm.View, who gate.Caller, i *tarnv1.SnapshotInstance) *tarnv1.SnapshotInstance {
+// redactInstance hides a snapshot instance's location from users. On the active replica's instance it
+// shows the status that was set by hand, if any.
+func redactInstance(v *raftfsm.View, who gate.Caller, i *tarnv1.SnapshotInstance) *tarnv1.SnapshotInstance {
 	out := proto.CloneOf(i)
 	if !who.IsOperator() {
 		out.ProviderLocation = ""
@@ -136,8 +135,8 @@ func printInstance(v *raftfsm.View, who gate.Caller, i *tarnv1.SnapshotInstance)
 	return out
 }
 
-// printMessage gives everybody the text that is for them.
-func printMessage(who gate.Caller, m *tarnv1.UserMessage) *tarnv1.UserMessage {
+// redactMessage returns a message with the text that is meant for this caller.
+func redactMessage(who gate.Caller, m *tarnv1.UserMessage) *tarnv1.UserMessage {
 	if m.GetMemberMessage() == "" {
 		return m
 	}
@@ -147,20 +146,4 @@ func printMessage(who gate.Caller, m *tarnv1.UserMessage) *tarnv1.UserMessage {
 		out.UserMessage = m.GetMemberMessage()
 	}
 	return out
-}
-
-// putInto writes a placement into the replica of a creating command.
-func putInto(cmd *raftv1.Command, p schedule.Placement) error {
-	var r *tarnv1.Replica
-	switch verb := cmd.GetVerb().(type) {
-	case *raftv1.Command_CreateShare:
-		r = verb.CreateShare.GetReplica()
-	case *raftv1.Command_CreateReplica:
-		r = verb.CreateReplica.GetReplica()
-	}
-	if r == nil {
-		return errors.New("command places no replica")
-	}
-	r.HostId, r.Pool = p.HostID, p.Pool
-	return nil
 }

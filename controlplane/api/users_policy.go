@@ -44,10 +44,10 @@ func unknownUser(v *raftfsm.View, ref string) error {
 	return gate.NotFound("user", ref)
 }
 
-// countedUser is the id under which quotas count what a user has: that of a user's name, or
-// a UUID, which can be in a certificate that the cluster does not know. Names of other projects'
-// users do not exist for anybody but operators.
-func countedUser(v *raftfsm.View, who gate.Caller, ref string) (string, error) {
+// quotaUserID resolves ref to the id under which quotas count a user's resources. ref is a user's
+// name, or any UUID, since the cluster does not record the ids of certificates. Only operators can
+// resolve the names of other projects' users.
+func quotaUserID(v *raftfsm.View, who gate.Caller, ref string) (string, error) {
 	if ref == "" || gate.IsUUID(ref) {
 		return ref, nil
 	}
@@ -129,7 +129,8 @@ func (s *operators) TestPolicy(ctx context.Context, req *tarnv1.TestPolicyReques
 	return out, nil
 }
 
-// subjectOf is who would ask: a user, or anybody of a role.
+// subjectOf returns the subject that a TestPolicy request names: a user, or an arbitrary holder of a
+// role.
 func subjectOf(v *raftfsm.View, req *tarnv1.TestPolicyRequest) (policy.Subject, error) {
 	role, id, _ := strings.Cut(req.GetWho(), "/")
 	switch role {

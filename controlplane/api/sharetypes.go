@@ -38,8 +38,8 @@ func putType(t *tarnv1.ShareType, expected uint64) *raftv1.Command {
 	}}}
 }
 
-// edit changes a copy of a type and replaces the stored one if nobody else did
-// meanwhile. revision 0 takes whatever is there.
+// edit applies f to a copy of a share type and stores the result, unless the type was changed
+// concurrently. A revision of 0 accepts the current one.
 func (s *shareTypes) edit(ctx context.Context, ref string, revision uint64, f func(*tarnv1.ShareType) error) (*tarnv1.ShareType, error) {
 	who := gate.From(ctx)
 	return record[*tarnv1.ShareType](s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
@@ -82,7 +82,7 @@ func (s *shareTypes) SetExtraSpecs(ctx context.Context, req *tarnv1.SetExtraSpec
 			t.ExtraSpecs = map[string]string{}
 		}
 		maps.Copy(t.ExtraSpecs, req.GetExtraSpecs())
-		return goodSpecs(t)
+		return checkSpecs(t)
 	})
 }
 
@@ -95,11 +95,11 @@ func (s *shareTypes) UnsetExtraSpecs(ctx context.Context, req *tarnv1.UnsetExtra
 			}
 			delete(t.ExtraSpecs, k)
 		}
-		return goodSpecs(t)
+		return checkSpecs(t)
 	})
 }
 
-func goodSpecs(t *tarnv1.ShareType) error {
+func checkSpecs(t *tarnv1.ShareType) error {
 	if bad := extraspec.Validate(t.GetExtraSpecs()); len(bad) > 0 {
 		return &gate.InvalidError{Violations: bad}
 	}
@@ -135,7 +135,7 @@ func (s *shareTypes) RemoveProjectAccess(ctx context.Context, req *tarnv1.Projec
 // DeleteShareType implements tarnv1connect.ShareTypeServiceHandler.
 func (s *shareTypes) DeleteShareType(ctx context.Context, req *tarnv1.GetRequest) (*tarnv1.Empty, error) {
 	who := gate.From(ctx)
-	return done(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
+	return emptyResponse(s.change(ctx, func(v *raftfsm.View) (*raftv1.Command, error) {
 		t, err := who.ShareType(v, req.GetId())
 		if err != nil {
 			return nil, err
@@ -155,7 +155,7 @@ func (s *shareTypes) GetShareType(ctx context.Context, req *tarnv1.GetRequest) (
 	if err != nil {
 		return nil, err
 	}
-	return printType(who, t), nil
+	return redactType(who, t), nil
 }
 
 // ListShareTypes implements tarnv1connect.ShareTypeServiceHandler.
@@ -170,13 +170,13 @@ func (s *shareTypes) ListShareTypes(ctx context.Context, req *tarnv1.ListShareTy
 	found, next, _ := page(v.ShareTypes(), keep, order, window{limit: req.GetLimit(), token: req.GetPageToken()})
 	out := &tarnv1.ListShareTypesResponse{NextPageToken: next}
 	for _, t := range found {
-		out.ShareTypes = append(out.ShareTypes, printType(who, t))
+		out.ShareTypes = append(out.ShareTypes, redactType(who, t))
 	}
 	return out, nil
 }
 
-// printType keeps the names of other projects from a project.
-func printType(who gate.Caller, t *tarnv1.ShareType) *tarnv1.ShareType {
+// redactType hides from a project which other projects have access to a type.
+func redactType(who gate.Caller, t *tarnv1.ShareType) *tarnv1.ShareType {
 	if who.IsOperator() || len(t.GetProjectAccess()) == 0 {
 		return t
 	}

@@ -18,8 +18,9 @@ import (
 	"tarn/raftfsm"
 )
 
-// finder asks the hosts for the states of a share at a time, when a command is first built. A request
-// that is repeated needs no answer of theirs.
+// finder returns a share's history as reported by its hosts. It queries them on the first call only,
+// when a command is first built. So a retried request, whose outcome is stored, does not need the
+// hosts.
 type finder func() (*history, error)
 
 func (c *core) finder(ctx context.Context, shareID string, at *timestamppb.Timestamp) finder {
@@ -35,8 +36,9 @@ func (find finder) state() (*history, *tarnv1.HistoryState, error) {
 	return h, state, err
 }
 
-// reading says how the files of a state can be had without changing the share.
-func reading(share *tarnv1.Share, state *tarnv1.HistoryState) string {
+// readAdvice returns a sentence that says how to get at the files of a state without changing the
+// share.
+func readAdvice(share *tarnv1.Share, state *tarnv1.HistoryState) string {
 	if extraspec.Encrypted(share.GetExtraSpecs()) {
 		return fmt.Sprintf("read its files in .zfs/snapshot/%s of replica %s", state.GetName(), state.GetReplicaIds()[0])
 	}
@@ -61,7 +63,7 @@ func planClone(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest,
 	}
 	if extraspec.Encrypted(h.share.GetExtraSpecs()) {
 		return nil, nil, gate.Refused("from_share_id", "the share is encrypted, and a clone could not have a key of its own; the state is of %s: %s",
-			stamp(state.GetTakenAt()), reading(h.share, state))
+			stamp(state.GetTakenAt()), readAdvice(h.share, state))
 	}
 	req = proto.CloneOf(req)
 	req.SizeGib = cmp.Or(req.GetSizeGib(), h.share.GetSizeGib())
@@ -80,7 +82,8 @@ func planClone(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateShareRequest,
 	return cmd, place, nil
 }
 
-// holderFor returns the first replica with a state whose host takes new shares, or else the first one.
+// holderFor returns the first replica that has the state and whose host is enabled, or else the first
+// replica that has the state.
 func holderFor(v *raftfsm.View, h *history, state *tarnv1.HistoryState) *tarnv1.Replica {
 	holders := h.only(func(r replicaStates) bool { return slices.Contains(state.GetReplicaIds(), r.GetId()) }).replicas
 	return holders[max(0, slices.IndexFunc(holders, func(r replicaStates) bool {
@@ -89,8 +92,9 @@ func holderFor(v *raftfsm.View, h *history, state *tarnv1.HistoryState) *tarnv1.
 	}))].Replica
 }
 
-// planKeeping makes asked a snapshot of a state. A stream cannot add a state to the past of a replica.
-func planKeeping(asked *tarnv1.Snapshot, find finder) error {
+// planSnapshotOfState fills in asked so that it makes a user snapshot of a past state. Every replica
+// must already have that state, because a ZFS stream cannot insert a snapshot into a replica's past.
+func planSnapshotOfState(asked *tarnv1.Snapshot, find finder) error {
 	h, state, err := find.state()
 	if err != nil {
 		return err
@@ -98,18 +102,19 @@ func planKeeping(asked *tarnv1.Snapshot, find finder) error {
 	for _, r := range h.replicas {
 		if r.failure != "" {
 			return gate.Refused("at", "a snapshot has to be on every replica, and the states of replica %s are unknown: %s. Try again later, or %s",
-				r.GetId(), r.failure, reading(h.share, state))
+				r.GetId(), r.failure, readAdvice(h.share, state))
 		}
 		if !slices.Contains(state.GetReplicaIds(), r.GetId()) {
 			return gate.Refused("at", "a snapshot has to be on every replica, and replica %s does not have the state of %s; %s",
-				r.GetId(), stamp(state.GetTakenAt()), reading(h.share, state))
+				r.GetId(), stamp(state.GetTakenAt()), readAdvice(h.share, state))
 		}
 	}
 	asked.Guid, asked.TakenAt, asked.ManagedFrom = state.GetGuid(), state.GetTakenAt(), state.GetName()
 	return nil
 }
 
-// planRevert takes a share back to a state that its active replica has.
+// planRevert returns the command that reverts a share to a past state, which its active replica must
+// have. find yields the states at the requested time, and whole the complete history.
 func planRevert(req *tarnv1.RevertShareRequest, find, whole finder) (*raftv1.RevertShare, error) {
 	h, state, err := find.state()
 	if err != nil {
@@ -124,17 +129,18 @@ func planRevert(req *tarnv1.RevertShareRequest, find, whole finder) (*raftv1.Rev
 		return nil, gate.Refused("at", "the states of the active replica are unknown: %s", active.failure)
 	case !slices.Contains(state.GetReplicaIds(), fencing.GetOwnerReplicaId()):
 		return nil, gate.Refused("at", "only a copy still has the state of %s; promote it first: `tarn replica promote %s`. Or %s",
-			stamp(state.GetTakenAt()), state.GetReplicaIds()[0], reading(h.share, state))
+			stamp(state.GetTakenAt()), state.GetReplicaIds()[0], readAdvice(h.share, state))
 	}
 	if len(state.GetReplicaIds()) < len(h.replicas) {
-		err = sparesCopies(whole, state)
+		err = checkCopiesKeepHistory(whole, state)
 	}
 	return &raftv1.RevertShare{Id: req.GetId(), Guid: state.GetGuid(), TakenAt: state.GetTakenAt(), ExpectedEpoch: fencing.GetEpoch()}, err
 }
 
-// sparesCopies refuses a revert that would take older states out of a copy's history. A copy that lacks the
-// target goes on from the newest state that the active replica has too, and puts aside all after that.
-func sparesCopies(whole finder, target *tarnv1.HistoryState) error {
+// checkCopiesKeepHistory refuses a revert that would remove older states from a copy's history. A copy
+// that lacks the target continues from the newest state that it shares with the active replica, and
+// moves all later states into a divergent copy.
+func checkCopiesKeepHistory(whole finder, target *tarnv1.HistoryState) error {
 	h, err := whole()
 	if err != nil {
 		return err
@@ -154,7 +160,7 @@ func sparesCopies(whole finder, target *tarnv1.HistoryState) error {
 		}
 		if len(alone) > 0 {
 			return gate.Refused("at", "replica %s lacks the state of %s, and would have to put %d older states aside that only it has. Promote it and go back to its state of %s, or %s",
-				r.GetId(), stamp(target.GetTakenAt()), len(alone), stamp(alone[len(alone)-1].GetTakenAt()), reading(h.share, target))
+				r.GetId(), stamp(target.GetTakenAt()), len(alone), stamp(alone[len(alone)-1].GetTakenAt()), readAdvice(h.share, target))
 		}
 	}
 	return nil

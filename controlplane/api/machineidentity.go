@@ -9,15 +9,15 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// admitMachine refuses an agent on another machine than the host's last one until that
-// has not been heard of, and can have had no lease, for lease.wait: a
-// clone has the same disk, identity and certificate, and each would write its own copy.
-// Nobody can tell the clone from the original, nor from the original after a reboot, so
-// that the first keeps the identity as long as it lives. taken has to be told how the
-// registration went.
+// admitMachine refuses a registration from another machine than the host's last one, until that one
+// has sent no report and cannot have held a lease for lease.wait. A clone has the same disk, identity
+// and certificate, and both would write to their own copy. A clone cannot be told from the original,
+// or from the original after a reboot, so the first machine keeps the identity while it is alive. The
+// caller must call taken with the result of the registration.
 //
-// An agent on the same machine, in the same of its lives, is the successor of the one
-// before: its dead-man takes over. One that does not say where it runs is believed to be.
+// An agent on the same machine and in the same boot is the successor of the previous agent, and its
+// dead-man succeeds the old one. An agent that does not identify its machine is assumed to be such a
+// successor.
 func (s *agentService) admitMachine(h *tarnv1.Host) (taken func(error), err error) {
 	v := s.State.View()
 	stored, ok := v.Host(h.GetId())
