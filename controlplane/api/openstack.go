@@ -9,9 +9,9 @@ import (
 	"tarn/controlplane/manila"
 )
 
-// besideOpenStack serves the APIs of OpenStack and the streams of events under their paths, and
-// the services under all others. All of them ask the services, in the name of their callers.
-func besideOpenStack(g *gate.Gate, state gate.State, services http.Handler) http.Handler {
+// withOpenStackAPIs returns a handler that routes by path to the Identity API, Manila's API, the event
+// streams, or services. The first three call services on behalf of their callers.
+func withOpenStackAPIs(g *gate.Gate, state gate.State, services http.Handler) http.Handler {
 	watching, watcher := newWatcher(state, services)
 	login := identityv3.New(identityv3.Config{API: services, Guess: g.Guess})
 	shares := manila.New(manila.Config{API: services, Caller: func(r *http.Request) (manila.Caller, error) {
@@ -22,7 +22,7 @@ func besideOpenStack(g *gate.Gate, state gate.State, services http.Handler) http
 		switch {
 		case identityv3.Handles(r.URL.Path):
 			login.ServeHTTP(w, r)
-		case manila.Takes(r.URL.Path):
+		case manila.Handles(r.URL.Path):
 			shares.ServeHTTP(w, r)
 		case strings.HasPrefix(r.URL.Path, watching):
 			watcher.ServeHTTP(w, r)

@@ -23,13 +23,13 @@ func accessRoutes() []route {
 	}, metadataRoutes("share-access-rules", since(45), accessMetadata)...)
 }
 
-var accessMetadata = changedMetadata(
+var accessMetadata = metadataByUpdate(
 	func(ctx context.Context, c *call) (map[string]string, error) {
 		r, err := c.api.rules.GetAccessRule(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
 		return r.GetMetadata(), err
 	},
 	func(ctx context.Context, c *call, change *tarnv1.MetadataChange) (map[string]string, error) {
-		change.Replace = false // unlike those of other resources, PUT leaves what is there
+		change.Replace = false // for access rules, unlike other resources, PUT merges
 		r, err := c.api.rules.UpdateAccessRule(ctx, &tarnv1.UpdateAccessRuleRequest{Id: c.vars[0], Metadata: change})
 		return r.GetMetadata(), err
 	},
@@ -38,11 +38,11 @@ var accessMetadata = changedMetadata(
 type rule = *tarnv1.AccessRule
 
 var (
-	accessLevels = words(tarnv1.AccessLevel_name, "ACCESS_LEVEL_")
-	accessStates = words(tarnv1.AccessRuleState_name, "ACCESS_RULE_STATE_")
+	accessLevels = enumNames(tarnv1.AccessLevel_name, "ACCESS_LEVEL_")
+	accessStates = enumNames(tarnv1.AccessRuleState_name, "ACCESS_RULE_STATE_")
 )
 
-// accessEntry is a rule in a list of one share's.
+// accessEntry is the view of a rule in the list of one share's rules.
 var accessEntry = accessDetail.without("share_id")
 
 var accessDetail = view[rule]{
@@ -59,7 +59,8 @@ var accessDetail = view[rule]{
 	{name: "metadata", span: since(45), of: func(_ *call, r rule) any { return r.GetMetadata() }},
 }
 
-// accessTo has the spelling of the request: programs find their rule again by comparing the text.
+// accessTo returns the address as the request spelled it, because clients find their rule again by
+// comparing the text.
 func accessTo(r rule) string { return cmp.Or(r.GetAccessToGiven(), r.GetAccessTo()) }
 
 func olderAccessState(r rule) any {
@@ -89,18 +90,18 @@ func rulesOf(ctx context.Context, c *call, shareID string) (reply, error) {
 			out = append(out, r)
 		}
 	}
-	return many(c, "access_list", accessEntry, out, err)
+	return replyMany(c, "access_list", accessEntry, out, err)
 }
 
 func showAccess(ctx context.Context, c *call) (reply, error) {
 	r, err := c.api.rules.GetAccessRule(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
-	return one(c, http.StatusOK, "access", accessDetail, r, err)
+	return replyOne(c, http.StatusOK, "access", accessDetail, r, err)
 }
 
 func allowAccess(ctx context.Context, c *call, o *object) (reply, error) {
-	req := &tarnv1.AllowAccessRequest{ShareId: c.vars[0], AccessType: o.needed("access_type"), AccessTo: o.needed("access_to")}
+	req := &tarnv1.AllowAccessRequest{ShareId: c.vars[0], AccessType: o.requiredText("access_type"), AccessTo: o.requiredText("access_to")}
 	if o.has("access_level") {
-		req.AccessLevel = tarnv1.AccessLevel(o.word("access_level", accessLevels))
+		req.AccessLevel = tarnv1.AccessLevel(o.enum("access_level", accessLevels))
 	}
 	if c.version >= 45 {
 		req.Metadata = o.pairs("metadata")
@@ -112,15 +113,15 @@ func allowAccess(ctx context.Context, c *call, o *object) (reply, error) {
 		return reply{}, o.err
 	}
 	r, err := c.api.rules.AllowAccess(ctx, req)
-	refusedFor(ctx, c, req.GetShareId(), err)
+	shareAfterError(ctx, c, req.GetShareId(), err)
 	if connect.CodeOf(err) == connect.CodeAlreadyExists {
 		err = refuse(http.StatusBadRequest, "Share access %s:%s exists.", req.GetAccessType(), req.GetAccessTo())
 	}
-	return one(c, http.StatusOK, "access", accessDetail, r, err)
+	return replyOne(c, http.StatusOK, "access", accessDetail, r, err)
 }
 
 func denyAccess(ctx context.Context, c *call, o *object) (reply, error) {
-	id, unrestrict := o.needed("access_id"), c.version >= 82 && o.yes("unrestrict")
+	id, unrestrict := o.requiredText("access_id"), c.version >= 82 && o.flag("unrestrict")
 	if o.err != nil {
 		return reply{}, o.err
 	}
@@ -132,7 +133,7 @@ func denyAccess(ctx context.Context, c *call, o *object) (reply, error) {
 		err = unlock(ctx, c, r)
 	}
 	if err == nil {
-		c.refused = http.StatusForbidden // for a lock
+		c.refused = http.StatusForbidden // the status if a lock prevents it
 		_, err = c.api.rules.DenyAccess(ctx, &tarnv1.GetRequest{Id: id})
 	}
 	return accepted(err)
@@ -143,10 +144,10 @@ func updateAccess(ctx context.Context, c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	level := o.word("access_level", accessLevels)
+	level := o.enum("access_level", accessLevels)
 	if o.err != nil {
 		return reply{}, o.err
 	}
 	r, err := c.api.rules.UpdateAccessRule(ctx, &tarnv1.UpdateAccessRuleRequest{Id: c.vars[0], AccessLevel: tarnv1.AccessLevel(level)})
-	return one(c, http.StatusOK, "access", accessDetail, r, err)
+	return replyOne(c, http.StatusOK, "access", accessDetail, r, err)
 }

@@ -13,14 +13,15 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// object is a part of a request's JSON. Absent and null are the same to Manila's clients. The
-// first value of a wrong kind is kept in err, so that a request is read in one go.
+// object is a JSON object in a request, with methods that read its fields. Absent and null are
+// equivalent, as for Manila's clients. The first invalid field is recorded in err, so that a handler
+// can read all fields and check once.
 type object struct {
 	fields map[string]any
 	err    error
 }
 
-// object reads the request's object under one of its names.
+// object parses the request's body and returns the object under the first of keys that has one.
 func (c *call) object(keys ...string) (*object, error) {
 	fields, err := c.fields()
 	if err != nil {
@@ -57,7 +58,7 @@ func (o *object) fail(key, rule string) {
 	}
 }
 
-// text returns the first of the keys that has a value.
+// text returns the string under the first of keys that has a value, or "".
 func (o *object) text(keys ...string) string {
 	for _, key := range keys {
 		switch v := o.fields[key].(type) {
@@ -71,8 +72,8 @@ func (o *object) text(keys ...string) string {
 	return ""
 }
 
-// given is like text, and nil without a value.
-func (o *object) given(keys ...string) *string {
+// optionalText is like text, but returns nil if none of the keys has a value.
+func (o *object) optionalText(keys ...string) *string {
 	for _, key := range keys {
 		if o.has(key) {
 			text := o.text(key)
@@ -82,8 +83,9 @@ func (o *object) given(keys ...string) *string {
 	return nil
 }
 
-// changed is like given, where null takes the value away.
-func (o *object) changed(keys ...string) *string {
+// nullableText is like optionalText, but returns a pointer to "" for an explicit null, which clears
+// the value.
+func (o *object) nullableText(keys ...string) *string {
 	for _, key := range keys {
 		if _, ok := o.fields[key]; ok {
 			return new(o.text(keys...))
@@ -92,12 +94,13 @@ func (o *object) changed(keys ...string) *string {
 	return nil
 }
 
-// yes also takes the words that Manila does.
-func (o *object) yes(key string) bool {
+// flag returns the boolean under key, false if it is absent. Like Manila it accepts words such as
+// "yes" and "on".
+func (o *object) flag(key string) bool {
 	if !o.has(key) {
 		return false
 	}
-	b, ok := boolean(o.scalar(key, o.fields[key]))
+	b, ok := parseBool(o.scalar(key, o.fields[key]))
 	if !ok {
 		o.fail(key, "it has to be true or false")
 	}
@@ -106,7 +109,7 @@ func (o *object) yes(key string) bool {
 
 func (o *object) has(key string) bool { return o.fields[key] != nil }
 
-func (o *object) needed(key string) string {
+func (o *object) requiredText(key string) string {
 	text := o.text(key)
 	if text == "" {
 		o.fail(key, "it is required")
@@ -114,14 +117,15 @@ func (o *object) needed(key string) string {
 	return text
 }
 
-// without refuses what tarn does not have.
-func (o *object) without(key, reason string) {
+// reject records an error with reason if key is set. It is for Manila's fields that tarn does not
+// support.
+func (o *object) reject(key, reason string) {
 	if o.has(key) && o.fields[key] != "" {
 		o.fail(key, reason)
 	}
 }
 
-// onlyHost reads the scheduler's hint; it is ignored without the right to give it.
+// onlyHost returns the scheduler hint only_host. Hints are ignored unless the caller is an operator.
 func (o *object) onlyHost(c *call) string {
 	hints, _ := o.fields["scheduler_hints"].(map[string]any)
 	if c.version < 67 || !c.who.Operator || len(hints) == 0 {
@@ -135,9 +139,9 @@ func (o *object) onlyHost(c *call) string {
 	return host
 }
 
-// word reads the number of an enum's name.
-func (o *object) word(key string, names []any) int {
-	text := o.needed(key)
+// enum returns the number of the enum value whose name is under key. names is indexed by number.
+func (o *object) enum(key string, names []any) int {
+	text := o.requiredText(key)
 	for number, name := range names {
 		if name == text {
 			return number
@@ -148,10 +152,10 @@ func (o *object) word(key string, names []any) int {
 }
 
 func (o *object) status() (tarnv1.Status, error) {
-	return tarnv1.Status(o.word("status", statuses)), o.err
+	return tarnv1.Status(o.enum("status", statuses)), o.err
 }
 
-// number also takes a string, as Python's int does.
+// number returns the integer under key, 0 if it is absent. Like Python's int it also accepts a string.
 func (o *object) number(key string) int64 {
 	var text string
 	switch v := o.fields[key].(type) {
@@ -169,7 +173,7 @@ func (o *object) number(key string) int64 {
 	return n
 }
 
-func boolean(text string) (value, ok bool) {
+func parseBool(text string) (value, ok bool) {
 	switch strings.ToLower(strings.TrimSpace(text)) {
 	case "1", "t", "true", "on", "y", "yes":
 		return true, true
@@ -179,7 +183,7 @@ func boolean(text string) (value, ok bool) {
 	return false, false
 }
 
-// pairs reads an object whose values are strings; numbers and booleans become some.
+// pairs returns the object under key as a map of strings. Numbers and booleans are converted.
 func (o *object) pairs(key string) map[string]string {
 	if o.fields[key] == nil {
 		return nil
@@ -195,7 +199,7 @@ func (o *object) pairs(key string) map[string]string {
 	return out
 }
 
-// scalar writes a value as Python does.
+// scalar formats a string, number or boolean as Python's str does.
 func (o *object) scalar(key string, v any) string {
 	switch v := v.(type) {
 	case string:
@@ -212,14 +216,15 @@ func (o *object) scalar(key string, v any) string {
 	return ""
 }
 
-// action is one of the verbs of POST .../action, whose body has its name as the only key.
+// action is one operation of POST .../action. The request's body has the action's name as its only
+// key.
 type action struct {
 	name string
 	span
 	run func(context.Context, *call, *object) (reply, error)
 }
 
-// migrationActions are Manila's, which tarn lacks at every microversion.
+// migrationActions are Manila's actions for migration, which tarn lacks at every microversion.
 var migrationActions = []string{"os-migrate_share", "migrate_share", "migration_start", "migration_complete", "migration_cancel", "migration_get_progress", "reset_task_state"}
 
 func actions(rows ...action) func(context.Context, *call) (reply, error) {
@@ -242,14 +247,15 @@ func actions(rows ...action) func(context.Context, *call) (reply, error) {
 			return a.run(ctx, c, &object{fields: inner})
 		}
 		if len(fields) == 1 && (known || slices.Contains(migrationActions, keysOf(fields)[0])) {
-			return reply{}, missing()
+			return reply{}, notFound()
 		}
 		return reply{}, refuse(http.StatusBadRequest, "There is no such action: %s", strings.Join(keysOf(fields), ", "))
 	}
 }
 
-// renamed gives actions the names that they have had since 2.7 and, with a prefix, before.
-func renamed(rows ...action) []action {
+// withOldActionNames returns each action twice: under its name from microversion 2.7 on, and with the
+// prefix "os-" before.
+func withOldActionNames(rows ...action) []action {
 	out := make([]action, 0, 2*len(rows))
 	for _, a := range rows {
 		old := action{"os-" + a.name, span{since: a.since, until: 6}, a.run}

@@ -12,11 +12,11 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// fault is a refusal with Manila's code.
+// fault is an error with the HTTP status that Manila would use.
 type fault struct {
 	code    int
 	message string
-	retry   string // of the header Retry-After
+	retry   string // value of the header Retry-After
 }
 
 // Error implements error.
@@ -26,10 +26,11 @@ func refuse(code int, format string, args ...any) error {
 	return &fault{code: code, message: fmt.Sprintf(format, args...)}
 }
 
-// missing is also the answer where a version does not have something.
-func missing() error { return refuse(http.StatusNotFound, "The resource could not be found.") }
+// notFound returns the generic 404. It is also used for a route that the requested microversion lacks.
+func notFound() error { return refuse(http.StatusNotFound, "The resource could not be found.") }
 
-// faultNames are the keys of errors in JSON; all others are computeFault.
+// faultNames maps a status to the key of the error in the JSON body. Any other status uses
+// computeFault.
 var faultNames = map[int]string{
 	http.StatusBadRequest:            "badRequest",
 	http.StatusUnauthorized:          "unauthorized",
@@ -43,7 +44,8 @@ var faultNames = map[int]string{
 	http.StatusServiceUnavailable:    "serviceUnavailable",
 }
 
-// codes of the services' refusals. FailedPrecondition depends on the request.
+// codes maps the services' error codes to HTTP statuses. That for FailedPrecondition depends on the
+// request; see call.refused.
 var codes = map[connect.Code]int{
 	connect.CodeInvalidArgument:   http.StatusBadRequest,
 	connect.CodeNotFound:          http.StatusNotFound,
@@ -58,7 +60,7 @@ var codes = map[connect.Code]int{
 	connect.CodeCanceled:          http.StatusServiceUnavailable,
 }
 
-// faultOf translates any error. refused is the code for what the present state does not allow.
+// faultOf translates any error into a fault. refused is the HTTP status to use for FailedPrecondition.
 func faultOf(err error, refused int) *fault {
 	if f, ok := errors.AsType[*fault](err); ok {
 		return f
@@ -72,10 +74,10 @@ func faultOf(err error, refused int) *fault {
 	case rpc.Code() == connect.CodeFailedPrecondition:
 		f.code = refused
 		if v, ok := detailOf[*tarnv1.FieldViolation](err); ok {
-			f.message = v.GetRule() // the field is one of tarn.v1
+			f.message = v.GetRule() // omit the field's name, which is that of tarn.v1
 		}
-	case rpc.Code() == connect.CodeInvalidArgument && breaks(err, "id", "share_id", "snapshot_id"):
-		// Anything can stand where an id is.
+	case rpc.Code() == connect.CodeInvalidArgument && violatesField(err, "id", "share_id", "snapshot_id"):
+		// Manila accepts any text as an id, so a malformed id is a 404.
 		f.code, f.message = http.StatusNotFound, "There is nothing with this id."
 	case f.code == 0:
 		f.code = http.StatusInternalServerError
@@ -87,7 +89,7 @@ func faultOf(err error, refused int) *fault {
 	return f
 }
 
-// detailOf finds a detail of a service's refusal.
+// detailOf returns the first error detail of type M in a service's error.
 func detailOf[M any](err error) (found M, ok bool) {
 	rpc, isRPC := errors.AsType[*connect.Error](err)
 	if !isRPC {
@@ -103,8 +105,8 @@ func detailOf[M any](err error) (found M, ok bool) {
 	return found, false
 }
 
-// breaks tells whether a refusal is about one of the fields.
-func breaks(err error, fields ...string) bool {
+// violatesField reports whether the first field violation in err concerns one of fields.
+func violatesField(err error, fields ...string) bool {
 	v, ok := detailOf[*tarnv1.FieldViolation](err)
 	return ok && slices.Contains(fields, v.GetField())
 }
@@ -113,7 +115,7 @@ func (f *fault) write(w http.ResponseWriter) {
 	h := w.Header()
 	h.Set("Content-Type", "application/json")
 	if f.code == http.StatusUnauthorized {
-		// As the middleware that looks at tokens in front of Manila says it.
+		// Use the format of Keystone's middleware, which checks tokens in front of Manila.
 		h.Set("WWW-Authenticate", "Keystone")
 		w.WriteHeader(f.code)
 		_, _ = w.Write(append(appendString([]byte(`{"error":{"code":401,"title":"Unauthorized","message":`), f.message), "}}"...))

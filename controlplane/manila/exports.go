@@ -44,14 +44,15 @@ var exportOfReplica = view[export]{
 
 type exportsOf func(context.Context, *call) ([]export, error)
 
-// shareExports are those of active replicas; before 2.47 those of copies follow them.
+// shareExports returns the export locations of a share's active replica. Before microversion 2.47
+// those of the secondaries follow.
 func shareExports(ctx context.Context, c *call) ([]export, error) {
 	if c.version >= 47 {
 		out, err := c.api.shares.ListShareExportLocations(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
 		return out.GetExportLocations(), err
 	}
 	s, err := c.api.shares.GetShare(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
-	if err != nil || !c.who.Operator && s.GetProjectId() != c.who.Project { // a public share shows no replicas
+	if err != nil || !c.who.Operator && s.GetProjectId() != c.who.Project { // another project's public share shows no replicas
 		return s.GetExportLocations(), err
 	}
 	found, err := c.api.replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{ShareId: c.vars[0]})
@@ -72,7 +73,7 @@ func replicaExports(ctx context.Context, c *call) ([]export, error) {
 func listExports(v view[export], of exportsOf) func(context.Context, *call) (reply, error) {
 	return func(ctx context.Context, c *call) (reply, error) {
 		found, err := of(ctx, c)
-		return many(c, "export_locations", v, found, err)
+		return replyMany(c, "export_locations", v, found, err)
 	}
 }
 
@@ -86,6 +87,6 @@ func showExport(v view[export], of exportsOf) func(context.Context, *call) (repl
 		if i < 0 {
 			return reply{}, refuse(http.StatusNotFound, "Export location with UUID '%s' does not exist.", c.vars[1])
 		}
-		return one(c, http.StatusOK, "export_location", v, all[i], nil)
+		return replyOne(c, http.StatusOK, "export_location", v, all[i], nil)
 	}
 }

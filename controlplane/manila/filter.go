@@ -7,8 +7,9 @@ import (
 	"strings"
 )
 
-// unlike tells whether a record differs from what the query asks for in one of the named fields.
-func (v view[T]) unlike(c *call, names ...string) func(T) bool {
+// excludes returns a predicate that is true for a record that differs from the request's query in one
+// of the named fields. Letter case is ignored.
+func (v view[T]) excludes(c *call, names ...string) func(T) bool {
 	return func(item T) bool {
 		return slices.ContainsFunc(v, func(f field[T]) bool {
 			want := c.query.Get(f.name)
@@ -17,7 +18,8 @@ func (v view[T]) unlike(c *call, names ...string) func(T) bool {
 	}
 }
 
-// order returns the one that the query asks for, by any field; the newest are first by default.
+// order returns the comparison function for the query's sort_key and sort_dir. Any field of the view
+// can be the key; the default is newest first.
 func (v view[T]) order(c *call) (func(a, b T) int, error) {
 	key, down, err := (&query{c: c}).order("created_at")
 	if err != nil {
@@ -27,7 +29,7 @@ func (v view[T]) order(c *call) (func(a, b T) int, error) {
 	if i < 0 {
 		return nil, refuse(http.StatusBadRequest, "Invalid filter value: there is no sort_key %s.", key)
 	}
-	return ordered(func(item T) string {
+	return compareBy(func(item T) string {
 		value := v[i].of(c, item)
 		if n, ok := value.(int64); ok {
 			return fmt.Sprintf("%020d", n)

@@ -10,10 +10,10 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Manila's services are the agents of hosts.
+// serviceRoutes returns the routes of Manila's services, which in tarn are the hosts' agents.
 
 func serviceRoutes() []route {
-	return append(formerly("os-services", "services",
+	return append(withOldPath("os-services", "services",
 		route{"GET services", since(7), listServices},
 		route{"PUT services/enable", since(7), enableService},
 		route{"PUT services/disable", since(7), disableService},
@@ -46,7 +46,7 @@ var serviceSummary = serviceDetail.pick("host", "binary", "status", "disabled_re
 		return h.GetAdminState() != tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED
 	}})
 
-var hostStates = words(tarnv1.HostState_name, "HOST_STATE_")
+var hostStates = enumNames(tarnv1.HostState_name, "HOST_STATE_")
 
 func backendOf(h host) string {
 	if h.GetBackend() == "" {
@@ -55,7 +55,8 @@ func backendOf(h host) string {
 	return h.GetName() + "@" + h.GetBackend()
 }
 
-// numberOf makes a number of a host's id, since clients take no other ids for services.
+// numberOf derives an integer from a host's id, because clients accept only integers as ids of
+// services.
 func numberOf(h host) int64 {
 	n, err := strconv.ParseInt(h.GetId()[:min(7, len(h.GetId()))], 16, 64)
 	if err != nil {
@@ -70,10 +71,10 @@ func listServices(ctx context.Context, c *call) (reply, error) {
 	if c.version >= 93 {
 		filters = append(filters, "ensuring")
 	}
-	return many(c, "services", serviceDetail, slices.DeleteFunc(found.GetHosts(), serviceDetail.unlike(c, filters...)), err)
+	return replyMany(c, "services", serviceDetail, slices.DeleteFunc(found.GetHosts(), serviceDetail.excludes(c, filters...)), err)
 }
 
-// findService returns the host that a request names as Manila does.
+// findService returns the host that a request identifies by Manila's host@backend and binary.
 func findService(ctx context.Context, c *call, name, binary string) (host, error) {
 	found, err := c.api.hosts.ListHosts(ctx, &tarnv1.ListHostsRequest{})
 	if err != nil {
@@ -91,7 +92,7 @@ func enableService(ctx context.Context, c *call) (reply, error) {
 	if err == nil {
 		h, err = c.api.hosts.EnableHost(ctx, &tarnv1.GetRequest{Id: h.GetId()})
 	}
-	return serviceIs(c, h, err)
+	return serviceReply(c, h, err)
 }
 
 func disableService(ctx context.Context, c *call) (reply, error) {
@@ -100,7 +101,7 @@ func disableService(ctx context.Context, c *call) (reply, error) {
 		reason = cmp.Or(reason, "disabled through Manila's API")
 		h, err = c.api.hosts.DisableHost(ctx, &tarnv1.DisableHostRequest{Id: h.GetId(), Reason: reason})
 	}
-	return serviceIs(c, h, err)
+	return serviceReply(c, h, err)
 }
 
 func namedService(ctx context.Context, c *call) (reason string, h host, err error) {
@@ -110,9 +111,9 @@ func namedService(ctx context.Context, c *call) (reason string, h host, err erro
 	}
 	o := &object{fields: fields}
 	if c.version < 83 {
-		o.without("disabled_reason", "it exists since version 2.83")
+		o.reject("disabled_reason", "it exists since version 2.83")
 	}
-	name, binary, reason := o.needed("host"), o.needed("binary"), o.text("disabled_reason")
+	name, binary, reason := o.requiredText("host"), o.requiredText("binary"), o.text("disabled_reason")
 	if o.err != nil {
 		return "", nil, o.err
 	}
@@ -120,20 +121,20 @@ func namedService(ctx context.Context, c *call) (reason string, h host, err erro
 	return reason, h, err
 }
 
-func serviceIs(c *call, h host, err error) (reply, error) {
+func serviceReply(c *call, h host, err error) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
 	return reply{http.StatusOK, serviceSummary.append(nil, c, h)}, nil
 }
 
-// ensureShares has nothing to begin: hosts always compare what they export with what they should.
+// ensureShares only checks that the host exists, because agents reconcile their exports continuously.
 func ensureShares(ctx context.Context, c *call) (reply, error) {
 	o, err := c.object("ensure_shares")
 	if err != nil {
 		return reply{}, err
 	}
-	name := o.needed("host")
+	name := o.requiredText("host")
 	if o.err != nil {
 		return reply{}, o.err
 	}

@@ -12,7 +12,7 @@ import (
 	"tarn/proto/tarn/v1/tarnv1connect"
 )
 
-// services of tarn.v1, as their clients see them.
+// services holds the in-process clients of the services of tarn.v1.
 type services struct {
 	types     tarnv1connect.ShareTypeServiceClient
 	shares    tarnv1connect.ShareServiceClient
@@ -27,7 +27,7 @@ type services struct {
 }
 
 func newServices(api http.Handler) *services {
-	const base = "http://tarn" // goes nowhere
+	const base = "http://tarn" // never resolved or dialled
 	caller := inProcess{api}
 	opts := connect.WithAcceptCompression("gzip", nil, nil)
 	return &services{
@@ -44,8 +44,8 @@ func newServices(api http.Handler) *services {
 	}
 }
 
-// inProcess hands requests to a handler of this process, as the caller of the request that they
-// are made for.
+// inProcess passes requests to a handler of this process, with the identity of the Manila call in
+// their context.
 type inProcess struct{ api http.Handler }
 
 // Do implements connect.HTTPClient.
@@ -66,7 +66,7 @@ func (p inProcess) Do(req *http.Request) (*http.Response, error) {
 	return out, nil
 }
 
-// identityOf are the headers of a request that say who asks, and why.
+// identityOf returns the headers for tarn.v1 that carry the token and the audit reason of r.
 func identityOf(r *http.Request) http.Header {
 	h := http.Header{}
 	if token := r.Header.Get("X-Auth-Token"); token != "" {

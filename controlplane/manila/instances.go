@@ -7,14 +7,15 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// A share instance is a replica as operators see it, also of a share that is not replicated.
+// instanceRoutes returns the routes of share instances: the operators' view of replicas, which
+// includes the only replica of an unreplicated share.
 
 func instanceRoutes() []route {
 	return []route{
 		{"GET share_instances", since(3), forOperators(listInstances)},
 		{"GET share_instances/*", since(3), forOperators(showInstance)},
 		{"GET shares/*/instances", since(3), forOperators(instancesOfShare)},
-		{"POST share_instances/*/action", since(3), forOperators(actions(renamed(
+		{"POST share_instances/*/action", since(3), forOperators(actions(withOldActionNames(
 			action{"reset_status", since(3), resetReplicaStatus},
 			action{"force_delete", since(3), forceDeleteReplica},
 		)...))},
@@ -90,7 +91,7 @@ func showInstance(ctx context.Context, c *call) (reply, error) {
 		return reply{}, err
 	}
 	share, err := c.api.shares.GetShare(ctx, &tarnv1.GetRequest{Id: r.GetShareId()})
-	return one(c, http.StatusOK, "share_instance", instanceDetail, instance{r, share}, err)
+	return replyOne(c, http.StatusOK, "share_instance", instanceDetail, instance{r, share}, err)
 }
 
 func instancesOfShare(ctx context.Context, c *call) (reply, error) {
@@ -103,5 +104,5 @@ func instancesOfShare(ctx context.Context, c *call) (reply, error) {
 	for _, r := range found.GetReplicas() {
 		all = append(all, instance{r, share})
 	}
-	return many(c, "share_instances", instanceDetail, all, err)
+	return replyMany(c, "share_instances", instanceDetail, all, err)
 }

@@ -10,7 +10,7 @@ import (
 func limitRoutes() []route {
 	return []route{
 		{"GET limits", since(0), showLimits},
-		{"GET extensions", span{}, func(_ context.Context, c *call) (reply, error) { return many[any](c, "extensions", nil, nil, nil) }},
+		{"GET extensions", span{}, func(_ context.Context, c *call) (reply, error) { return replyMany[any](c, "extensions", nil, nil, nil) }},
 	}
 }
 

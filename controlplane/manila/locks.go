@@ -23,7 +23,7 @@ func lockRoutes() []route {
 
 type lock = *tarnv1.Lock
 
-var lockActions = words(tarnv1.LockAction_name, "LOCK_ACTION_")
+var lockActions = enumNames(tarnv1.LockAction_name, "LOCK_ACTION_")
 
 var lockDetail = view[lock]{
 	{name: "id", of: func(_ *call, l lock) any { return l.GetId() }},
@@ -63,20 +63,20 @@ func listLocks(ctx context.Context, c *call) (reply, error) {
 		return reply{}, err
 	}
 	q := query{c: c}
-	found := locksOf(ctx, c, &tarnv1.ListLocksRequest{AllProjects: q.yes("all_projects") && c.who.AllProjects})
+	found := locksOf(ctx, c, &tarnv1.ListLocksRequest{AllProjects: q.flag("all_projects") && c.who.AllProjects})
 	if found.less, err = lockDetail.order(c); err != nil {
 		return reply{}, err
 	}
-	unlike := lockDetail.unlike(c, "id", "user_id", "project_id", "lock_context", "resource_type", "resource_id", "resource_action", "lock_reason")
+	excluded := lockDetail.excludes(c, "id", "user_id", "project_id", "lock_context", "resource_type", "resource_id", "resource_action", "lock_reason")
 	found.keep = func(l lock) bool {
-		return !unlike(l) && strings.Contains(l.GetLockReason(), q.text("lock_reason~")) && within(l.GetCreatedAt().AsTime(), from, until)
+		return !excluded(l) && strings.Contains(l.GetLockReason(), q.text("lock_reason~")) && within(l.GetCreatedAt().AsTime(), from, until)
 	}
 	return lockDetail.list(c, "resource_locks", "resource_locks_links", found)
 }
 
 func showLock(ctx context.Context, c *call) (reply, error) {
 	l, err := c.api.locks.GetLock(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
-	return one(c, http.StatusOK, "resource_lock", lockDetail, l, err)
+	return replyOne(c, http.StatusOK, "resource_lock", lockDetail, l, err)
 }
 
 func createLock(ctx context.Context, c *call) (reply, error) {
@@ -84,7 +84,7 @@ func createLock(ctx context.Context, c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	req := &tarnv1.CreateLockRequest{ShareId: o.needed("resource_id"), Action: o.lockAction(), LockReason: o.text("lock_reason")}
+	req := &tarnv1.CreateLockRequest{ShareId: o.requiredText("resource_id"), Action: o.lockAction(), LockReason: o.text("lock_reason")}
 	switch o.text("resource_type") {
 	case "", "share":
 	case "access_rule":
@@ -101,7 +101,7 @@ func createLock(ctx context.Context, c *call) (reply, error) {
 	if c.refused = http.StatusConflict; err != nil && faultOf(err, c.refused).code == http.StatusNotFound {
 		err = refuse(http.StatusBadRequest, "There is nothing with this resource_id.")
 	}
-	return one(c, http.StatusOK, "resource_lock", lockDetail, l, err)
+	return replyOne(c, http.StatusOK, "resource_lock", lockDetail, l, err)
 }
 
 func updateLock(ctx context.Context, c *call) (reply, error) {
@@ -109,7 +109,7 @@ func updateLock(ctx context.Context, c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	req := &tarnv1.UpdateLockRequest{Id: c.vars[0], Action: o.lockAction(), LockReason: o.changed("lock_reason")}
+	req := &tarnv1.UpdateLockRequest{Id: c.vars[0], Action: o.lockAction(), LockReason: o.nullableText("lock_reason")}
 	for _, key := range keysOf(o.fields) {
 		if key != "lock_reason" && key != "resource_action" {
 			o.fail(key, "it cannot be changed")
@@ -119,7 +119,7 @@ func updateLock(ctx context.Context, c *call) (reply, error) {
 		return reply{}, o.err
 	}
 	l, err := c.api.locks.UpdateLock(ctx, req)
-	return one(c, http.StatusOK, "resource_lock", lockDetail, l, err)
+	return replyOne(c, http.StatusOK, "resource_lock", lockDetail, l, err)
 }
 
 func deleteLock(ctx context.Context, c *call) (reply, error) {
@@ -131,15 +131,15 @@ func (o *object) lockAction() tarnv1.LockAction {
 	if !o.has("resource_action") {
 		return tarnv1.LockAction_LOCK_ACTION_UNSPECIFIED
 	}
-	return tarnv1.LockAction(o.word("resource_action", lockActions))
+	return tarnv1.LockAction(o.enum("resource_action", lockActions))
 }
 
-// locks reads those of a new access rule.
+// locks returns the locks that a request for a new access rule asks for.
 func (o *object) locks() (all []tarnv1.LockAction) {
-	if o.yes("lock_deletion") {
+	if o.flag("lock_deletion") {
 		all = append(all, tarnv1.LockAction_LOCK_ACTION_DELETE)
 	}
-	if o.yes("lock_visibility") {
+	if o.flag("lock_visibility") {
 		all = append(all, tarnv1.LockAction_LOCK_ACTION_SHOW)
 	}
 	return all
@@ -152,7 +152,7 @@ func unlock(ctx context.Context, c *call, r rule) error {
 	found.keep = func(l lock) bool {
 		return l.GetAccessRuleId() == r.GetId() && l.GetAction() == tarnv1.LockAction_LOCK_ACTION_DELETE
 	}
-	found.less = ordered(func(l lock) string { return strconv.FormatBool(l.GetUserId() == c.who.User) }, false)
+	found.less = compareBy(func(l lock) string { return strconv.FormatBool(l.GetUserId() == c.who.User) }, false)
 	all, _, err := found.read(math.MaxInt32, 0)
 	for _, l := range all {
 		if _, err := c.api.locks.DeleteLock(ctx, &tarnv1.GetRequest{Id: l.GetId()}); err != nil {

@@ -42,20 +42,21 @@ func listMessages(ctx context.Context, c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	unlike := messageDetail.unlike(c, "request_id", "resource_type", "resource_id", "action_id", "detail_id", "message_level")
+	excluded := messageDetail.excludes(c, "request_id", "resource_type", "resource_id", "action_id", "detail_id", "message_level")
 	return messageDetail.list(c, "messages", "messages_links", listing[message]{
 		next: func(limit int32, token string) ([]message, string, int32, error) {
 			page, err := c.api.messages.ListMessages(ctx, &tarnv1.ListMessagesRequest{AllProjects: c.who.AllProjects, Limit: limit, PageToken: token})
 			return page.GetMessages(), page.GetNextPageToken(), 0, err
 		},
 		keep: func(m message) bool {
-			return !unlike(m) && within(m.GetCreatedAt().AsTime(), from, until)
+			return !excluded(m) && within(m.GetCreatedAt().AsTime(), from, until)
 		},
 		less: order,
 	})
 }
 
-// period reads created_since and created_before.
+// period parses the query parameters created_since and created_before. An absent one yields the zero
+// time.
 func (c *call) period() (from, until time.Time, err error) {
 	for key, to := range map[string]*time.Time{"created_since": &from, "created_before": &until} {
 		text := c.query.Get(key)
@@ -80,7 +81,7 @@ func within(at, from, until time.Time) bool {
 
 func showMessage(ctx context.Context, c *call) (reply, error) {
 	m, err := c.api.messages.GetMessage(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
-	return one(c, http.StatusOK, "message", messageDetail, m, err)
+	return replyOne(c, http.StatusOK, "message", messageDetail, m, err)
 }
 
 func deleteMessage(ctx context.Context, c *call) (reply, error) {

@@ -7,15 +7,16 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// metadata is how the metadata of a resource are read and changed.
+// metadata holds the functions that read and change the metadata of one kind of resource.
 type metadata struct {
 	get   func(context.Context, *call) (map[string]string, error)
 	set   func(context.Context, *call, *tarnv1.SetMetadataRequest) (map[string]string, error)
 	unset func(context.Context, *call, *tarnv1.UnsetMetadataRequest) error
 }
 
-// changedMetadata is for resources whose metadata change with everything else.
-func changedMetadata(get func(context.Context, *call) (map[string]string, error),
+// metadataByUpdate returns the metadata functions for a resource whose service changes metadata
+// through its Update method.
+func metadataByUpdate(get func(context.Context, *call) (map[string]string, error),
 	change func(context.Context, *call, *tarnv1.MetadataChange) (map[string]string, error),
 ) metadata {
 	return metadata{
@@ -45,7 +46,7 @@ func metadataRoutes(collection string, s span, m metadata) []route {
 
 func (m metadata) list(ctx context.Context, c *call) (reply, error) {
 	pairs, err := m.get(ctx, c)
-	return pairsUnder("metadata", pairs, err)
+	return pairsReply("metadata", pairs, err)
 }
 
 func (m metadata) show(ctx context.Context, c *call) (reply, error) {
@@ -54,10 +55,11 @@ func (m metadata) show(ctx context.Context, c *call) (reply, error) {
 	if err == nil && !ok {
 		err = refuse(http.StatusNotFound, "Metadata item was not found: %s", c.vars[1])
 	}
-	return pairsUnder("meta", map[string]string{c.vars[1]: value}, err)
+	return pairsReply("meta", map[string]string{c.vars[1]: value}, err)
 }
 
-// change takes the pairs under "metadata" or, for a single one, "meta", and answers alike.
+// change sets the pairs that the body has under "metadata", or under "meta" for a single key. The
+// response uses the same name.
 func (m metadata) change(ctx context.Context, c *call, replace bool) (reply, error) {
 	fields, err := c.fields()
 	if err != nil {
@@ -82,7 +84,7 @@ func (m metadata) change(ctx context.Context, c *call, replace bool) (reply, err
 	if key == "meta" {
 		now = pairs
 	}
-	return pairsUnder(key, now, err)
+	return pairsReply(key, now, err)
 }
 
 func (m metadata) remove(ctx context.Context, c *call) (reply, error) {
@@ -93,7 +95,7 @@ func (m metadata) remove(ctx context.Context, c *call) (reply, error) {
 	return reply{code: http.StatusOK}, err
 }
 
-func pairsUnder(key string, pairs map[string]string, err error) (reply, error) {
+func pairsReply(key string, pairs map[string]string, err error) (reply, error) {
 	b := append(append([]byte(`{"`), key...), `":`...)
 	return reply{http.StatusOK, append(appendPairs(b, pairs), '}')}, err
 }

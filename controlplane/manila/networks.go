@@ -8,7 +8,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// networkRoutes make nothing: Manila describes a subnet by the ids of Neutron, which tarn does not ask.
+// networkRoutes returns the routes of share networks, share servers and security services. Creating
+// them is forbidden: Manila describes a subnet by Neutron's ids, and tarn does not use Neutron.
 func networkRoutes() []route {
 	forbidden := func(why string) func(context.Context, *call) (reply, error) {
 		return func(context.Context, *call) (reply, error) {
@@ -121,9 +122,9 @@ func subnetsOf(n network) (all []subnet) {
 
 func listNetworks(v view[network]) func(context.Context, *call) (reply, error) {
 	return func(ctx context.Context, c *call) (reply, error) {
-		unlike := networkDetail.unlike(c, "name", "description", "project_id")
+		excluded := networkDetail.excludes(c, "name", "description", "project_id")
 		return v.list(c, "share_networks", "share_networks_links", listing[network]{
-			keep: func(n network) bool { return !unlike(n) },
+			keep: func(n network) bool { return !excluded(n) },
 			next: func(limit int32, token string) ([]network, string, int32, error) {
 				page, err := c.api.networks.ListShareNetworks(ctx, &tarnv1.ListNetworksRequest{Limit: limit, PageToken: token, AllProjects: c.allTenants()})
 				return page.GetShareNetworks(), page.GetNextPageToken(), 0, err
@@ -134,7 +135,7 @@ func listNetworks(v view[network]) func(context.Context, *call) (reply, error) {
 
 func showNetwork(ctx context.Context, c *call) (reply, error) {
 	n, err := c.api.networks.GetShareNetwork(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
-	return one(c, http.StatusOK, "share_network", networkDetail, n, err)
+	return replyOne(c, http.StatusOK, "share_network", networkDetail, n, err)
 }
 
 func deleteNetwork(ctx context.Context, c *call) (reply, error) {
@@ -145,18 +146,18 @@ func deleteNetwork(ctx context.Context, c *call) (reply, error) {
 
 func listSubnets(ctx context.Context, c *call) (reply, error) {
 	n, err := c.api.networks.GetShareNetwork(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
-	return many(c, "share_network_subnets", subnetDetail, subnetsOf(n), err)
+	return replyMany(c, "share_network_subnets", subnetDetail, subnetsOf(n), err)
 }
 
-// listServers shows none to those who are no operators.
+// listServers lists the share servers. The list is empty unless the caller is an operator.
 func listServers(ctx context.Context, c *call) (reply, error) {
 	if !c.who.Operator {
-		return many(c, "share_servers", serverDetail, nil, nil)
+		return replyMany(c, "share_servers", serverDetail, nil, nil)
 	}
-	q, unlike := query{c: c}, serverDetail.unlike(c, "host", "status", "project_id")
+	q, excluded := query{c: c}, serverDetail.excludes(c, "host", "status", "project_id")
 	return serverDetail.list(c, "share_servers", "share_servers_links", listing[shareServer]{
 		keep: func(s shareServer) bool {
-			return !unlike(s) && (q.is("share_network", s.GetShareNetworkId()) || q.is("share_network", s.GetShareNetworkName()))
+			return !excluded(s) && (q.is("share_network", s.GetShareNetworkId()) || q.is("share_network", s.GetShareNetworkName()))
 		},
 		next: func(limit int32, token string) ([]shareServer, string, int32, error) {
 			page, err := c.api.networks.ListShareServers(ctx, &tarnv1.ListNetworksRequest{Limit: limit, PageToken: token})
@@ -167,7 +168,7 @@ func listServers(ctx context.Context, c *call) (reply, error) {
 
 func showServer(ctx context.Context, c *call) (reply, error) {
 	s, err := c.api.networks.GetShareServer(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
-	return one(c, http.StatusOK, "share_server", serverDetail, s, err)
+	return replyOne(c, http.StatusOK, "share_server", serverDetail, s, err)
 }
 
 func deleteServer(ctx context.Context, c *call) (reply, error) {
@@ -177,8 +178,8 @@ func deleteServer(ctx context.Context, c *call) (reply, error) {
 	return reply{}, refuse(http.StatusForbidden, "Policy doesn't allow this to be performed: a share server ends with its last replica.")
 }
 
-// serverDetails are the settings of a backend, of which tarn's share servers have none.
+// serverDetails returns a share server's backend settings, which are always empty in tarn.
 func serverDetails(ctx context.Context, c *call) (reply, error) {
 	_, err := c.api.networks.GetShareServer(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
-	return pairsUnder("details", nil, err)
+	return pairsReply("details", nil, err)
 }

@@ -9,20 +9,21 @@ import (
 	"connectrpc.com/connect"
 )
 
-// maxPage is how many records an answer has at most.
+// maxPage is the maximum number of records in a response.
 const maxPage = 1000
 
-// listing is where the records of a list come from.
+// listing describes how to fetch, filter and sort the records of a list.
 type listing[T any] struct {
-	// next asks a service for a page, and also returns how many records there are in all.
+	// next fetches one page from a service. It also returns the next page's token and the total number
+	// of records.
 	next func(limit int32, token string) (page []T, following string, total int32, err error)
-	// keep is a filter that the service does not have; nil for none.
+	// keep is an additional filter that the service does not support; nil for none.
 	keep func(T) bool
-	// less is an order that the service does not have; nil for none.
+	// less is a sort order that the service does not support; nil for none.
 	less func(a, b T) int
 }
 
-// window reads limit and offset.
+// window parses the query parameters limit and offset.
 func (c *call) window() (limit, offset int, err error) {
 	for key, to := range map[string]*int{"limit": &limit, "offset": &offset} {
 		text := c.query.Get(key)
@@ -39,7 +40,8 @@ func (c *call) window() (limit, offset int, err error) {
 	return limit, offset, nil
 }
 
-// read returns the records of the client's window, and how many there are in all.
+// read returns up to limit records from offset on, and the total number of records. With keep or less
+// it has to fetch all pages.
 func (l listing[T]) read(limit, offset int) (out []T, total int, err error) {
 	here := l.keep != nil || l.less != nil
 	for token := ""; ; {
@@ -49,7 +51,7 @@ func (l listing[T]) read(limit, offset int) (out []T, total int, err error) {
 		}
 		page, following, all, err := l.next(int32(size), token)
 		if code := connect.CodeOf(err); code == connect.CodeNotFound || code == connect.CodeInvalidArgument {
-			return nil, 0, nil // a filter names what does not exist
+			return nil, 0, nil // a filter names a record that does not exist
 		}
 		if err != nil {
 			return nil, 0, err
@@ -72,19 +74,20 @@ func (l listing[T]) read(limit, offset int) (out []T, total int, err error) {
 	return out[:min(limit, len(out))], total, nil
 }
 
-// list answers the client's window of a list, with a link to what follows if there may be more.
+// list returns the response for the requested page of l, with a link to the next page if there may be
+// more.
 func (v view[T]) list(c *call, key, links string, l listing[T]) (reply, error) {
 	limit, offset, err := c.window()
 	if err != nil {
 		return reply{}, err
 	}
 	found, total, err := l.read(limit, offset)
-	out, err := many(c, key, v, found, err)
+	out, err := replyMany(c, key, v, found, err)
 	if err != nil {
 		return reply{}, err
 	}
 	b := out.body[:len(out.body)-1]
-	if counted, _ := boolean(c.query.Get("with_count")); counted {
+	if counted, _ := parseBool(c.query.Get("with_count")); counted {
 		b = strconv.AppendInt(append(b, `,"count":`...), int64(total), 10)
 	}
 	if c.query.Get("limit") != "" && len(found) == limit {

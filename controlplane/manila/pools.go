@@ -21,7 +21,7 @@ func poolRoutes() []route {
 	}
 }
 
-// pool is one with its host.
+// pool is a storage pool together with its host.
 type pool struct {
 	*tarnv1.Pool
 	host
@@ -36,7 +36,8 @@ var poolSummary = view[pool]{
 
 var poolDetail = poolSummary.with(field[pool]{name: "capabilities", of: func(_ *call, p pool) any { return p.capabilities() }})
 
-// capabilities are those that every pool of tarn has, and what its host says.
+// capabilities returns the pool's capabilities in Manila's terms: those common to all of tarn's pools,
+// overridden by those that the host and the pool report.
 func (p pool) capabilities() map[string]any {
 	var types []any
 	for _, t := range p.GetReplicationTypes() {
@@ -74,18 +75,18 @@ func listPools(v view[pool]) func(context.Context, *call) (reply, error) {
 			return reply{}, err
 		}
 		for _, f := range poolSummary {
-			// Manila's patterns have to fit the beginning.
+			// Manila matches patterns at the beginning of the value.
 			pattern, err := regexp.Compile("^(?:" + c.query.Get(f.name) + ")")
 			if err != nil {
 				return reply{}, refuse(http.StatusBadRequest, "Invalid filter %s: it has to be a regular expression.", f.name)
 			}
 			all = slices.DeleteFunc(all, func(p pool) bool { return !pattern.MatchString(f.of(c, p).(string)) })
 		}
-		return many(c, "pools", v, all, nil)
+		return replyMany(c, "pools", v, all, nil)
 	}
 }
 
-// findPools returns all, or those for the share type that the query names.
+// findPools returns all pools, or only those that fit the share type in the query.
 func findPools(ctx context.Context, c *call) ([]pool, error) {
 	req := &tarnv1.ListPoolsRequest{}
 	if c.version >= 23 {

@@ -9,23 +9,24 @@ import (
 	"strings"
 )
 
-// query reads filters and the order of a list.
+// query reads the filters and the sort order of a list request.
 type query struct {
 	c *call
-	// none: a filter asks for what no record has.
+	// none is set if a filter has a value that no record can match.
 	none bool
 	err  error
 }
 
 func (q *query) text(key string) string { return q.c.query.Get(key) }
 
-func (q *query) yes(key string) bool {
-	b, _ := boolean(q.text(key))
+func (q *query) flag(key string) bool {
+	b, _ := parseBool(q.text(key))
 	return b
 }
 
-// word reads a value of an enum; no record has one that does not exist.
-func (q *query) word(key string, names []any) int {
+// enum returns the number of the enum value that the parameter key names, 0 if it is absent. An
+// unknown name sets q.none.
+func (q *query) enum(key string, names []any) int {
 	text := q.text(key)
 	if text == "" {
 		return 0
@@ -35,7 +36,7 @@ func (q *query) word(key string, names []any) int {
 	return max(number, 0)
 }
 
-// pairs reads what clients in Python write of a dictionary: {'key': 'value'}.
+// pairs parses a parameter that holds a dictionary, as JSON or in Python's notation: {'key': 'value'}.
 func (q *query) pairs(key string) map[string]string {
 	text := q.text(key)
 	if text == "" {
@@ -48,27 +49,29 @@ func (q *query) pairs(key string) map[string]string {
 	return out
 }
 
-// allTenants tells whether the client asks for all projects and may; others are not told.
+// allTenants reports whether the client asks for all projects and is allowed to. Without the
+// permission the parameter is silently ignored.
 func (c *call) allTenants() bool {
-	all, _ := boolean(c.query.Get("all_tenants"))
+	all, _ := parseBool(c.query.Get("all_tenants"))
 	return all && c.who.AllProjects
 }
 
-// sharesLike has the filters that the service does not have. nil keeps all.
-func (q *query) sharesLike() func(share) bool {
+// shareFilter returns a predicate for the share filters that the service does not support, or nil if
+// the query has none.
+func (q *query) shareFilter() func(share) bool {
 	q.none = q.none || q.text("share_group_id") != ""
 	if !slices.ContainsFunc([]string{"description", "description~", "export_location_id", "export_location_path", "extra_specs", "project_id", "user_id", "share_network_id", "share_server_id"}, q.c.query.Has) {
 		return nil
 	}
-	specs, unlike := q.pairs("extra_specs"), shareDetail.unlike(q.c, "description")
+	specs, excluded := q.pairs("extra_specs"), shareDetail.excludes(q.c, "description")
 	return func(s share) bool {
-		return q.ownedBy(s.GetProjectId(), s.GetUserId()) && !unlike(s) && strings.Contains(s.GetDescription(), q.text("description~")) &&
+		return q.ownedBy(s.GetProjectId(), s.GetUserId()) && !excluded(s) && strings.Contains(s.GetDescription(), q.text("description~")) &&
 			contains(s.GetExtraSpecs(), specs) && q.exportedAt(s.GetExportLocations()) &&
 			q.is("share_network_id", s.GetShareNetworkId()) && q.is("share_server_id", s.GetShareServerId())
 	}
 }
 
-// is tells whether a filter is absent or has exactly this value.
+// is reports whether the filter key is absent or equals value.
 func (q *query) is(key, value string) bool { return q.text(key) == "" || q.text(key) == value }
 
 func (q *query) ownedBy(project, user string) bool {
@@ -81,14 +84,15 @@ func (q *query) exportedAt(all []export) bool {
 	})
 }
 
-// fieldNames are the fields that Manila's database has under other names, which clients use for
-// filters and sorting.
+// fieldNames maps Manila's database column names, which clients use in filters and sort keys, to the
+// names of the API's fields.
 var fieldNames = map[string]string{
 	"display_name": "name", "display_name~": "name~", "display_description": "description", "display_description~": "description~",
 	"share_type_id": "share_type", "availability_zone_id": "availability_zone",
 }
 
-// queryOf reads a request's query, with filters under the names of fields too.
+// queryOf returns a request's query. A parameter with a column name from fieldNames is also set under
+// the field's name.
 func queryOf(r *http.Request) url.Values {
 	values := r.URL.Query()
 	for other, name := range fieldNames {
@@ -99,7 +103,8 @@ func queryOf(r *http.Request) url.Values {
 	return values
 }
 
-// shareOrder returns the order for the service, or one for what it does not sort by.
+// shareOrder returns the sort key to pass to the service or, if the service cannot sort by the
+// requested key, a comparison function.
 func (q *query) shareOrder() (sort string, less func(a, b share) int, err error) {
 	key, down, err := q.order("created_at")
 	if err != nil {
@@ -114,7 +119,7 @@ func (q *query) shareOrder() (sort string, less func(a, b share) int, err error)
 	return sort, less, err
 }
 
-// order reads sort_key and sort_dir; the default is the newest first.
+// order parses sort_key and sort_dir. The defaults are the key standard and descending order.
 func (q *query) order(standard string) (key string, down bool, err error) {
 	key = cmp.Or(fieldNames[q.text("sort_key")], q.text("sort_key"), standard)
 	switch dir := cmp.Or(q.text("sort_dir"), "desc"); dir {
@@ -125,7 +130,7 @@ func (q *query) order(standard string) (key string, down bool, err error) {
 	}
 }
 
-func ordered[T any](by func(T) string, down bool) func(a, b T) int {
+func compareBy[T any](by func(T) string, down bool) func(a, b T) int {
 	return func(a, b T) int {
 		if down {
 			a, b = b, a

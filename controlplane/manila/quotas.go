@@ -9,7 +9,7 @@ import (
 )
 
 func quotaRoutes() []route {
-	sets := formerly("os-quota-sets", "quota-sets",
+	sets := withOldPath("os-quota-sets", "quota-sets",
 		route{"GET quota-sets/*", since(7), showQuota(quotaSet)},
 		route{"GET quota-sets/*/defaults", since(7), showDefaults("quota_set")},
 		route{"PUT quota-sets/*", since(7), func(ctx context.Context, c *call) (reply, error) {
@@ -22,24 +22,24 @@ func quotaRoutes() []route {
 		route{"DELETE quota-sets/*", since(7), resetQuota},
 		route{"GET quota-sets/*/detail", since(25), showQuota(quotaDetail)},
 	)
-	return append(sets, formerly("os-quota-class-sets", "quota-class-sets",
-		route{"GET quota-class-sets/*", since(7), ofDefaultClass(showDefaults("quota_class_set"))},
-		route{"PUT quota-class-sets/*", since(7), ofDefaultClass(func(ctx context.Context, c *call) (reply, error) {
+	return append(sets, withOldPath("os-quota-class-sets", "quota-class-sets",
+		route{"GET quota-class-sets/*", since(7), onlyDefaultClass(showDefaults("quota_class_set"))},
+		route{"PUT quota-class-sets/*", since(7), onlyDefaultClass(func(ctx context.Context, c *call) (reply, error) {
 			return updateQuota(ctx, c, "quota_class_set", &tarnv1.GetQuotaRequest{ProjectId: classDefaults})
 		})},
 	)...)
 }
 
-// classDefaults names, in place of a project, the limits of projects that have none of their own.
+// classDefaults is the project id that selects the default limits in tarn.v1.
 const classDefaults = "defaults"
 
-// quotaKeys are Manila's limits, and their names among GET /limits. Nobody can have any of what
-// tarn does not count.
+// quotaKeys lists Manila's quotas with their names in GET /limits. Resources that tarn does not count
+// have the limit 0.
 var quotaKeys = []struct {
 	name  string
 	since int
 	total string
-	// totalSince is the version that has it in limits.
+	// totalSince is the first microversion that shows the quota in GET /limits.
 	totalSince int
 }{
 	{"shares", 0, "Shares", 0},
@@ -74,7 +74,7 @@ func quotaView(value func(*tarnv1.QuotaUsage) any) view[quotas] {
 	return v
 }
 
-// quotaScope reads whose limits a request is about: a project's, or a user's or share type's in it.
+// quotaScope returns the scope of a quota request: a project, or a user or share type within it.
 func quotaScope(ctx context.Context, c *call) (*tarnv1.GetQuotaRequest, error) {
 	scope := &tarnv1.GetQuotaRequest{ProjectId: c.vars[0], UserId: c.query.Get("user_id")}
 	ref := c.query.Get("share_type")
@@ -97,21 +97,22 @@ func showQuota(v view[quotas]) func(context.Context, *call) (reply, error) {
 		}
 		q, err := c.api.quotas.GetQuota(ctx, scope)
 		if scope.GetShareTypeId() != "" {
-			return one(c, http.StatusOK, "quota_set", v.without("share_groups").without("share_group_snapshots"), q, err)
+			return replyOne(c, http.StatusOK, "quota_set", v.without("share_groups").without("share_group_snapshots"), q, err)
 		}
-		return one(c, http.StatusOK, "quota_set", v, q, err)
+		return replyOne(c, http.StatusOK, "quota_set", v, q, err)
 	}
 }
 
 func showDefaults(key string) func(context.Context, *call) (reply, error) {
 	return func(ctx context.Context, c *call) (reply, error) {
 		q, err := c.api.quotas.GetQuota(ctx, &tarnv1.GetQuotaRequest{ProjectId: classDefaults})
-		return one(c, http.StatusOK, key, quotaSet, q, err)
+		return replyOne(c, http.StatusOK, key, quotaSet, q, err)
 	}
 }
 
-// ofDefaultClass refuses classes of projects that nobody could be put in.
-func ofDefaultClass(run func(context.Context, *call) (reply, error)) func(context.Context, *call) (reply, error) {
+// onlyDefaultClass wraps run so that every quota class other than "default" is a 404. tarn has no
+// other classes.
+func onlyDefaultClass(run func(context.Context, *call) (reply, error)) func(context.Context, *call) (reply, error) {
 	return func(ctx context.Context, c *call) (reply, error) {
 		if c.vars[0] != "default" {
 			return reply{}, refuse(http.StatusNotFound, "Quota class %s could not be found: there is only default.", c.vars[0])
@@ -131,7 +132,7 @@ func updateQuota(ctx context.Context, c *call, key string, scope *tarnv1.GetQuot
 	}
 	inner, _ := fields[key].(map[string]any)
 	o := &object{fields: inner}
-	force, _ := boolean(fmt.Sprint(inner["force"]))
+	force, _ := parseBool(fmt.Sprint(inner["force"]))
 	limits, err := o.limits(c, now)
 	if err != nil {
 		return reply{}, err
@@ -139,10 +140,11 @@ func updateQuota(ctx context.Context, c *call, key string, scope *tarnv1.GetQuot
 	q, err := c.api.quotas.UpdateQuota(ctx, &tarnv1.QuotaLimits{
 		ProjectId: scope.GetProjectId(), UserId: scope.GetUserId(), ShareTypeId: scope.GetShareTypeId(), Limits: limits, Force: force,
 	})
-	return one(c, http.StatusOK, key, quotaSet, q, err)
+	return replyOne(c, http.StatusOK, key, quotaSet, q, err)
 }
 
-// limits reads those that are counted. Others are 0, which clients that send all of them repeat.
+// limits returns the request's values for the quotas that tarn counts. Other quotas are accepted only
+// with the value 0, because some clients send back all quotas.
 func (o *object) limits(c *call, now quotas) (map[string]int64, error) {
 	out := map[string]int64{}
 	for _, k := range quotaKeys {

@@ -9,8 +9,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// replicated is what the API has had since replication, and without the experimental header
-// since 2.56.
+// replicated is the span of the replication API: since microversion 2.11, and without the experimental
+// header since 2.56.
 var replicated = span{since: 11, stable: 56}
 
 func replicaRoutes() []route {
@@ -33,8 +33,8 @@ func replicaRoutes() []route {
 type replica = *tarnv1.Replica
 
 var (
-	statuses      = words(tarnv1.Status_name, "STATUS_")
-	replicaStates = words(tarnv1.ReplicaState_name, "REPLICA_STATE_")
+	statuses      = enumNames(tarnv1.Status_name, "STATUS_")
+	replicaStates = enumNames(tarnv1.ReplicaState_name, "REPLICA_STATE_")
 )
 
 var replicaSummary = replicaDetail.pick("id", "share_id", "status", "replica_state")
@@ -69,7 +69,7 @@ func listReplicas(v view[replica]) func(context.Context, *call) (reply, error) {
 
 func showReplica(ctx context.Context, c *call) (reply, error) {
 	r, err := c.api.replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
-	return one(c, http.StatusOK, "share_replica", replicaDetail, r, err)
+	return replyOne(c, http.StatusOK, "share_replica", replicaDetail, r, err)
 }
 
 func createReplica(ctx context.Context, c *call) (reply, error) {
@@ -77,7 +77,7 @@ func createReplica(ctx context.Context, c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	req := &tarnv1.CreateReplicaRequest{ShareId: o.needed("share_id"), AvailabilityZone: o.text("availability_zone"), OnlyHost: o.onlyHost(c)}
+	req := &tarnv1.CreateReplicaRequest{ShareId: o.requiredText("share_id"), AvailabilityZone: o.text("availability_zone"), OnlyHost: o.onlyHost(c)}
 	if c.version >= 95 {
 		req.Metadata = o.pairs("metadata")
 	}
@@ -90,12 +90,12 @@ func createReplica(ctx context.Context, c *call) (reply, error) {
 		return reply{}, o.err
 	}
 	r, err := c.api.replicas.CreateReplica(ctx, req)
-	refusedFor(ctx, c, req.GetShareId(), err)
+	shareAfterError(ctx, c, req.GetShareId(), err)
 	if err == nil {
-		// Manila says it in later answers only.
+		// Manila's response to a creation has no replica_state yet.
 		r.ReplicaState = tarnv1.ReplicaState_REPLICA_STATE_UNSPECIFIED
 	}
-	return one(c, http.StatusAccepted, "share_replica", replicaDetail, r, err)
+	return replyOne(c, http.StatusAccepted, "share_replica", replicaDetail, r, err)
 }
 
 func deleteReplica(ctx context.Context, c *call, force bool) (reply, error) {
@@ -122,10 +122,10 @@ func promoteReplica(ctx context.Context, c *call, o *object) (reply, error) {
 	if err == nil && !out.GetStarted() {
 		return reply{code: http.StatusOK}, nil
 	}
-	if breaks(err, "replica_state") {
+	if violatesField(err, "replica_state") {
 		c.refused = http.StatusForbidden
 	}
-	return one(c, http.StatusAccepted, "share_replica", replicaDetail, out.GetReplica(), err)
+	return replyOne(c, http.StatusAccepted, "share_replica", replicaDetail, out.GetReplica(), err)
 }
 
 func resyncReplica(ctx context.Context, c *call, _ *object) (reply, error) {
@@ -146,7 +146,7 @@ func resetReplicaStatus(ctx context.Context, c *call, o *object) (reply, error) 
 }
 
 func resetReplicaState(ctx context.Context, c *call, o *object) (reply, error) {
-	state := o.word("replica_state", replicaStates)
+	state := o.enum("replica_state", replicaStates)
 	if o.err != nil {
 		return reply{}, o.err
 	}

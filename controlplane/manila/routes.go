@@ -15,7 +15,7 @@ type route struct {
 	run func(context.Context, *call) (reply, error)
 }
 
-// table has the routes of each collection by method, those with more literal parts first.
+// table holds the routes by method and collection, those with fewer wildcards first.
 type table map[string][]row
 
 type row struct {
@@ -43,18 +43,18 @@ func (t table) find(c *call) (*row, error) {
 	for i, part := range parts {
 		var err error
 		if parts[i], err = url.PathUnescape(part); err != nil {
-			return nil, missing()
+			return nil, notFound()
 		}
 	}
 	if found := t.match(c, parts); found != nil {
 		return found, nil
 	}
 	if len(parts) < 2 {
-		return nil, missing()
+		return nil, notFound()
 	}
 	found := t.match(c, parts[1:])
 	if found == nil {
-		return nil, missing()
+		return nil, notFound()
 	}
 	if !c.who.Operator && c.who.Project != "" && parts[0] != c.who.Project {
 		return nil, refuse(http.StatusBadRequest, "Malformed request url")
@@ -63,11 +63,12 @@ func (t table) find(c *call) (*row, error) {
 	return found, nil
 }
 
-// match finds the best route that the version has; without one, any.
+// match returns the most specific route for parts that exists in the request's microversion, or else
+// one of another microversion, or nil. It stores the wildcards' values in c.vars.
 func (t table) match(c *call, parts []string) (found *row) {
 	rows := t[c.r.Method+" "+parts[0]]
 	for i := range rows {
-		if !rows[i].takes(parts) || found != nil && !rows[i].has(c.version) {
+		if !rows[i].matches(parts) || found != nil && !rows[i].has(c.version) {
 			continue
 		}
 		found = &rows[i]
@@ -87,11 +88,11 @@ func (t table) match(c *call, parts []string) (found *row) {
 	return found
 }
 
-func (r *row) takes(parts []string) bool {
+func (r *row) matches(parts []string) bool {
 	return slices.EqualFunc(r.parts, parts, func(mine, given string) bool { return mine == given || mine == "*" && given != "" })
 }
 
-// forOperators hides from everybody else what only operators have.
+// forOperators wraps run so that callers who are not operators get a 403.
 func forOperators(run func(context.Context, *call) (reply, error)) func(context.Context, *call) (reply, error) {
 	return func(ctx context.Context, c *call) (reply, error) {
 		if !c.who.Operator {
@@ -101,8 +102,9 @@ func forOperators(run func(context.Context, *call) (reply, error)) func(context.
 	}
 }
 
-// formerly adds the routes of a collection under the name that it had before 2.7.
-func formerly(old, name string, rows ...route) []route {
+// withOldPath returns rows plus, for those that begin with microversion 2.7, a route under the
+// collection's earlier name old.
+func withOldPath(old, name string, rows ...route) []route {
 	for _, r := range rows {
 		if r.since == 7 {
 			rows = append(rows, route{strings.Replace(r.path, name, old, 1), span{until: 6}, r.run})

@@ -14,31 +14,31 @@ import (
 )
 
 const (
-	// maxBody is Manila's own limit.
+	// maxBody is the maximum size of a request body in bytes, the same as Manila's.
 	maxBody  = 114_688
 	bodyTime = 30 * time.Second
 )
 
-// Caller is who makes a request.
+// Caller is the authenticated sender of a request.
 type Caller struct {
 	// User and Project are ids.
 	User, Project string
-	// Operator sees what names machines.
+	// Operator is set for operators, who also see the fields that name hosts.
 	Operator bool
-	// AllProjects: may list records of all projects.
+	// AllProjects is set if the caller may list the records of all projects.
 	AllProjects bool
 }
 
-// Config of a Server. All fields are required.
+// Config holds the dependencies of a Server. All fields are required.
 type Config struct {
 	// API serves tarn.v1.
 	API http.Handler
-	// Caller names who makes a request, by the headers and the connection that API looks at. An
-	// error is for somebody who is not to be answered.
+	// Caller authenticates a request by the same headers and TLS state that API uses. If it returns an
+	// error, the request is refused with it.
 	Caller func(*http.Request) (Caller, error)
 }
 
-// Server is the REST API.
+// Server is the http.Handler of the REST API.
 type Server struct {
 	Config
 	services *services
@@ -54,8 +54,8 @@ func New(cfg Config) *Server {
 	)}
 }
 
-// Takes tells whether a path belongs to this API.
-func Takes(path string) bool {
+// Handles reports whether path belongs to this API.
+func Handles(path string) bool {
 	return path == "/" || path == "/v2" || strings.HasPrefix(path, "/v2/")
 }
 
@@ -65,23 +65,24 @@ type call struct {
 	r   *http.Request
 	api *services
 	who Caller
-	// identity has the headers that say who asks.
+	// identity holds the headers that authenticate the caller to tarn.v1.
 	identity http.Header
 	// version is the N of microversion 2.N.
 	version int
-	id      string // of the request
-	// project that the URL names.
+	id      string // the request id
+	// project is the project in the URL, if it has one.
 	project string
-	// vars are the parts of the path that a route leaves open.
+	// vars holds the path segments that matched the route's wildcards.
 	vars  []string
 	query url.Values
-	// refused is the code for what the present state does not allow: 400, or what a resource says.
+	// refused is the HTTP status for a FailedPrecondition error. It is 400 unless a handler sets
+	// another.
 	refused int
 }
 
 type callKey struct{}
 
-// reply is a status and JSON; none for an empty answer.
+// reply is an HTTP status and a JSON body. The body is nil for an empty response.
 type reply struct {
 	code int
 	body []byte
@@ -91,12 +92,12 @@ type reply struct {
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch r.URL.Path {
 	case "/":
-		discovery(w, r, http.StatusMultipleChoices)
+		serveDiscovery(w, r, http.StatusMultipleChoices)
 		return
 	case "/v2", "/v2/":
-		version, _ := versionOf(r.Header) // a client that asks for another one learns here which there are
-		tellVersion(w.Header(), fmt.Sprintf("2.%d", version))
-		discovery(w, r, http.StatusOK)
+		version, _ := versionOf(r.Header) // an unsupported version is no error here: the response lists the supported ones
+		setVersionHeaders(w.Header(), fmt.Sprintf("2.%d", version))
+		serveDiscovery(w, r, http.StatusOK)
 		return
 	}
 	c := &call{w: w, r: r, api: s.services, id: newRequestID(), refused: http.StatusBadRequest}
@@ -123,7 +124,7 @@ func (s *Server) serve(c *call) (reply, error) {
 		return reply{}, err
 	}
 	h := c.w.Header()
-	tellVersion(h, cmp.Or(c.r.Header.Get(versionHeader), "2.0"))
+	setVersionHeaders(h, cmp.Or(c.r.Header.Get(versionHeader), "2.0"))
 	if c.version, err = versionOf(c.r.Header); err != nil {
 		return reply{}, err
 	}
@@ -136,20 +137,20 @@ func (s *Server) serve(c *call) (reply, error) {
 		return reply{}, err
 	}
 	if !found.has(c.version) || found.needsHeader(c.version) && !experimental {
-		return reply{}, missing()
+		return reply{}, notFound()
 	}
 	c.query = queryOf(c.r)
 	ctx := context.WithValue(c.r.Context(), callKey{}, c)
 	out, err := found.run(ctx, c)
 	if c.r.Method != http.MethodGet && found.parts[0] == "shares" && len(c.vars) > 0 {
-		err = notOwned(ctx, c, err)
+		err = forbidIfForeign(ctx, c, err)
 	}
 	return out, err
 }
 
-// body reads the request's JSON, which has to be one object.
+// body reads the request's body, within the limits of size and time, and checks its Content-Type.
 func (c *call) body() ([]byte, error) {
-	// Not every writer of tests can; those of net/http do.
+	// Only test ResponseWriters lack deadlines; those of net/http support them.
 	_ = http.NewResponseController(c.w).SetReadDeadline(time.Now().Add(bodyTime))
 	data, err := io.ReadAll(http.MaxBytesReader(c.w, c.r.Body, maxBody))
 	if _, large := errors.AsType[*http.MaxBytesError](err); large {
@@ -171,8 +172,8 @@ func newRequestID() string {
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:])
 }
 
-// growStack has the goroutine get the stack that a request needs in one go, while there is
-// little to copy. Without it a quarter of the time goes into growing it step by step.
+// growStack grows the goroutine's stack to the size that a request needs in one step, while there is
+// little to copy. Without it a quarter of the time goes into growing the stack repeatedly.
 //
 //go:noinline
 func growStack() {

@@ -20,7 +20,7 @@ func shareRoutes() []route {
 		{"POST shares/manage", since(7), manageShare},
 		{"POST os-share-manage", span{until: 6}, manageShare},
 		{"POST os-share-unmanage/*/unmanage", span{until: 6}, func(ctx context.Context, c *call) (reply, error) { return unmanageShare(ctx, c, nil) }},
-		{"POST shares/*/action", span{}, actions(append(renamed(
+		{"POST shares/*/action", span{}, actions(append(withOldActionNames(
 			action{"allow_access", span{}, allowAccess},
 			action{"deny_access", span{}, denyAccess},
 			action{"access_list", span{until: 44}, listAccess},
@@ -40,8 +40,8 @@ func shareRoutes() []route {
 type share = *tarnv1.Share
 
 var (
-	replicationTypes = words(tarnv1.ReplicationType_name, "REPLICATION_TYPE_")
-	rulesStatuses    = words(tarnv1.AccessRulesStatus_name, "ACCESS_RULES_STATUS_")
+	replicationTypes = enumNames(tarnv1.ReplicationType_name, "REPLICATION_TYPE_")
+	rulesStatuses    = enumNames(tarnv1.AccessRulesStatus_name, "ACCESS_RULES_STATUS_")
 )
 
 var shareSummary = shareDetail.pick("id", "name", "links")
@@ -123,14 +123,14 @@ func listShares(v view[share]) func(context.Context, *call) (reply, error) {
 		q := query{c: c}
 		req := &tarnv1.ListSharesRequest{
 			AllProjects: c.allTenants(), Name: q.text("name"), NameContains: q.text("name~"),
-			Status: tarnv1.Status(q.word("status", statuses)), ShareTypeId: q.text("share_type_id"), SnapshotId: q.text("snapshot_id"),
+			Status: tarnv1.Status(q.enum("status", statuses)), ShareTypeId: q.text("share_type_id"), SnapshotId: q.text("snapshot_id"),
 			AvailabilityZone: q.text("availability_zone"), Metadata: q.pairs("metadata"),
-			IsSoftDeleted: q.yes("is_soft_deleted") && c.version >= 69, WithPublic: q.yes("is_public"),
+			IsSoftDeleted: q.flag("is_soft_deleted") && c.version >= 69, WithPublic: q.flag("is_public"),
 		}
 		if c.who.Operator {
 			req.Host = q.text("host")
 		}
-		l := listing[share]{keep: q.sharesLike(), next: func(limit int32, token string) ([]share, string, int32, error) {
+		l := listing[share]{keep: q.shareFilter(), next: func(limit int32, token string) ([]share, string, int32, error) {
 			req.Limit, req.PageToken = limit, token
 			page, err := c.api.shares.ListShares(ctx, req)
 			return page.GetShares(), page.GetNextPageToken(), page.GetTotal(), err
@@ -148,7 +148,7 @@ func listShares(v view[share]) func(context.Context, *call) (reply, error) {
 
 func showShare(ctx context.Context, c *call) (reply, error) {
 	s, err := c.api.shares.GetShare(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
-	return one(c, http.StatusOK, "share", shareDetail, s, err)
+	return replyOne(c, http.StatusOK, "share", shareDetail, s, err)
 }
 
 func createShare(ctx context.Context, c *call) (reply, error) {
@@ -158,26 +158,26 @@ func createShare(ctx context.Context, c *call) (reply, error) {
 	}
 	req := &tarnv1.CreateShareRequest{
 		Name: o.text("name", "display_name"), Description: o.text("description", "display_description"),
-		SizeGib: o.number("size"), ShareProto: strings.ToUpper(o.needed("share_proto")), ShareType: o.text("share_type", "volume_type"),
+		SizeGib: o.number("size"), ShareProto: strings.ToUpper(o.requiredText("share_proto")), ShareType: o.text("share_type", "volume_type"),
 		AvailabilityZone: o.text("availability_zone"), SnapshotId: o.text("snapshot_id"),
-		Metadata: o.pairs("metadata"), IsPublic: o.yes("is_public"), OnlyHost: o.onlyHost(c), ShareNetwork: o.text("share_network_id"),
+		Metadata: o.pairs("metadata"), IsPublic: o.flag("is_public"), OnlyHost: o.onlyHost(c), ShareNetwork: o.text("share_network_id"),
 	}
-	o.without("share_group_id", "there are no share groups")
-	o.without("mount_point_name", "tarn chooses the mount point")
-	o.without("encryption_key_ref", "keys of encrypted shares are on the hosts, and the share type says where")
+	o.reject("share_group_id", "there are no share groups")
+	o.reject("mount_point_name", "tarn chooses the mount point")
+	o.reject("encryption_key_ref", "keys of encrypted shares are on the hosts, and the share type says where")
 	if o.err != nil {
 		return reply{}, o.err
 	}
 	s, err := c.api.shares.CreateShare(ctx, req)
 	if err == nil {
-		s.Progress = ""                                                   // null in this one answer
-		if s.GetStatus() == tarnv1.Status_STATUS_CREATING_FROM_SNAPSHOT { // Manila says that in later answers only
+		s.Progress = ""                                                   // null in the response to a creation
+		if s.GetStatus() == tarnv1.Status_STATUS_CREATING_FROM_SNAPSHOT { // Manila shows that status only in later responses
 			s.Status = tarnv1.Status_STATUS_CREATING
 		}
 	} else if zone := req.GetAvailabilityZone(); unknownZone(ctx, c, zone) {
 		err = refuse(http.StatusNotFound, "Availability zone %s could not be found.", zone)
 	}
-	return one(c, http.StatusOK, "share", shareDetail, s, err)
+	return replyOne(c, http.StatusOK, "share", shareDetail, s, err)
 }
 
 func updateShare(ctx context.Context, c *call) (reply, error) {
@@ -185,9 +185,9 @@ func updateShare(ctx context.Context, c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	req := &tarnv1.UpdateShareRequest{Id: c.vars[0], Name: o.changed("display_name", "name"), Description: o.changed("display_description", "description")}
+	req := &tarnv1.UpdateShareRequest{Id: c.vars[0], Name: o.nullableText("display_name", "name"), Description: o.nullableText("display_description", "description")}
 	if o.has("is_public") {
-		public := o.yes("is_public")
+		public := o.flag("is_public")
 		req.IsPublic = &public
 	}
 	if o.err != nil {
@@ -197,7 +197,7 @@ func updateShare(ctx context.Context, c *call) (reply, error) {
 		return showShare(ctx, c)
 	}
 	s, err := c.api.shares.UpdateShare(ctx, req)
-	return one(c, http.StatusOK, "share", shareDetail, s, err)
+	return replyOne(c, http.StatusOK, "share", shareDetail, s, err)
 }
 
 var shareMetadata = metadata{

@@ -44,7 +44,7 @@ func resetShareStatus(ctx context.Context, c *call, o *object) (reply, error) {
 
 func deleteShare(ctx context.Context, c *call, force bool) (reply, error) {
 	_, err := c.api.shares.DeleteShare(ctx, &tarnv1.DeleteShareRequest{Id: c.vars[0], Force: force})
-	return leaving(ctx, c, err)
+	return removalReply(ctx, c, err)
 }
 
 func forceDeleteShare(ctx context.Context, c *call, _ *object) (reply, error) {
@@ -52,13 +52,13 @@ func forceDeleteShare(ctx context.Context, c *call, _ *object) (reply, error) {
 }
 
 func revertShare(ctx context.Context, c *call, o *object) (reply, error) {
-	req := &tarnv1.RevertShareRequest{Id: c.vars[0], SnapshotId: o.needed("snapshot_id")}
+	req := &tarnv1.RevertShareRequest{Id: c.vars[0], SnapshotId: o.requiredText("snapshot_id")}
 	if o.err != nil {
 		return reply{}, o.err
 	}
 	_, err := c.api.shares.RevertShare(ctx, req)
-	s := refusedFor(ctx, c, req.GetId(), err)
-	// Manila has a code of its own for shares that can never be reverted.
+	s := shareAfterError(ctx, c, req.GetId(), err)
+	// Manila answers 400 for a share that can never be reverted, and 409 otherwise.
 	if s.GetRevertToSnapshotSupport() {
 		c.refused = http.StatusConflict
 	}
@@ -68,7 +68,7 @@ func revertShare(ctx context.Context, c *call, o *object) (reply, error) {
 	return accepted(err)
 }
 
-// softDeleteShare also takes shares with replicas, unlike Manila.
+// softDeleteShare soft-deletes a share. Unlike Manila it accepts shares with replicas.
 func softDeleteShare(ctx context.Context, c *call, _ *object) (reply, error) {
 	c.refused = http.StatusForbidden
 	_, err := c.api.shares.SoftDeleteShare(ctx, &tarnv1.SoftDeleteShareRequest{Id: c.vars[0]})
@@ -83,22 +83,23 @@ func restoreShare(ctx context.Context, c *call, _ *object) (reply, error) {
 
 func unmanageShare(ctx context.Context, c *call, _ *object) (reply, error) {
 	_, err := c.api.shares.UnmanageShare(ctx, &tarnv1.UnmanageShareRequest{Id: c.vars[0]})
-	return leaving(ctx, c, err)
+	return removalReply(ctx, c, err)
 }
 
-// leaving answers a request to give up a share. Manila has a code of its own for replicas that
-// stand in the way.
-func leaving(ctx context.Context, c *call, err error) (reply, error) {
+// removalReply returns the response to a request that deletes or unmanages a share. Like Manila it
+// refuses with 409 if the share has replicas, and with 403 otherwise.
+func removalReply(ctx context.Context, c *call, err error) (reply, error) {
 	c.refused = http.StatusForbidden
-	if refusedFor(ctx, c, c.vars[0], err).GetHasReplicas() {
+	if shareAfterError(ctx, c, c.vars[0], err).GetHasReplicas() {
 		c.refused = http.StatusConflict
 	}
 	return accepted(err)
 }
 
-// refusedFor returns the share that a refusal is about, since Manila's code depends on it; nil if
-// there is none. What is refused for a softly deleted share is forbidden.
-func refusedFor(ctx context.Context, c *call, id string, err error) share {
+// shareAfterError fetches the share id after the error err, because Manila's status depends on the
+// share. It returns nil if err is nil or the share is not found. For a soft-deleted share it sets
+// c.refused to 403.
+func shareAfterError(ctx context.Context, c *call, id string, err error) share {
 	if err == nil {
 		return nil
 	}
@@ -120,9 +121,9 @@ func manageShare(ctx context.Context, c *call) (reply, error) {
 	options, _ := o.fields["driver_options"].(map[string]any)
 	size := &object{fields: options}
 	req := &tarnv1.ManageShareRequest{
-		Host: o.needed("service_host"), ShareProto: strings.ToUpper(o.needed("protocol")), Dataset: datasetOf(o.needed("export_path")),
+		Host: o.requiredText("service_host"), ShareProto: strings.ToUpper(o.requiredText("protocol")), Dataset: datasetOf(o.requiredText("export_path")),
 		ShareType: o.text("share_type"), Name: o.text("name", "display_name"), Description: o.text("description", "display_description"),
-		SizeGib: size.number("size"), IsPublic: o.yes("is_public"),
+		SizeGib: size.number("size"), IsPublic: o.flag("is_public"),
 	}
 	for _, err := range []error{o.err, size.err} {
 		if err != nil {
@@ -130,17 +131,18 @@ func manageShare(ctx context.Context, c *call) (reply, error) {
 		}
 	}
 	s, err := c.api.shares.ManageShare(ctx, req)
-	return one(c, http.StatusOK, "share", shareDetail, s, err)
+	return replyOne(c, http.StatusOK, "share", shareDetail, s, err)
 }
 
-// datasetOf reads an export path as Manila's driver of ZFS does: address:/pool/dataset.
+// datasetOf returns the dataset in an export path of the form address:/pool/dataset, as Manila's ZFS
+// driver reads it.
 func datasetOf(path string) string {
 	return strings.TrimPrefix(path[strings.LastIndexByte(path, ':')+1:], "/")
 }
 
-// notOwned is the refusal of a change of another project's public share, for which the services know
-// no id. Other errors stay as they are.
-func notOwned(ctx context.Context, c *call, err error) error {
+// forbidIfForeign turns NotFound into 403 if the request tried to change another project's public
+// share, which the caller can see. Other errors are returned unchanged.
+func forbidIfForeign(ctx context.Context, c *call, err error) error {
 	if connect.CodeOf(err) != connect.CodeNotFound || c.who.Operator {
 		return err
 	}

@@ -48,7 +48,7 @@ func listSnapshotInstances(v view[snapshotInstance]) func(context.Context, *call
 
 func showSnapshotInstance(ctx context.Context, c *call) (reply, error) {
 	i, err := c.api.snapshots.GetSnapshotInstance(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
-	return one(c, http.StatusOK, "snapshot_instance", snapshotInstanceDetail, i, err)
+	return replyOne(c, http.StatusOK, "snapshot_instance", snapshotInstanceDetail, i, err)
 }
 
 // resetSnapshotInstance resets the snapshot, whose status is that of its instance on the active replica.

@@ -19,7 +19,7 @@ func snapshotRoutes() []route {
 		{"PUT snapshots/*", span{}, updateSnapshot},
 		{"DELETE snapshots/*", span{}, func(ctx context.Context, c *call) (reply, error) { return deleteSnapshot(ctx, c, false) }},
 		{"POST snapshots/manage", since(12), manageSnapshot},
-		{"POST snapshots/*/action", span{}, actions(append(renamed(
+		{"POST snapshots/*/action", span{}, actions(append(withOldActionNames(
 			action{"reset_status", span{}, resetSnapshotStatus},
 			action{"force_delete", span{}, func(ctx context.Context, c *call, _ *object) (reply, error) { return deleteSnapshot(ctx, c, true) }},
 		),
@@ -57,7 +57,7 @@ func listSnapshots(v view[snapshot]) func(context.Context, *call) (reply, error)
 	return func(ctx context.Context, c *call) (reply, error) {
 		q := query{c: c}
 		req := &tarnv1.ListSnapshotsRequest{
-			AllProjects: c.allTenants(), ShareId: q.text("share_id"), Name: q.text("name"), Status: tarnv1.Status(q.word("status", statuses)),
+			AllProjects: c.allTenants(), ShareId: q.text("share_id"), Name: q.text("name"), Status: tarnv1.Status(q.enum("status", statuses)),
 		}
 		wanted := q.pairs("metadata")
 		progress := field[snapshot]{name: "progress", of: func(_ *call, s snapshot) any { return s.GetStatus() == tarnv1.Status_STATUS_AVAILABLE }}
@@ -83,7 +83,7 @@ func listSnapshots(v view[snapshot]) func(context.Context, *call) (reply, error)
 
 func showSnapshot(ctx context.Context, c *call) (reply, error) {
 	s, err := c.api.snapshots.GetSnapshot(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
-	return one(c, http.StatusOK, "snapshot", snapshotDetail, s, err)
+	return replyOne(c, http.StatusOK, "snapshot", snapshotDetail, s, err)
 }
 
 func createSnapshot(ctx context.Context, c *call) (reply, error) {
@@ -92,7 +92,7 @@ func createSnapshot(ctx context.Context, c *call) (reply, error) {
 		return reply{}, err
 	}
 	req := &tarnv1.CreateSnapshotRequest{
-		ShareId: o.needed("share_id"), Name: o.text("name", "display_name"), Description: o.text("description", "display_description"),
+		ShareId: o.requiredText("share_id"), Name: o.text("name", "display_name"), Description: o.text("description", "display_description"),
 	}
 	if c.version >= 73 {
 		req.Metadata = o.pairs("metadata")
@@ -101,11 +101,11 @@ func createSnapshot(ctx context.Context, c *call) (reply, error) {
 		return reply{}, o.err
 	}
 	s, err := c.api.snapshots.CreateSnapshot(ctx, req)
-	// Manila has a code of its own for shares that cannot have any.
-	if of := refusedFor(ctx, c, req.GetShareId(), err); of != nil && !of.GetSnapshotSupport() {
+	// Manila answers 422 for a share without snapshot support.
+	if of := shareAfterError(ctx, c, req.GetShareId(), err); of != nil && !of.GetSnapshotSupport() {
 		c.refused = http.StatusUnprocessableEntity
 	}
-	return one(c, http.StatusAccepted, "snapshot", snapshotDetail, s, err)
+	return replyOne(c, http.StatusAccepted, "snapshot", snapshotDetail, s, err)
 }
 
 func updateSnapshot(ctx context.Context, c *call) (reply, error) {
@@ -113,7 +113,7 @@ func updateSnapshot(ctx context.Context, c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	req := &tarnv1.UpdateSnapshotRequest{Id: c.vars[0], Name: o.changed("display_name", "name"), Description: o.changed("display_description", "description")}
+	req := &tarnv1.UpdateSnapshotRequest{Id: c.vars[0], Name: o.nullableText("display_name", "name"), Description: o.nullableText("display_description", "description")}
 	if o.err != nil {
 		return reply{}, o.err
 	}
@@ -121,7 +121,7 @@ func updateSnapshot(ctx context.Context, c *call) (reply, error) {
 		return showSnapshot(ctx, c)
 	}
 	s, err := c.api.snapshots.UpdateSnapshot(ctx, req)
-	return one(c, http.StatusOK, "snapshot", snapshotDetail, s, err)
+	return replyOne(c, http.StatusOK, "snapshot", snapshotDetail, s, err)
 }
 
 func deleteSnapshot(ctx context.Context, c *call, force bool) (reply, error) {
@@ -144,7 +144,7 @@ func manageSnapshot(ctx context.Context, c *call) (reply, error) {
 		return reply{}, err
 	}
 	req := &tarnv1.ManageSnapshotRequest{
-		ShareId: o.needed("share_id"), ProviderLocation: o.needed("provider_location"),
+		ShareId: o.requiredText("share_id"), ProviderLocation: o.requiredText("provider_location"),
 		Name: o.text("name", "display_name"), Description: o.text("description", "display_description"),
 	}
 	if o.err != nil {
@@ -152,7 +152,7 @@ func manageSnapshot(ctx context.Context, c *call) (reply, error) {
 	}
 	c.refused = http.StatusConflict
 	s, err := c.api.snapshots.ManageSnapshot(ctx, req)
-	return one(c, http.StatusAccepted, "snapshot", snapshotDetail, s, err)
+	return replyOne(c, http.StatusAccepted, "snapshot", snapshotDetail, s, err)
 }
 
 func unmanageSnapshot(ctx context.Context, c *call, _ *object) (reply, error) {
@@ -161,11 +161,12 @@ func unmanageSnapshot(ctx context.Context, c *call, _ *object) (reply, error) {
 	return accepted(err)
 }
 
-// emptyOfSnapshot answers a list of what no snapshot has: none is exported by itself.
+// emptyOfSnapshot returns a handler that answers with an empty list under key if the snapshot exists.
+// tarn does not export snapshots separately.
 func emptyOfSnapshot(key string) func(context.Context, *call) (reply, error) {
 	return func(ctx context.Context, c *call) (reply, error) {
 		_, err := c.api.snapshots.GetSnapshot(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
-		return many[export](c, key, nil, nil, err)
+		return replyMany[export](c, key, nil, nil, err)
 	}
 }
 
@@ -174,7 +175,7 @@ func snapshotAccess(ctx context.Context, c *call, _ *object) (reply, error) {
 	return reply{}, cmp.Or(err, refuse(http.StatusBadRequest, "The share has no mount_snapshot_support: create a share from the snapshot instead."))
 }
 
-var snapshotMetadata = changedMetadata(
+var snapshotMetadata = metadataByUpdate(
 	func(ctx context.Context, c *call) (map[string]string, error) {
 		s, err := c.api.snapshots.GetSnapshot(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
 		return s.GetMetadata(), err

@@ -36,7 +36,7 @@ func typeRoutes() []route {
 	}
 }
 
-// requiredSpec is the one that each type has.
+// requiredSpec is the extra spec that every share type must have.
 const requiredSpec = "driver_handles_share_servers"
 
 type shareType = *tarnv1.ShareType
@@ -54,8 +54,8 @@ var typeView = view[shareType]{
 	{name: "is_default", span: since(46), of: func(_ *call, t shareType) any { return t.GetIsDefault() }},
 }
 
-// typeTwice answers a type under both of its names.
-func typeTwice(c *call, t shareType, err error) (reply, error) {
+// typeReply returns a response with the type under both of Manila's keys, share_type and volume_type.
+func typeReply(c *call, t shareType, err error) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
@@ -77,7 +77,7 @@ func listTypes(ctx context.Context, c *call) (reply, error) {
 	found, _, err := listing[shareType]{
 		keep: func(t shareType) bool {
 			given := slices.Contains(t.GetProjectAccess(), cmp.Or(c.project, c.who.Project))
-			return (all || t.GetIsPublic() == public || public && given) && contains(t.GetExtraSpecs(), specs) && serves(t, zones)
+			return (all || t.GetIsPublic() == public || public && given) && contains(t.GetExtraSpecs(), specs) && allowsZones(t, zones)
 		},
 		next: func(limit int32, token string) ([]shareType, string, int32, error) {
 			page, err := c.api.types.ListShareTypes(ctx, &tarnv1.ListShareTypesRequest{Limit: limit, PageToken: token})
@@ -104,13 +104,13 @@ func zoneList(text string) (zones []string) {
 	return zones
 }
 
-// serves reports that shares of a type can be in each of the zones.
-func serves(t shareType, zones []string) bool {
+// allowsZones reports whether shares of the type t may be placed in each of the zones.
+func allowsZones(t shareType, zones []string) bool {
 	allowed := zoneList(t.GetExtraSpecs()[zonesSpec])
 	return len(allowed) == 0 || !slices.ContainsFunc(zones, func(zone string) bool { return !slices.Contains(allowed, zone) })
 }
 
-// specs reads extra specs, and writes their zones as Manila stores them.
+// specs returns the request's extra specs, with availability_zones normalized as Manila stores it.
 func (o *object) specs() map[string]string {
 	specs := o.pairs("extra_specs")
 	if zones := zoneList(specs[zonesSpec]); len(zones) > 0 {
@@ -119,13 +119,14 @@ func (o *object) specs() map[string]string {
 	return specs
 }
 
-// publicTypes reads is_public. Others than operators see all that they may use.
+// publicTypes parses the filter is_public. all is true if the list is not filtered, which always holds
+// for callers who are not operators.
 func (c *call) publicTypes() (public, all bool) {
 	text := c.query.Get("is_public")
 	if !c.who.Operator || strings.EqualFold(text, "all") || strings.EqualFold(text, "none") {
 		return false, true
 	}
-	public, ok := boolean(text)
+	public, ok := parseBool(text)
 	return public || !ok, false
 }
 
@@ -133,7 +134,7 @@ func showDefaultType(ctx context.Context, c *call) (reply, error) {
 	page, err := c.api.types.ListShareTypes(ctx, &tarnv1.ListShareTypesRequest{})
 	for _, t := range page.GetShareTypes() {
 		if t.GetIsDefault() {
-			return typeTwice(c, t, nil)
+			return typeReply(c, t, nil)
 		}
 	}
 	if err == nil {
@@ -144,7 +145,7 @@ func showDefaultType(ctx context.Context, c *call) (reply, error) {
 
 func showType(ctx context.Context, c *call) (reply, error) {
 	t, err := c.api.types.GetShareType(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
-	return typeTwice(c, t, err)
+	return typeReply(c, t, err)
 }
 
 func createType(ctx context.Context, c *call) (reply, error) {
@@ -155,10 +156,10 @@ func createType(ctx context.Context, c *call) (reply, error) {
 	public := true
 	for _, key := range []string{"os-share-type-access:is_public", "share_type_access:is_public"} {
 		if o.has(key) {
-			public = o.yes(key)
+			public = o.flag(key)
 		}
 	}
-	req := &tarnv1.CreateShareTypeRequest{Name: o.needed("name"), Description: o.text("description"), ExtraSpecs: o.specs(), IsPublic: &public}
+	req := &tarnv1.CreateShareTypeRequest{Name: o.requiredText("name"), Description: o.text("description"), ExtraSpecs: o.specs(), IsPublic: &public}
 	if specs := req.GetExtraSpecs(); c.version < 24 && specs != nil {
 		specs["snapshot_support"] = cmp.Or(specs["snapshot_support"], "True")
 	}
@@ -166,7 +167,7 @@ func createType(ctx context.Context, c *call) (reply, error) {
 		return reply{}, o.err
 	}
 	t, err := c.api.types.CreateShareType(ctx, req)
-	return typeTwice(c, t, err)
+	return typeReply(c, t, err)
 }
 
 func updateType(ctx context.Context, c *call) (reply, error) {
@@ -174,16 +175,16 @@ func updateType(ctx context.Context, c *call) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
-	req := &tarnv1.UpdateShareTypeRequest{Id: c.vars[0], Name: o.given("name"), Description: o.given("description")}
+	req := &tarnv1.UpdateShareTypeRequest{Id: c.vars[0], Name: o.optionalText("name"), Description: o.optionalText("description")}
 	if o.has("share_type_access:is_public") {
-		public := o.yes("share_type_access:is_public")
+		public := o.flag("share_type_access:is_public")
 		req.IsPublic = &public
 	}
 	if o.err != nil {
 		return reply{}, o.err
 	}
 	t, err := c.api.types.UpdateShareType(ctx, req)
-	return typeTwice(c, t, err)
+	return typeReply(c, t, err)
 }
 
 func deleteType(ctx context.Context, c *call) (reply, error) {
@@ -192,7 +193,7 @@ func deleteType(ctx context.Context, c *call) (reply, error) {
 }
 
 func projectAccess(ctx context.Context, c *call, o *object, do func(context.Context, *tarnv1.ProjectAccessRequest) (shareType, error)) (reply, error) {
-	req := &tarnv1.ProjectAccessRequest{Id: c.vars[0], ProjectId: o.needed("project")}
+	req := &tarnv1.ProjectAccessRequest{Id: c.vars[0], ProjectId: o.requiredText("project")}
 	if o.err != nil {
 		return reply{}, o.err
 	}
@@ -210,7 +211,7 @@ func listProjectAccess(ctx context.Context, c *call) (reply, error) {
 	if err == nil && t.GetIsPublic() {
 		err = refuse(http.StatusNotFound, "Access list not available for public share types.")
 	}
-	return many(c, "share_type_access", view[string]{
+	return replyMany(c, "share_type_access", view[string]{
 		{name: "share_type_id", of: func(*call, string) any { return t.GetId() }},
 		{name: "project_id", of: func(_ *call, project string) any { return project }},
 	}, t.GetProjectAccess(), err)
@@ -218,7 +219,7 @@ func listProjectAccess(ctx context.Context, c *call) (reply, error) {
 
 func listSpecs(ctx context.Context, c *call) (reply, error) {
 	t, err := c.api.types.GetShareType(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
-	return pairsUnder("extra_specs", t.GetExtraSpecs(), err)
+	return pairsReply("extra_specs", t.GetExtraSpecs(), err)
 }
 
 func showSpec(ctx context.Context, c *call) (reply, error) {
@@ -241,7 +242,7 @@ func setSpecs(ctx context.Context, c *call) (reply, error) {
 		return reply{}, o.err
 	}
 	_, err = c.api.types.SetExtraSpecs(ctx, &tarnv1.SetExtraSpecsRequest{Id: c.vars[0], ExtraSpecs: specs})
-	return pairsUnder("extra_specs", specs, err)
+	return pairsReply("extra_specs", specs, err)
 }
 
 func setSpec(ctx context.Context, c *call) (reply, error) {

@@ -15,10 +15,11 @@ const (
 	experimentalHeader = "X-Openstack-Manila-Api-Experimental"
 )
 
-// span says in which microversions something exists. Zero values are the first and the newest.
+// span is the range of microversions in which a route or field exists. A zero since means the first,
+// and a zero until the newest.
 type span struct {
 	since, until int
-	// stable is the first version that has it without the experimental header; 0: all have.
+	// stable is the first microversion that does not need the experimental header; 0 if none needs it.
 	stable int
 }
 
@@ -30,7 +31,7 @@ func (s span) needsHeader(version int) bool { return version < s.stable }
 
 func since(version int) span { return span{since: version} }
 
-// versionOf reads the version that a request asks for.
+// versionOf returns the N of the microversion 2.N that a request asks for; 0 without the header.
 func versionOf(h http.Header) (int, error) {
 	text := strings.TrimSpace(h.Get(versionHeader))
 	if text == "" {
@@ -48,24 +49,25 @@ func versionOf(h http.Header) (int, error) {
 	return n, nil
 }
 
-// tellVersion puts the microversion into an answer. Some clients compare Vary with Manila's spelling.
-func tellVersion(h http.Header, version string) {
+// setVersionHeaders sets the microversion of a response. Vary has Manila's spelling, because some
+// clients compare it.
+func setVersionHeaders(h http.Header, version string) {
 	h.Set("Vary", "X-OpenStack-Manila-API-Version")
 	h.Set(versionHeader, version)
 }
 
-// discovery answers GET / and GET /v2/.
-func discovery(w http.ResponseWriter, r *http.Request, code int) {
+// serveDiscovery writes the list of versions for GET / and GET /v2/.
+func serveDiscovery(w http.ResponseWriter, r *http.Request, code int) {
 	const page = `{"versions":[{"id":"v2.0","status":"CURRENT","version":"2.%d","min_version":"2.0","updated":"2015-08-27T11:33:21Z",` +
 		`"links":[{"rel":"describedby","type":"text/html","href":"http://docs.openstack.org/"},{"rel":"self","href":%s}],` +
 		`"media-types":[{"base":"application/json","type":"application/vnd.openstack.share+json;version=1"}]}]}`
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
-	// Nobody listens any more if this fails.
+	// The write fails only if the client has gone.
 	_, _ = fmt.Fprintf(w, page, newest, appendString(nil, origin(r)+"/v2/"))
 }
 
-// origin is the address under which the caller has found this node.
+// origin returns the base URL under which the client reached this node.
 func origin(r *http.Request) string {
 	if r.TLS == nil {
 		return "http://" + r.Host

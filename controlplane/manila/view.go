@@ -12,15 +12,15 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-// field of a record of type T in JSON.
+// field is one JSON field of a record of type T. The function of computes its value.
 type field[T any] struct {
 	name string
 	span
-	admin bool // for operators alone
+	admin bool // shown to operators only
 	of    func(*call, T) any
 }
 
-// view is how a record looks: each field in the versions that have it.
+// view lists the JSON fields of a record, each with the microversions that have it.
 type view[T any] []field[T]
 
 func (v view[T]) append(b []byte, c *call, item T) []byte {
@@ -79,7 +79,7 @@ func appendValue(b []byte, v any) []byte {
 	return append(b, text...)
 }
 
-// raw is JSON already.
+// raw is a value that is already encoded as JSON.
 type raw []byte
 
 // timeFormat is Python's isoformat in UTC, without a zone.
@@ -96,7 +96,8 @@ func appendPairs(b []byte, pairs map[string]string) []byte {
 	return append(b, '}')
 }
 
-// appendString writes a string of JSON; almost all have nothing to escape.
+// appendString appends s as a JSON string. It has a fast path, because almost no string needs
+// escaping.
 func appendString(b []byte, s string) []byte {
 	if strings.ContainsFunc(s, func(r rune) bool { return r < ' ' || r > '~' || r == '"' || r == '\\' }) {
 		// Strings can always be encoded.
@@ -106,7 +107,7 @@ func appendString(b []byte, s string) []byte {
 	return append(append(append(b, '"'), s...), '"')
 }
 
-// orNull is null for what is empty.
+// orNull returns s, or nil (JSON null) if s is empty.
 func orNull(s string) any {
 	if s == "" {
 		return nil
@@ -114,8 +115,9 @@ func orNull(s string) any {
 	return s
 }
 
-// words are the names of an enum as Manila writes them; its zero value is null.
-func words(names map[int32]string, prefix string) []any {
+// enumNames returns the names of an enum as Manila writes them, indexed by number. The zero value is
+// nil.
+func enumNames(names map[int32]string, prefix string) []any {
 	out := make([]any, len(names))
 	for number, name := range names {
 		if number != 0 {
@@ -125,7 +127,7 @@ func words(names map[int32]string, prefix string) []any {
 	return out
 }
 
-// links of a record; the second is the one without a version.
+// links returns a record's self link, and its bookmark link, which has no version.
 func (c *call) links(collection, id string) any {
 	project := ""
 	if c.project != "" {
@@ -139,8 +141,8 @@ func (c *call) links(collection, id string) any {
 
 func nothing[T any](*call, T) any { return nil }
 
-// one answers a record under a key.
-func one[T any](c *call, code int, key string, v view[T], item T, err error) (reply, error) {
+// replyOne returns a response with item under key, or err if that is not nil.
+func replyOne[T any](c *call, code int, key string, v view[T], item T, err error) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}
@@ -148,8 +150,8 @@ func one[T any](c *call, code int, key string, v view[T], item T, err error) (re
 	return reply{code, append(v.append(b, c, item), '}')}, nil
 }
 
-// many answers a list of records under a key.
-func many[T any](c *call, key string, v view[T], items []T, err error) (reply, error) {
+// replyMany returns a response with the list items under key, or err if that is not nil.
+func replyMany[T any](c *call, key string, v view[T], items []T, err error) (reply, error) {
 	if err != nil {
 		return reply{}, err
 	}

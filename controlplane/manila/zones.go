@@ -9,12 +9,12 @@ import (
 )
 
 func zoneRoutes() []route {
-	return formerly("os-availability-zone", "availability-zones", route{"GET availability-zones", since(7), listZones})
+	return withOldPath("os-availability-zone", "availability-zones", route{"GET availability-zones", since(7), listZones})
 }
 
 type zone = *tarnv1.AvailabilityZone
 
-// zoneDetail has the name as the id, too: it stands wherever a request names a zone.
+// zoneDetail uses a zone's name as its id too, so that requests can use either.
 var zoneDetail = view[zone]{
 	{name: "id", of: func(_ *call, z zone) any { return z.GetName() }},
 	{name: "name", of: func(_ *call, z zone) any { return z.GetName() }},
@@ -24,10 +24,10 @@ var zoneDetail = view[zone]{
 
 func listZones(ctx context.Context, c *call) (reply, error) {
 	found, err := c.api.hosts.ListAvailabilityZones(ctx, &tarnv1.ListAvailabilityZonesRequest{})
-	return many(c, "availability_zones", zoneDetail, found.GetAvailabilityZones(), err)
+	return replyMany(c, "availability_zones", zoneDetail, found.GetAvailabilityZones(), err)
 }
 
-// unknownZone reports that a zone was named which no host has.
+// unknownZone reports whether zone is not empty and no host has it.
 func unknownZone(ctx context.Context, c *call, zone string) bool {
 	if zone == "" {
 		return false
