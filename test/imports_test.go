@@ -25,6 +25,8 @@ var arrows = map[string][]string{
 		"raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
 	"controlplane/api": {"controlplane/gate", "controlplane/problem", "controlplane/audit", "controlplane/backup", "controlplane/consensus", "controlplane/identity", "controlplane/observe", "controlplane/assignment",
 		"controlplane/reconcile", "controlplane/schedule", "controlplane/client", "controlplane/policy", "controlplane/identityv3", "controlplane/manila", "raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
+	"controlplane/api/apitest": {"controlplane/api", "controlplane/audit", "controlplane/client", "controlplane/consensus", "controlplane/gate", "controlplane/identity", "controlplane/observe",
+		"controlplane/policy", "controlplane/reconcile", "raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
 	"controlplane/identityv3": {"controlplane/policy", "proto/tarn/v1"}, // a client of the services: it has no way to the state
 	"controlplane/manila":     {"controlplane/client", "proto/tarn/v1"}, // a client of the services: it has no way to the state
 	"controlplane/keystone":   {},                                       // it asks another service, and knows nothing of this one

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"tarn/controlplane/api/apitest"
 	"tarn/controlplane/identity"
 	"tarn/controlplane/reconcile"
 	raftv1 "tarn/proto/tarn/raft/v1"
@@ -24,47 +25,49 @@ import (
 
 // storage is a registered host and a client with its certificate.
 func (s *server) storage(name, zone string) (string, tarnv1connect.AgentServiceClient) {
-	s.t.Helper()
+	s.T.Helper()
 	id := uuid.NewString()
-	cl := s.client(s.tls(identity.Subject{Role: identity.RoleAgent, ID: id})).Agent
-	if _, err := cl.Register(context.Background(), &tarnv1.RegisterRequest{Host: hostRecord(id, name, zone)}); err != nil {
-		s.t.Fatal(err)
+	cl := s.Client(s.TLS(identity.Subject{Role: identity.RoleAgent, ID: id})).Agent
+	if _, err := cl.Register(context.Background(), &tarnv1.RegisterRequest{Host: apitest.HostRecord(id, name, zone)}); err != nil {
+		s.T.Fatal(err)
 	}
 	return id, cl
 }
 
 // agentOf is a client with the certificate of a host.
 func (s *server) agentOf(hostID string) tarnv1connect.AgentServiceClient {
-	return s.client(s.tls(identity.Subject{Role: identity.RoleAgent, ID: hostID})).Agent
+	return s.Client(s.TLS(identity.Subject{Role: identity.RoleAgent, ID: hostID})).Agent
 }
 
 func TestRegisterWritesOnlyNews(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	id, agent := s.storage("one", "az1")
-	before := s.log.proposals()
-	same := hostRecord(id, "one", "az1")
+	before := s.Log.Proposals()
+	same := apitest.HostRecord(id, "one", "az1")
 	same.Pools[0].FreeCapacityGib = 7
 	if _, err := agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: same}); err != nil {
 		t.Fatal(err)
 	}
-	if s.log.proposals() != before {
+	if s.Log.Proposals() != before {
 		t.Error("an unchanged host was written to the log")
 	}
 	same.SessionId = "second"
 	if _, err := agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: same}); err != nil {
 		t.Fatal(err)
 	}
-	if s.log.proposals() != before+1 {
+	if s.Log.Proposals() != before+1 {
 		t.Error("a new session was not written")
 	}
 }
 
 func TestAgentsSpeakForThemselvesOnly(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	_, agent := s.storage("one", "az1")
 	other, _ := s.storage("two", "az2")
 	for name, err := range map[string]error{
-		"Register":    second(agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: hostRecord(other, "x", "az1")})),
+		"Register":    second(agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: apitest.HostRecord(other, "x", "az1")})),
 		"Assignments": second(agent.Assignments(t.Context(), &tarnv1.AssignmentsRequest{HostId: other})),
 		"Report":      second(agent.Report(t.Context(), &tarnv1.ReportRequest{HostId: other, SessionId: "first"})),
 		"RenewLease":  second(agent.RenewLease(t.Context(), &tarnv1.RenewLeaseRequest{HostId: other, SessionId: "first"})),
@@ -76,6 +79,7 @@ func TestAgentsSpeakForThemselvesOnly(t *testing.T) {
 }
 
 func TestOldSessionsGetNothing(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	id, agent := s.storage("one", "az1")
 	wantCode(t, second(agent.Report(t.Context(), &tarnv1.ReportRequest{HostId: id, SessionId: "older"})), connect.CodeFailedPrecondition)
@@ -83,15 +87,16 @@ func TestOldSessionsGetNothing(t *testing.T) {
 }
 
 func TestLeaseFollowsTheFencingState(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
+	op := s.Operator()
 	hosts := map[string]tarnv1connect.AgentServiceClient{}
 	for _, name := range []string{"one", "two"} {
 		id, agent := s.storage(name, "az-"+name)
 		hosts[id] = agent
 	}
-	share := s.share(op, s.shareType(op, "gold"), "docs")
-	owner := s.fsm.View().ReplicasOfShare(share.GetId())[0]
+	share := s.AddShare(op, s.AddShareType(op, "gold"), "docs")
+	owner := s.FSM.View().ReplicasOfShare(share.GetId())[0]
 	renew := func(epoch uint64, replica string) *tarnv1.RenewLeaseResponse {
 		t.Helper()
 		res, err := hosts[owner.GetHostId()].RenewLease(t.Context(), &tarnv1.RenewLeaseRequest{
@@ -103,7 +108,7 @@ func TestLeaseFollowsTheFencingState(t *testing.T) {
 		}
 		return res
 	}
-	started := s.leases.LastPossibleGrant(owner.GetHostId())
+	started := s.Leases.LastPossibleGrant(owner.GetHostId())
 	for name, res := range map[string]*tarnv1.RenewLeaseResponse{
 		"higher epoch":  renew(2, owner.GetId()),
 		"other replica": renew(1, uuid.NewString()),
@@ -112,13 +117,13 @@ func TestLeaseFollowsTheFencingState(t *testing.T) {
 			t.Errorf("%s: %v", name, res)
 		}
 	}
-	if s.leases.LastPossibleGrant(owner.GetHostId()) != started {
+	if s.Leases.LastPossibleGrant(owner.GetHostId()) != started {
 		t.Error("a refusal counts as a grant")
 	}
 	if res := renew(1, owner.GetId()); len(res.GetGranted()) != 1 || res.GetDuration().AsDuration() != 3*time.Second {
 		t.Errorf("owner: %v", res)
 	}
-	granted := s.leases.LastPossibleGrant(owner.GetHostId())
+	granted := s.Leases.LastPossibleGrant(owner.GetHostId())
 	if !granted.After(started) {
 		t.Error("a grant was not noted")
 	}
@@ -127,23 +132,24 @@ func TestLeaseFollowsTheFencingState(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.available(share.GetId())
+	s.MakeAvailable(share.GetId())
 	if _, err := op.Replicas.PromoteReplica(t.Context(), &tarnv1.PromoteReplicaRequest{Id: replica.GetId(), AtOnce: true}); err != nil {
 		t.Fatal(err)
 	}
 	if res := renew(1, owner.GetId()); len(res.GetGranted()) != 0 {
 		t.Errorf("while fencing: %v", res)
 	}
-	if s.leases.LastPossibleGrant(owner.GetHostId()) != granted {
+	if s.Leases.LastPossibleGrant(owner.GetHostId()) != granted {
 		t.Error("a renewal while fencing put off the expiry")
 	}
 }
 
 func TestAssignmentsArePolled(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
+	op := s.Operator()
 	id, agent := s.storage("one", "az1")
-	kind := s.shareType(op, "gold")
+	kind := s.AddShareType(op, "gold")
 	first, err := agent.Assignments(t.Context(), &tarnv1.AssignmentsRequest{HostId: id})
 	if err != nil || first.GetUnchanged() || len(first.GetAssignments()) != 0 {
 		t.Fatal(first, err)
@@ -162,7 +168,7 @@ func TestAssignmentsArePolled(t *testing.T) {
 		}
 		answer <- res
 	}()
-	share := s.share(op, kind, "docs")
+	share := s.AddShare(op, kind, "docs")
 	res := <-answer
 	if len(res.GetAssignments()) != 1 || res.GetAssignments()[0].GetShareId() != share.GetId() || res.GetRevision() <= first.GetRevision() {
 		t.Errorf("woken with %v", res)
@@ -171,11 +177,12 @@ func TestAssignmentsArePolled(t *testing.T) {
 
 // TestAssignmentsTellWhatChanged to agents that take that and can be told; others get all.
 func TestAssignmentsTellWhatChanged(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
+	op := s.Operator()
 	id, agent := s.storage("one", "az1")
-	kind := s.shareType(op, "gold")
-	s.share(op, kind, "docs")
+	kind := s.AddShareType(op, "gold")
+	s.AddShare(op, kind, "docs")
 	poll := func(since uint64, takes bool) *tarnv1.AssignmentsResponse {
 		t.Helper()
 		res, err := agent.Assignments(t.Context(), &tarnv1.AssignmentsRequest{HostId: id, AfterRevision: since, TakesChanges: takes})
@@ -185,7 +192,7 @@ func TestAssignmentsTellWhatChanged(t *testing.T) {
 		return res
 	}
 	known := poll(0, true)
-	share := s.share(op, kind, "more")
+	share := s.AddShare(op, kind, "more")
 	changes := poll(known.GetRevision(), true)
 	if changes.GetChangesSince() != known.GetRevision() || !slices.Equal(changes.GetChangedShares(), []string{share.GetId()}) || len(changes.GetAssignments()) != 1 {
 		t.Errorf("what changed: %v", changes)
@@ -200,11 +207,12 @@ func TestAssignmentsTellWhatChanged(t *testing.T) {
 }
 
 func TestReportsReachTheObservation(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
+	op := s.Operator()
 	id, agent := s.storage("one", "az1")
-	share := s.share(op, s.shareType(op, "gold"), "docs")
-	replica := s.fsm.View().ReplicasOfShare(share.GetId())[0]
+	share := s.AddShare(op, s.AddShareType(op, "gold"), "docs")
+	replica := s.FSM.View().ReplicasOfShare(share.GetId())[0]
 	res, err := agent.Report(t.Context(), &tarnv1.ReportRequest{
 		HostId: id, SessionId: "first", Sequence: 1, Full: true,
 		Replicas: []*tarnv1.ReplicaReport{{ReplicaId: replica.GetId(), ShareId: share.GetId(), Writable: true, UsedBytes: 5, Mountpoint: "/tank/x"}},
@@ -228,8 +236,9 @@ func TestReportsReachTheObservation(t *testing.T) {
 }
 
 func TestJoin(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
+	op := s.Operator()
 	made, err := op.Operator.CreateJoinToken(t.Context(), &tarnv1.CreateJoinTokenRequest{Role: "agent"})
 	if err != nil {
 		t.Fatal(err)
@@ -239,7 +248,7 @@ func TestJoin(t *testing.T) {
 		t.Fatal(err)
 	}
 	// The joining node has nothing but the token.
-	newcomer := s.client(token.ClientConfig()).Join
+	newcomer := s.Client(token.ClientConfig()).Join
 	csr, _, err := identity.NewCSR()
 	if err != nil {
 		t.Fatal(err)
@@ -263,7 +272,7 @@ func TestJoin(t *testing.T) {
 	}
 	req.NodeId = uuid.NewString()
 	wantCode(t, second(newcomer.Join(t.Context(), req)), connect.CodePermissionDenied)
-	forged, _, err := identity.NewToken(s.ca.Cluster(), s.ca.Hash(), identity.RoleControl, time.Now(), time.Hour)
+	forged, _, err := identity.NewToken(s.CA.Cluster(), s.CA.Hash(), identity.RoleControl, time.Now(), time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -278,16 +287,17 @@ func TestJoin(t *testing.T) {
 }
 
 func TestRenewKeepsTheIdentity(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	for _, subject := range []identity.Subject{
-		memberSubject("blue"), operatorSubject(), {Role: identity.RoleAgent}, {Role: identity.RoleControl},
+		apitest.MemberSubject("blue"), apitest.OperatorSubject(), {Role: identity.RoleAgent}, {Role: identity.RoleControl},
 	} {
 		subject.ID = uuid.NewString()
 		csr, _, err := identity.NewCSR()
 		if err != nil {
 			t.Fatal(err)
 		}
-		res, err := s.client(s.tls(subject)).Join.Renew(t.Context(), &tarnv1.RenewRequest{Csr: csr})
+		res, err := s.Client(s.TLS(subject)).Join.Renew(t.Context(), &tarnv1.RenewRequest{Csr: csr})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -304,8 +314,9 @@ func TestRenewKeepsTheIdentity(t *testing.T) {
 }
 
 func TestJoinTokensAreNotKept(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	made, err := s.operator().Operator.CreateJoinToken(t.Context(), &tarnv1.CreateJoinTokenRequest{
+	made, err := s.Operator().Operator.CreateJoinToken(t.Context(), &tarnv1.CreateJoinTokenRequest{
 		Role: "client", ProjectId: "blue", ProjectRole: "reader",
 	})
 	if err != nil {
@@ -315,7 +326,7 @@ func TestJoinTokensAreNotKept(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	kept, ok := s.fsm.View().JoinToken(token.Hash())
+	kept, ok := s.FSM.View().JoinToken(token.Hash())
 	if !ok {
 		t.Fatal("token is not in the state")
 	}
@@ -331,17 +342,18 @@ func TestJoinTokensAreNotKept(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	res, err := s.client(token.ClientConfig()).Join.Join(t.Context(), &tarnv1.JoinRequest{Token: made.GetToken(), NodeId: uuid.NewString(), Csr: csr})
+	res, err := s.Client(token.ClientConfig()).Join.Join(t.Context(), &tarnv1.JoinRequest{Token: made.GetToken(), NodeId: uuid.NewString(), Csr: csr})
 	if err != nil || len(res.GetGossipKey()) != 0 {
 		t.Errorf("a client joins without the gossip key: %v", err)
 	}
 }
 
 func TestDrainSaysWhatItWaitsFor(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
+	op := s.Operator()
 	s.storage("one", "az1")
-	share := s.share(op, s.shareType(op, "gold"), "docs")
+	share := s.AddShare(op, s.AddShareType(op, "gold"), "docs")
 	host, err := op.Hosts.DrainHost(t.Context(), &tarnv1.DisableHostRequest{Id: "one", Reason: "new disks"})
 	if err != nil || len(host.GetDrainBlockers()) != 1 {
 		t.Fatal(host, err)
@@ -358,18 +370,19 @@ func TestDrainSaysWhatItWaitsFor(t *testing.T) {
 }
 
 func TestPlacementIsTriedElsewhereWhenOvertaken(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	ids := []string{s.host("one", "az1"), s.host("two", "az2")}
-	kind := s.shareType(op, "gold")
-	first := s.share(op, kind, "warms the scheduler's picture")
+	op := s.Operator()
+	ids := []string{s.AddHost("one", "az1"), s.AddHost("two", "az2")}
+	kind := s.AddShareType(op, "gold")
+	first := s.AddShare(op, kind, "warms the scheduler's picture")
 	// The pool that comes next goes away behind the scheduler's back.
-	taken := s.fsm.View().ReplicasOfShare(first.GetId())[0].GetHostId()
+	taken := s.FSM.View().ReplicasOfShare(first.GetId())[0].GetHostId()
 	next := ids[0]
 	if next == taken {
 		next = ids[1]
 	}
-	_, err := s.log.Propose(context.Background(), &raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: &raftv1.Transitions{
+	_, err := s.Log.Propose(context.Background(), &raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: &raftv1.Transitions{
 		Hosts: []*raftv1.HostTransition{{Id: next, State: tarnv1.HostState_HOST_STATE_DOWN, ExpectedState: tarnv1.HostState_HOST_STATE_UP}},
 	}}})
 	if err != nil {
@@ -379,18 +392,19 @@ func TestPlacementIsTriedElsewhereWhenOvertaken(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := s.fsm.View().ReplicasOfShare(share.GetId())[0].GetHostId(); got != taken {
+	if got := s.FSM.View().ReplicasOfShare(share.GetId())[0].GetHostId(); got != taken {
 		t.Errorf("placed on %s, which is down", got)
 	}
 }
 
 // What an agent's registration on another machine has to wait for, one by one.
 func TestAnotherMachineWaits(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	id := uuid.NewString()
 	agent := s.agentOf(id)
 	register := func(session, machine string) error {
-		h := hostRecord(id, "one", "az1")
+		h := apitest.HostRecord(id, "one", "az1")
 		h.SessionId, h.Machine = session, machine
 		return second(agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: h}))
 	}
@@ -402,26 +416,26 @@ func TestAnotherMachineWaits(t *testing.T) {
 	}
 	ago := func(d time.Duration) time.Time { return time.Now().Add(-d) }
 	report := func(session string, at time.Time) {
-		s.soft.Report(&tarnv1.ReportRequest{HostId: id, SessionId: session, Sequence: uint64(at.UnixNano())}, at)
+		s.Soft.Report(&tarnv1.ReportRequest{HostId: id, SessionId: session, Sequence: uint64(at.UnixNano())}, at)
 	}
 	wait := reconcile.DefaultPolicy().LeaseWait
 	wantOK(register("first", "a"))
 	wantCode(t, register("second", "b"), connect.CodeFailedPrecondition) // a new leader knows of no grant
-	s.leases.Lead(ago(2 * wait))
+	s.Leases.Lead(ago(2 * wait))
 	report("first", ago(wait/2))
 	wantCode(t, register("second", "b"), connect.CodeFailedPrecondition) // it was heard of
 	wantOK(register("restarted", "a"))
-	s.soft.Lead(ago(2 * wait))
+	s.Soft.Lead(ago(2 * wait))
 	report("restarted", ago(wait))
 	report("first", ago(0)) // late, of a session that is over
-	s.leases.Grant(id, ago(wait/2))
+	s.Leases.Grant(id, ago(wait/2))
 	wantCode(t, register("second", "b"), connect.CodeFailedPrecondition) // it can have a lease
-	s.leases.Lead(ago(2 * wait))
-	if !s.leases.Grant(id, ago(wait)) {
+	s.Leases.Lead(ago(2 * wait))
+	if !s.Leases.Grant(id, ago(wait)) {
 		t.Error("a refused registration bars grants")
 	}
 	wantOK(register("second", "b"))
-	if !s.leases.Grant(id, ago(0)) {
+	if !s.Leases.Grant(id, ago(0)) {
 		t.Error("a registration bars grants")
 	}
 	wantOK(register("silent", "")) // an agent of an older version
@@ -431,11 +445,12 @@ func TestAnotherMachineWaits(t *testing.T) {
 // Later leaders have to know how long to wait for a lease before it is granted. Clusters
 // with older nodes never say so, and are served as ever.
 func TestNoLeaseBeforeTheLogSaysHowLongToWait(t *testing.T) {
+	t.Parallel()
 	s := newServerAt(t, 1)
-	op := s.operator()
+	op := s.Operator()
 	host, agent := s.storage("one", "az1")
-	share := s.share(op, s.shareType(op, "gold"), "docs")
-	owner := s.fsm.View().ReplicasOfShare(share.GetId())[0]
+	share := s.AddShare(op, s.AddShareType(op, "gold"), "docs")
+	owner := s.FSM.View().ReplicasOfShare(share.GetId())[0]
 	echo := []byte(nil)
 	renew := func(patience time.Duration) error {
 		ctx, cancel := context.WithTimeout(t.Context(), patience) // a refusal is asked again until then
@@ -455,19 +470,19 @@ func TestNoLeaseBeforeTheLogSaysHowLongToWait(t *testing.T) {
 	if err := renew(time.Minute); err != nil {
 		t.Errorf("in a cluster with older nodes: %v", err)
 	}
-	if _, err := s.log.Propose(t.Context(), &raftv1.Command{Verb: &raftv1.Command_SetCommandVersion{
+	if _, err := s.Log.Propose(t.Context(), &raftv1.Command{Verb: &raftv1.Command_SetCommandVersion{
 		SetCommandVersion: &raftv1.SetCommandVersion{Version: raftfsm.Version6},
 	}}); err != nil {
 		t.Fatal(err)
 	}
-	wait, last := reconcile.DefaultPolicy().LeaseWait, s.leases.LastPossibleGrant(host)
+	wait, last := reconcile.DefaultPolicy().LeaseWait, s.Leases.LastPossibleGrant(host)
 	wantCode(t, renew(2*time.Second), connect.CodeUnavailable)
-	s.waitForLeases(wait - 1)
+	s.SetLeaseWait(wait - 1)
 	wantCode(t, renew(2*time.Second), connect.CodeUnavailable)
-	if s.leases.LastPossibleGrant(host) != last {
+	if s.Leases.LastPossibleGrant(host) != last {
 		t.Error("a refusal counts as a grant")
 	}
-	s.waitForLeases(wait)
+	s.SetLeaseWait(wait)
 	if err := renew(time.Minute); err != nil {
 		t.Error(err)
 	}
@@ -476,11 +491,12 @@ func TestNoLeaseBeforeTheLogSaysHowLongToWait(t *testing.T) {
 // An agent was copied while it ran. Whichever renews first with what it was told since
 // goes on; the other gets nothing, and its asking puts no failover off.
 func TestCopyOfARunningAgentGetsNothing(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
+	op := s.Operator()
 	host, agent := s.storage("one", "az1")
-	share := s.share(op, s.shareType(op, "gold"), "docs")
-	owner := s.fsm.View().ReplicasOfShare(share.GetId())[0]
+	share := s.AddShare(op, s.AddShareType(op, "gold"), "docs")
+	owner := s.FSM.View().ReplicasOfShare(share.GetId())[0]
 	renew := func(session string, token []byte) *tarnv1.RenewLeaseResponse {
 		t.Helper()
 		res, err := agent.RenewLease(t.Context(), &tarnv1.RenewLeaseRequest{
@@ -503,18 +519,18 @@ func TestCopyOfARunningAgentGetsNothing(t *testing.T) {
 	before := granted(renew("first", nil))
 	one, two := granted(renew("first", before)), granted(renew("first", before))
 	one = granted(renew("first", one))
-	last := s.leases.LastPossibleGrant(host)
+	last := s.Leases.LastPossibleGrant(host)
 	for name, token := range map[string][]byte{"copy": two, "copy from before": before, "without a token": nil, "forged": []byte("x")} {
 		if res := renew("first", token); !res.GetAnotherLife() || len(res.GetGranted())+len(res.GetRevoked())+len(res.GetToken()) != 0 {
 			t.Errorf("%s: %v", name, res)
 		}
 	}
-	if s.leases.LastPossibleGrant(host) != last {
+	if s.Leases.LastPossibleGrant(host) != last {
 		t.Error("a copy's renewal counts as a grant")
 	}
 	granted(renew("first", one))
 
-	again := hostRecord(host, "one", "az1")
+	again := apitest.HostRecord(host, "one", "az1")
 	again.SessionId = "second"
 	if _, err := agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: again}); err != nil {
 		t.Fatal(err)
@@ -527,6 +543,7 @@ func TestCopyOfARunningAgentGetsNothing(t *testing.T) {
 
 // Agents of an earlier release echo nothing, for ever.
 func TestAgentsWithoutTokensAreServed(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	host, agent := s.storage("one", "az1")
 	for range 5 {
@@ -538,14 +555,15 @@ func TestAgentsWithoutTokensAreServed(t *testing.T) {
 }
 
 func TestStatusNamesAHostWithoutNFSServer(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	host := hostRecord(uuid.NewString(), "one", "az1")
+	host := apitest.HostRecord(uuid.NewString(), "one", "az1")
 	host.Capabilities = map[string]string{"nfs_server": "false"}
-	agent := s.client(s.tls(identity.Subject{Role: identity.RoleAgent, ID: host.GetId()}))
+	agent := s.Client(s.TLS(identity.Subject{Role: identity.RoleAgent, ID: host.GetId()}))
 	if _, err := agent.Agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: host}); err != nil {
 		t.Fatal(err)
 	}
-	status, err := s.operator().Operator.GetStatus(t.Context(), &tarnv1.GetStatusRequest{})
+	status, err := s.Operator().Operator.GetStatus(t.Context(), &tarnv1.GetStatusRequest{})
 	if err != nil || !strings.Contains(strings.Join(status.GetProblems(), "\n"), "host one has no NFS server") {
 		t.Errorf("%v, %v", status.GetProblems(), err)
 	}

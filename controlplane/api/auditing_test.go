@@ -1,10 +1,8 @@
 package api_test
 
 import (
-	"errors"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 
 	"connectrpc.com/connect"
@@ -12,45 +10,11 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	"tarn/controlplane/api/apitest"
 	"tarn/controlplane/audit"
 	"tarn/controlplane/identity"
 	tarnv1 "tarn/proto/tarn/v1"
 )
-
-// memoryAuditor is an audit file in memory that may be full.
-type memoryAuditor struct {
-	mu      sync.Mutex
-	full    bool
-	entries []audit.Entry
-}
-
-func (m *memoryAuditor) add(kind string, e audit.Entry) error {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.full {
-		return errors.New("no space left on device: canary")
-	}
-	e.Kind = kind
-	m.entries = append(m.entries, e)
-	return nil
-}
-
-func (m *memoryAuditor) Intend(e audit.Entry) error { return m.add(audit.KindIntent, e) }
-func (m *memoryAuditor) Denied(e audit.Entry) error { return m.add(audit.KindDenied, e) }
-
-func (m *memoryAuditor) set(full bool) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.full = full
-}
-
-func (m *memoryAuditor) take() []audit.Entry {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	out := m.entries
-	m.entries = nil
-	return out
-}
 
 // destructiveMethods are those that take something away or give rights away: written
 // down apart from the function that it checks.
@@ -67,15 +31,16 @@ func destructiveMethods() []string {
 // TestNoDestructiveCallWithoutAudit fills the disk under the audit file: no call that
 // destroys anything reaches the log, all others work, and afterwards they do too.
 func TestNoDestructiveCallWithoutAudit(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	web := httpClient(t, s.tls(operatorSubject()))
-	s.host("one", "az1")
-	kind := s.shareType(op, "gold")
-	share := s.share(op, kind, "docs")
-	s.auditor.take()
-	s.auditor.set(true)
-	before := s.log.proposals()
+	op := s.Operator()
+	web := apitest.HTTPClient(t, s.TLS(apitest.OperatorSubject()))
+	s.AddHost("one", "az1")
+	kind := s.AddShareType(op, "gold")
+	share := s.AddShare(op, kind, "docs")
+	s.Auditor.Take()
+	s.Auditor.SetFull(true)
+	before := s.Log.Proposals()
 	for _, m := range methods(t) {
 		if !slices.Contains(destructiveMethods(), string(m.Name())) {
 			continue
@@ -84,7 +49,7 @@ func TestNoDestructiveCallWithoutAudit(t *testing.T) {
 		if f := m.Input().Fields().ByName("id"); f != nil {
 			req.Set(f, protoreflect.ValueOfString(share.GetId()))
 		}
-		got := post(t, web, s.addr, procedure(m), req)
+		got := post(t, web, s.Addr, procedure(m), req)
 		// What is malformed is refused before; nothing else may get further.
 		if got.code != connect.CodeFailedPrecondition.String() && got.code != connect.CodeInvalidArgument.String() {
 			t.Errorf("%s: %s %s", m.FullName(), got.code, got.message)
@@ -97,23 +62,24 @@ func TestNoDestructiveCallWithoutAudit(t *testing.T) {
 	if connect.CodeOf(err) != connect.CodeFailedPrecondition || !strings.Contains(err.Error(), "audit file") {
 		t.Errorf("delete: %v", err)
 	}
-	if s.log.proposals() != before {
+	if s.Log.Proposals() != before {
 		t.Error("a destructive call reached the log")
 	}
 	if _, err := op.Shares.GetShare(t.Context(), &tarnv1.GetRequest{Id: share.GetId()}); err != nil {
 		t.Errorf("reading: %v", err)
 	}
-	s.auditor.set(false)
+	s.Auditor.SetFull(false)
 	if _, err := op.Shares.DeleteShare(t.Context(), &tarnv1.DeleteShareRequest{Id: share.GetId()}); err != nil {
 		t.Errorf("with space again: %v", err)
 	}
-	if got := s.auditor.take(); len(got) != 1 || got[0].Kind != audit.KindIntent || !strings.Contains(got[0].Details, share.GetId()) {
+	if got := s.Auditor.Take(); len(got) != 1 || got[0].Kind != audit.KindIntent || !strings.Contains(got[0].Details, share.GetId()) {
 		t.Errorf("intent: %+v", got)
 	}
 }
 
 // TestEveryDestructiveMethodIsCalledSo: a new method of such a name needs a line above.
 func TestEveryDestructiveMethodIsCalledSo(t *testing.T) {
+	t.Parallel()
 	for _, m := range methods(t) {
 		for _, verb := range []string{"Delete", "Purge", "Reset", "Promote", "Remove", "Unmanage", "Revoke", "Destroy", "Force"} {
 			if strings.HasPrefix(string(m.Name()), verb) && m.Name() != "DeleteMessage" && !slices.Contains(destructiveMethods(), string(m.Name())) {
@@ -124,15 +90,16 @@ func TestEveryDestructiveMethodIsCalledSo(t *testing.T) {
 }
 
 func TestRefusalsAreNoted(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	user := s.member("blue")
-	s.auditor.take()
+	user := s.Member("blue")
+	s.Auditor.Take()
 	_, err := user.Hosts.ListHosts(t.Context(), &tarnv1.ListHostsRequest{})
 	wantCode(t, err, connect.CodePermissionDenied)
-	post(t, httpClient(t, anonymous(s)), s.addr, "/tarn.v1.ShareService/ListShares", &tarnv1.ListSharesRequest{})
-	_, err = user.Join.Join(t.Context(), joinRequest(t, "tarn1.test."+s.ca.Hash()+"."+strings.Repeat("A", 43)))
+	post(t, apitest.HTTPClient(t, s.AnonymousTLS()), s.Addr, "/tarn.v1.ShareService/ListShares", &tarnv1.ListSharesRequest{})
+	_, err = user.Join.Join(t.Context(), joinRequest(t, "tarn1.test."+s.CA.Hash()+"."+strings.Repeat("A", 43)))
 	wantCode(t, err, connect.CodePermissionDenied)
-	got := s.auditor.take()
+	got := s.Auditor.Take()
 	if len(got) != 3 {
 		t.Fatalf("%d refusals: %+v", len(got), got)
 	}
@@ -148,11 +115,12 @@ func TestRefusalsAreNoted(t *testing.T) {
 }
 
 func TestAuditRecordsOverTheAPI(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	s.host("one", "az1")
-	kind := s.shareType(op, "gold")
-	share := s.share(s.member("blue"), kind, "docs")
+	op := s.Operator()
+	s.AddHost("one", "az1")
+	kind := s.AddShareType(op, "gold")
+	share := s.AddShare(s.Member("blue"), kind, "docs")
 	all, err := op.Operator.ListAuditRecords(t.Context(), &tarnv1.ListAuditRecordsRequest{})
 	if err != nil || all.GetHeadSeq() != uint64(len(all.GetRecords())) {
 		t.Fatalf("%d records, head %d, %v", len(all.GetRecords()), all.GetHeadSeq(), err)
@@ -164,7 +132,7 @@ func TestAuditRecordsOverTheAPI(t *testing.T) {
 	if err != nil || len(mine.GetRecords()) != 1 || mine.GetRecords()[0].GetAction() != "create_share" || mine.GetRecords()[0].GetProjectId() != "blue" {
 		t.Errorf("%v, %v", mine.GetRecords(), err)
 	}
-	_, err = s.member("blue").Operator.ListAuditRecords(t.Context(), &tarnv1.ListAuditRecordsRequest{})
+	_, err = s.Member("blue").Operator.ListAuditRecords(t.Context(), &tarnv1.ListAuditRecordsRequest{})
 	wantCode(t, err, connect.CodePermissionDenied)
 }
 

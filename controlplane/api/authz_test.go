@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	"tarn/controlplane/api/apitest"
 	"tarn/controlplane/identity"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -85,19 +86,20 @@ func wiring(m protoreflect.MethodDescriptor) bool {
 }
 
 func TestRolesMatrix(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	callers := map[string]*tls.Config{
-		"reader":   s.tls(identity.Subject{Role: identity.RoleClient, Project: "blue", ProjectRole: identity.ProjectReader}),
-		"member":   s.tls(memberSubject("blue")),
-		"operator": s.tls(operatorSubject()),
-		"agent":    s.tls(identity.Subject{Role: identity.RoleAgent}),
-		"control":  s.tls(identity.Subject{Role: identity.RoleControl}),
-		"nobody":   anonymous(s),
+		"reader":   s.TLS(identity.Subject{Role: identity.RoleClient, Project: "blue", ProjectRole: identity.ProjectReader}),
+		"member":   s.TLS(apitest.MemberSubject("blue")),
+		"operator": s.TLS(apitest.OperatorSubject()),
+		"agent":    s.TLS(identity.Subject{Role: identity.RoleAgent}),
+		"control":  s.TLS(identity.Subject{Role: identity.RoleControl}),
+		"nobody":   s.AnonymousTLS(),
 	}
 	for role, conf := range callers {
-		web := httpClient(t, conf)
+		web := apitest.HTTPClient(t, conf)
 		for _, m := range methods(t) {
-			got := post(t, web, s.addr, procedure(m), dynamicpb.NewMessage(m.Input()))
+			got := post(t, web, s.Addr, procedure(m), dynamicpb.NewMessage(m.Input()))
 			may := slices.Contains(allowed(m), role)
 			switch {
 			case role == "nobody" && !may && got.code != connect.CodeUnauthenticated.String():
@@ -111,18 +113,12 @@ func TestRolesMatrix(t *testing.T) {
 	}
 }
 
-// anonymous trusts the server and shows no certificate.
-func anonymous(s *server) *tls.Config {
-	conf := s.tls(operatorSubject())
-	conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &tls.Certificate{}, nil }
-	return conf
-}
-
 func TestReflectionIsForOperators(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	const path = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"
-	for role, want := range map[*tls.Config]bool{s.tls(memberSubject("blue")): false, s.tls(operatorSubject()): true} {
-		res, err := httpClient(t, role).Post("https://"+s.addr+path, "application/grpc", http.NoBody)
+	for role, want := range map[*tls.Config]bool{s.TLS(apitest.MemberSubject("blue")): false, s.TLS(apitest.OperatorSubject()): true} {
+		res, err := apitest.HTTPClient(t, role).Post("https://"+s.Addr+path, "application/grpc", http.NoBody)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -140,8 +136,9 @@ func TestReflectionIsForOperators(t *testing.T) {
 }
 
 func TestOperatorsFields(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	user := s.member("blue")
+	user := s.Member("blue")
 	id := "7f2c8a4e-0f0c-4f5e-9d3a-000000000001"
 	yes := true
 	for field, call := range map[string]func() error{

@@ -10,6 +10,7 @@ import (
 // TestForsakenBackupsGiveTheStateFree: somebody began to read a backup and went away. The
 // state of that moment is not kept until the next one begins, which may be never.
 func TestForsakenBackupsGiveTheStateFree(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var l downloads
 		var ended atomic.Int32

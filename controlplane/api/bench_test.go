@@ -12,10 +12,10 @@ import (
 // eight clients with a connection each, as DESIGN 12 counts it.
 func BenchmarkListReplicas(b *testing.B) {
 	s := newServer(b)
-	op := s.operator()
-	s.host("one", "az1")
-	s.host("two", "az2")
-	share := s.share(op, s.shareType(op, "gold"), "docs")
+	op := s.Operator()
+	s.AddHost("one", "az1")
+	s.AddHost("two", "az2")
+	share := s.AddShare(op, s.AddShareType(op, "gold"), "docs")
 	if _, err := op.Replicas.CreateReplica(b.Context(), &tarnv1.CreateReplicaRequest{ShareId: share.GetId()}); err != nil {
 		b.Fatal(err)
 	}
@@ -23,7 +23,7 @@ func BenchmarkListReplicas(b *testing.B) {
 	b.ReportAllocs()
 	b.ResetTimer()
 	b.RunParallel(func(pb *testing.PB) {
-		cl := s.member("default")
+		cl := s.Member("default")
 		for pb.Next() {
 			res, err := cl.Replicas.ListReplicas(context.Background(), &tarnv1.ListReplicasRequest{ShareId: share.GetId()})
 			if err != nil || res.GetTotal() != 2 {
@@ -39,11 +39,11 @@ func BenchmarkListReplicas(b *testing.B) {
 // what validation, placement, the state machine and TLS cost.
 func BenchmarkCreateShare(b *testing.B) {
 	s := newServer(b)
-	op := s.operator()
+	op := s.Operator()
 	for _, name := range []string{"one", "two", "three", "four"} {
-		s.host(name, "az-"+name)
+		s.AddHost(name, "az-"+name)
 	}
-	kind := s.shareType(op, "gold")
+	kind := s.AddShareType(op, "gold")
 	if _, err := op.Quotas.UpdateQuota(b.Context(), &tarnv1.QuotaLimits{ProjectId: "default", Limits: map[string]int64{
 		"shares": -1, "gigabytes": -1, "share_replicas": -1, "replica_gigabytes": -1,
 	}}); err != nil {

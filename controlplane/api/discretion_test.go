@@ -16,12 +16,13 @@ import (
 // TestChosenIDsTellNothingOfOtherProjects: an id that another project has is as good as a
 // free one, until nothing else is wrong with the request.
 func TestChosenIDsTellNothingOfOtherProjects(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op, blue, red := s.operator(), s.member("blue"), s.member("red")
-	s.host("one", "az1")
-	s.host("two", "az2")
+	op, blue, red := s.Operator(), s.Member("blue"), s.Member("red")
+	s.AddHost("one", "az1")
+	s.AddHost("two", "az2")
 	ids := s.projectRecords(op, blue)
-	mine := s.share(red, s.shareType(op, "silver"), "mine")
+	mine := s.AddShare(red, s.AddShareType(op, "silver"), "mine")
 	create := map[string]func(id, share string) error{
 		"share": func(id, kind string) error {
 			if kind == mine.GetId() {
@@ -60,11 +61,12 @@ func TestChosenIDsTellNothingOfOtherProjects(t *testing.T) {
 
 // TestPlacementsTellMembersNoPools: numbers and reasons, not whose room it is.
 func TestPlacementsTellMembersNoPools(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op, blue := s.operator(), s.member("blue")
-	s.host("one", "az1")
-	s.host("two", "az2")
-	s.shareType(op, "gold")
+	op, blue := s.Operator(), s.Member("blue")
+	s.AddHost("one", "az1")
+	s.AddHost("two", "az2")
+	s.AddShareType(op, "gold")
 	ask := func(c *client.Client) (string, *tarnv1.PlacementFailure) {
 		_, err := c.Shares.CreateShare(t.Context(), &tarnv1.CreateShareRequest{SizeGib: 1, ShareType: "gold", AvailabilityZone: "az3"})
 		detail, _ := client.Detail[*tarnv1.PlacementFailure](err)
@@ -81,10 +83,11 @@ func TestPlacementsTellMembersNoPools(t *testing.T) {
 
 // TestMembersReadTheirOwnWords: a message that names processes or clients does so to operators.
 func TestMembersReadTheirOwnWords(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op, blue := s.operator(), s.member("blue")
+	op, blue := s.Operator(), s.Member("blue")
 	id := uuid.NewString()
-	s.must(&raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: &raftv1.Transitions{Messages: []*tarnv1.UserMessage{
+	s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: &raftv1.Transitions{Messages: []*tarnv1.UserMessage{
 		{Id: id, ProjectId: "blue", UserMessage: "open, by pid 7 (vi)", MemberMessage: "open"},
 	}}}})
 	for want, c := range map[string]*client.Client{"open, by pid 7 (vi)": op, "open": blue} {

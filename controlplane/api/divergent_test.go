@@ -17,12 +17,12 @@ import (
 // GUID 8 of a replica that is gone.
 func forked(t *testing.T) (s *server, share *tarnv1.Share, r *tarnv1.Replica) {
 	s = newServer(t)
-	op := s.operator()
+	op := s.Operator()
 	id, agent := s.storage("one", "az1")
-	share = s.share(s.member("blue"), s.shareType(op, "gold"), "docs")
-	r = s.fsm.View().ReplicasOfShare(share.GetId())[0]
+	share = s.AddShare(s.Member("blue"), s.AddShareType(op, "gold"), "docs")
+	r = s.FSM.View().ReplicasOfShare(share.GetId())[0]
 	mine := &tarnv1.DivergentCopy{Guid: 7, Dataset: "tank/.divergent/secret", Epoch: 3, UsedBytes: 10, ShareId: share.GetId(), ReplicaId: r.GetId()}
-	if _, err := s.log.Propose(t.Context(), &raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: &raftv1.Transitions{
+	if _, err := s.Log.Propose(t.Context(), &raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: &raftv1.Transitions{
 		Replicas: []*raftv1.ReplicaTransition{{Id: r.GetId(), SetDivergentCopies: true, DivergentCopies: []*tarnv1.DivergentCopy{mine}}},
 	}}}); err != nil {
 		t.Fatal(err)
@@ -43,8 +43,9 @@ func forked(t *testing.T) (s *server, share *tarnv1.Share, r *tarnv1.Replica) {
 }
 
 func TestDivergentCopiesAreListed(t *testing.T) {
+	t.Parallel()
 	s, share, r := forked(t)
-	op := s.operator()
+	op := s.Operator()
 	all, err := op.Replicas.ListDivergentCopies(t.Context(), &tarnv1.ListDivergentCopiesRequest{AllProjects: true})
 	if err != nil || len(all.GetDivergentCopies()) != 2 || len(all.GetSilentHosts()) != 0 {
 		t.Fatal(all, err)
@@ -63,8 +64,8 @@ func TestDivergentCopiesAreListed(t *testing.T) {
 		{"operator of a share", op, &tarnv1.ListDivergentCopiesRequest{ShareId: share.GetId()}, 1},
 		{"operator of a replica", op, &tarnv1.ListDivergentCopiesRequest{ReplicaId: r.GetId()}, 1},
 		{"operator of a replica that is gone", op, &tarnv1.ListDivergentCopiesRequest{ReplicaId: "7f2c8a4e-0f0c-4f5e-9d3a-000000000001"}, 0},
-		{"its project", s.member("blue"), &tarnv1.ListDivergentCopiesRequest{}, 1},
-		{"another project", s.member("green"), &tarnv1.ListDivergentCopiesRequest{}, 0},
+		{"its project", s.Member("blue"), &tarnv1.ListDivergentCopiesRequest{}, 1},
+		{"another project", s.Member("green"), &tarnv1.ListDivergentCopiesRequest{}, 0},
 	} {
 		got, err := who.api.Replicas.ListDivergentCopies(t.Context(), who.req)
 		if err != nil || len(got.GetDivergentCopies()) != who.want {
@@ -74,13 +75,14 @@ func TestDivergentCopiesAreListed(t *testing.T) {
 			t.Errorf("%s sees %s", who.name, text)
 		}
 	}
-	wantCode(t, second(s.member("green").Replicas.ListDivergentCopies(t.Context(), &tarnv1.ListDivergentCopiesRequest{ShareId: share.GetId()})), connect.CodeNotFound)
-	wantCode(t, second(s.member("green").Replicas.ListDivergentCopies(t.Context(), &tarnv1.ListDivergentCopiesRequest{ReplicaId: r.GetId()})), connect.CodeNotFound)
+	wantCode(t, second(s.Member("green").Replicas.ListDivergentCopies(t.Context(), &tarnv1.ListDivergentCopiesRequest{ShareId: share.GetId()})), connect.CodeNotFound)
+	wantCode(t, second(s.Member("green").Replicas.ListDivergentCopies(t.Context(), &tarnv1.ListDivergentCopiesRequest{ReplicaId: r.GetId()})), connect.CodeNotFound)
 }
 
 func TestDivergentCopyIsShownByItsHost(t *testing.T) {
+	t.Parallel()
 	s, _, r := forked(t)
-	op, user := s.operator(), s.member("blue")
+	op, user := s.Operator(), s.Member("blue")
 	req := &tarnv1.GetDivergentCopyRequest{Guid: 7, MaxWait: durationpb.New(time.Second)}
 	wantCode(t, second(op.Replicas.GetDivergentCopy(t.Context(), req)), connect.CodeDeadlineExceeded)
 	req.MaxWait = durationpb.New(20 * time.Second)
@@ -111,9 +113,10 @@ func TestDivergentCopyIsShownByItsHost(t *testing.T) {
 }
 
 func TestPurgeReachesTheHost(t *testing.T) {
+	t.Parallel()
 	s, share, r := forked(t)
-	op := s.operator()
-	wantCode(t, second(s.member("blue").Replicas.PurgeDivergentCopy(t.Context(), &tarnv1.PurgeDivergentCopyRequest{Guid: 7, Reason: "x"})), connect.CodePermissionDenied)
+	op := s.Operator()
+	wantCode(t, second(s.Member("blue").Replicas.PurgeDivergentCopy(t.Context(), &tarnv1.PurgeDivergentCopyRequest{Guid: 7, Reason: "x"})), connect.CodePermissionDenied)
 	wantCode(t, second(op.Replicas.PurgeDivergentCopy(t.Context(), &tarnv1.PurgeDivergentCopyRequest{Guid: 7})), connect.CodeInvalidArgument)
 	wantCode(t, second(op.Replicas.PurgeDivergentCopy(t.Context(), &tarnv1.PurgeDivergentCopyRequest{Guid: 9, Reason: "x"})), connect.CodeNotFound)
 	for _, guid := range []uint64{7, 8} {
@@ -122,7 +125,7 @@ func TestPurgeReachesTheHost(t *testing.T) {
 			t.Fatal(got, err)
 		}
 	}
-	before := s.log.proposals()
+	before := s.Log.Proposals()
 	agent := s.agentOf(r.GetHostId())
 	res, err := agent.Assignments(t.Context(), &tarnv1.AssignmentsRequest{HostId: r.GetHostId()})
 	if err != nil || len(res.GetPurges()) != 2 {
@@ -141,7 +144,7 @@ func TestPurgeReachesTheHost(t *testing.T) {
 	if err != nil || list.GetDivergentCopies()[0].GetPurge().GetError() != "in use" {
 		t.Errorf("list %v, %v", list, err)
 	}
-	if s.log.proposals() != before {
+	if s.Log.Proposals() != before {
 		t.Error("looking wrote to the log")
 	}
 }

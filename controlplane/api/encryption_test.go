@@ -6,6 +6,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"tarn/controlplane/api/apitest"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
 )
@@ -13,13 +14,14 @@ import (
 // A replica of an encrypted share is promoted only where its key is; what is refused
 // has stopped nothing, and says what to do.
 func TestPromotionNeedsTheKey(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
+	op := s.Operator()
 	agents, names := map[string]tarnv1connect.AgentServiceClient{}, map[string]string{}
 	for _, name := range []string{"one", "two"} {
 		id, agent := s.storage(name, "az-"+name)
 		agents[id], names[id] = agent, name
-		host := hostRecord(id, name, "az-"+name)
+		host := apitest.HostRecord(id, name, "az-"+name)
 		host.Pools[0].Capabilities["tarn:encryption"] = "true"
 		if _, err := agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: host}); err != nil {
 			t.Fatal(err)
@@ -31,13 +33,13 @@ func TestPromotionNeedsTheKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	user := s.member("p")
-	share := s.share(user, kind, "secrets")
+	user := s.Member("p")
+	share := s.AddShare(user, kind, "secrets")
 	replica, err := user.Replicas.CreateReplica(t.Context(), &tarnv1.CreateReplicaRequest{ShareId: share.GetId()})
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.available(share.GetId())
+	s.MakeAvailable(share.GetId())
 	target, err := op.Replicas.GetReplica(t.Context(), &tarnv1.GetRequest{Id: replica.GetId()})
 	if err != nil {
 		t.Fatal(err)

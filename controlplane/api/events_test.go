@@ -34,11 +34,12 @@ func told(t *testing.T, c *client.Client, req *tarnv1.ListEventsRequest) (string
 }
 
 func TestEventsTellWhatCallersMaySee(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op, blue, green := s.operator(), s.member("blue"), s.member("green")
+	op, blue, green := s.Operator(), s.Member("blue"), s.Member("green")
 	s.storage("one", "az1")
-	kind := s.shareType(op, "gold")
-	share := s.share(blue, kind, "web")
+	kind := s.AddShareType(op, "gold")
+	share := s.AddShare(blue, kind, "web")
 	of := share.GetId()
 	for _, c := range []struct {
 		name string
@@ -66,7 +67,7 @@ func TestEventsTellWhatCallersMaySee(t *testing.T) {
 	if _, err := green.Messages.ListEvents(t.Context(), &tarnv1.ListEventsRequest{AllProjects: true}); err == nil {
 		t.Error("a member hears of all projects")
 	}
-	s.follow(`"share_replica:show": "role:operator"`)
+	s.SetPolicy(`"share_replica:show": "role:operator"`)
 	if got, _ := told(t, blue, &tarnv1.ListEventsRequest{}); got != "share" {
 		t.Errorf("a member who may not look at replicas: %q", got)
 	}
@@ -74,10 +75,11 @@ func TestEventsTellWhatCallersMaySee(t *testing.T) {
 
 // TestEventsOfOneID: callers choose ids, and each kind of record has its own.
 func TestEventsOfOneID(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	blue := s.member("blue")
+	blue := s.Member("blue")
 	s.storage("one", "az1")
-	share := s.share(blue, s.shareType(s.operator(), "gold"), "web")
+	share := s.AddShare(blue, s.AddShareType(s.Operator(), "gold"), "web")
 	if _, err := blue.Snapshots.CreateSnapshot(t.Context(), &tarnv1.CreateSnapshotRequest{Id: share.GetId(), ShareId: share.GetId()}); err != nil {
 		t.Fatal(err)
 	}
@@ -89,10 +91,11 @@ func TestEventsOfOneID(t *testing.T) {
 // TestEventsGoOn: a caller that asks with the index of the last answer hears of each change,
 // however many there are, and waits for the next one.
 func TestEventsGoOn(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
+	op := s.Operator()
 	s.storage("one", "az1")
-	kind := s.shareType(op, "gold")
+	kind := s.AddShareType(op, "gold")
 	if _, err := op.Quotas.UpdateQuota(t.Context(), &tarnv1.QuotaLimits{ProjectId: "default", Limits: map[string]int64{
 		"shares": -1, "gigabytes": -1, "share_replicas": -1, "replica_gigabytes": -1,
 	}}); err != nil {
@@ -102,7 +105,7 @@ func TestEventsGoOn(t *testing.T) {
 	const shares = 600 // more events than one answer has
 	want := map[string]bool{}
 	for i := range shares {
-		want[s.share(op, kind, fmt.Sprint("s", i)).GetId()] = true
+		want[s.AddShare(op, kind, fmt.Sprint("s", i)).GetId()] = true
 	}
 	req := &tarnv1.ListEventsRequest{AfterIndex: start.GetIndex()}
 	for answers := 0; len(want) > 0; answers++ {
@@ -126,7 +129,7 @@ func TestEventsGoOn(t *testing.T) {
 		answer, err := op.Messages.ListEvents(t.Context(), req)
 		heard <- fmt.Sprint(answer.GetEvents(), err)
 	}()
-	last := s.share(op, kind, "last")
+	last := s.AddShare(op, kind, "last")
 	if text := <-heard; !strings.Contains(text, last.GetId()) {
 		t.Errorf("waited, and heard %s", text)
 	}
@@ -134,14 +137,15 @@ func TestEventsGoOn(t *testing.T) {
 
 // TestEventsThatAreForgotten: who asks for more than a node remembers is told so.
 func TestEventsThatAreForgotten(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
+	op := s.Operator()
 	s.storage("one", "az1")
-	share := s.share(op, s.shareType(op, "gold"), "web")
+	share := s.AddShare(op, s.AddShareType(op, "gold"), "web")
 	_, first := told(t, op, &tarnv1.ListEventsRequest{})
 	for i := range 9000 {
 		name := fmt.Sprint("n", i)
-		if _, err := s.log.Propose(t.Context(), &raftv1.Command{Verb: &raftv1.Command_UpdateShare{
+		if _, err := s.Log.Propose(t.Context(), &raftv1.Command{Verb: &raftv1.Command_UpdateShare{
 			UpdateShare: &raftv1.UpdateShare{Id: share.GetId(), Name: &name},
 		}}); err != nil {
 			t.Fatal(err)

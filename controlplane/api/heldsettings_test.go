@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"tarn/controlplane/api/apitest"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -18,13 +19,14 @@ func held(h *tarnv1.Host) []string {
 }
 
 func TestHostWithReplicasGoesOnUnderItsOldSettings(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
+	op := s.Operator()
 	id, agent := s.storage("one", "az1")
-	s.share(op, s.shareType(op, "gold"), "docs")
-	pool := hostRecord(id, "one", "az1").GetPools()[0].GetName()
+	s.AddShare(op, s.AddShareType(op, "gold"), "docs")
+	pool := apitest.HostRecord(id, "one", "az1").GetPools()[0].GetName()
 
-	next := hostRecord(id, "uno", "az9")
+	next := apitest.HostRecord(id, "uno", "az9")
 	next.SessionId, next.Backend, next.Pools[0].AvailabilityZone = "second", "other", "az8"
 	res, err := agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: next})
 	if err != nil {
@@ -42,7 +44,7 @@ func TestHostWithReplicasGoesOnUnderItsOldSettings(t *testing.T) {
 		t.Errorf("status says %v, %v", status.GetProblems(), err)
 	}
 
-	renamed := hostRecord(id, "one", "az1")
+	renamed := apitest.HostRecord(id, "one", "az1")
 	renamed.SessionId, renamed.Pools[0].Name = "second", "renamed"
 	if res, err = agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: renamed}); err != nil || !slices.Equal(held(res.GetHost()), []string{"pool.name"}) {
 		t.Errorf("a pool with replicas is gone from the configuration: held are %v, %v", held(res.GetHost()), err)
@@ -50,15 +52,16 @@ func TestHostWithReplicasGoesOnUnderItsOldSettings(t *testing.T) {
 }
 
 func TestHostWithoutReplicasTakesItsNewSettings(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	id, agent := s.storage("one", "az1")
-	next := hostRecord(id, "uno", "az9")
+	next := apitest.HostRecord(id, "uno", "az9")
 	next.Pools[0].AvailabilityZone = "az8"
 	res, err := agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: next})
 	if err != nil || res.GetHost().GetName() != "uno" || res.GetHost().GetAvailabilityZone() != "az9" || len(held(res.GetHost())) != 0 {
 		t.Fatalf("registered as %v, %v", res.GetHost(), err)
 	}
-	op := s.operator()
+	op := s.Operator()
 	zones, err := op.Hosts.ListAvailabilityZones(t.Context(), &tarnv1.ListAvailabilityZonesRequest{})
 	if err != nil || len(zones.GetAvailabilityZones()) != 1 || zones.GetAvailabilityZones()[0].GetName() != "az8" {
 		t.Errorf("zones are %v, %v", zones, err)
@@ -67,8 +70,8 @@ func TestHostWithoutReplicasTakesItsNewSettings(t *testing.T) {
 	if err != nil || pools.GetPools()[0].GetAvailabilityZone() != "az8" {
 		t.Errorf("pools are %v, %v", pools, err)
 	}
-	share := s.share(op, s.shareType(op, "gold"), "docs")
-	if r := s.fsm.View().ReplicasOfShare(share.GetId())[0]; r.GetAvailabilityZone() != "az8" {
+	share := s.AddShare(op, s.AddShareType(op, "gold"), "docs")
+	if r := s.FSM.View().ReplicasOfShare(share.GetId())[0]; r.GetAvailabilityZone() != "az8" {
 		t.Errorf("the replica is in zone %q", r.GetAvailabilityZone())
 	}
 }

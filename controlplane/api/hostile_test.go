@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	"tarn/controlplane/api/apitest"
 	"tarn/controlplane/identity"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -24,9 +25,10 @@ func hostile() []string {
 // TestHostileTexts puts each text into each text field of each method, as an operator,
 // whom no role stops: the answer is a refusal or a record, never a fault of the server.
 func TestHostileTexts(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	s.host("one", "az1")
-	web := httpClient(t, s.tls(operatorSubject()))
+	s.AddHost("one", "az1")
+	web := apitest.HTTPClient(t, s.TLS(apitest.OperatorSubject()))
 	asked := 0
 	for _, m := range methods(t) {
 		service := string(m.Parent().Name())
@@ -43,7 +45,7 @@ func TestHostileTexts(t *testing.T) {
 				req := dynamicpb.NewMessage(m.Input())
 				req.Set(f, protoreflect.ValueOfString(text))
 				asked++
-				got := post(t, web, s.addr, procedure(m), req)
+				got := post(t, web, s.Addr, procedure(m), req)
 				switch got.code {
 				case connect.CodeInternal.String(), connect.CodeUnknown.String(), connect.CodeUnimplemented.String():
 					t.Errorf("%s.%s = %q: %s %s", m.FullName(), f.Name(), text, got.code, got.message)
@@ -59,8 +61,9 @@ func TestHostileTexts(t *testing.T) {
 // TestPathTricks (Nomad CVE-2022-24683): no spelling of a path reaches what the plain
 // one does not.
 func TestPathTricks(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	member := httpClient(t, s.tls(memberSubject("blue")))
+	member := apitest.HTTPClient(t, s.TLS(apitest.MemberSubject("blue")))
 	member.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	for _, path := range []string{
 		"/tarn.v1.HostService/ListHosts", "//tarn.v1.HostService/ListHosts", "/./tarn.v1.HostService/ListHosts", "/tarn.v1.ShareService/../tarn.v1.HostService/ListHosts",
@@ -68,11 +71,11 @@ func TestPathTricks(t *testing.T) {
 		"/tarn.v1.HostService/ListHosts?x=/tarn.v1.ShareService/ListShares", "/../../etc/passwd", "/debug/pprof/", "/metrics", "/%2e%2e/ca.key",
 	} {
 		for _, method := range []string{http.MethodPost, http.MethodGet, http.MethodPut, "PRI"} {
-			req, err := http.NewRequestWithContext(t.Context(), method, "https://"+s.addr, strings.NewReader("{}"))
+			req, err := http.NewRequestWithContext(t.Context(), method, "https://"+s.Addr, strings.NewReader("{}"))
 			if err != nil {
 				t.Fatal(err)
 			}
-			req.URL.Opaque = "//" + s.addr + path
+			req.URL.Opaque = "//" + s.Addr + path
 			req.Header.Set("Content-Type", "application/json")
 			res, err := member.Do(req)
 			if err != nil {
@@ -89,11 +92,12 @@ func TestPathTricks(t *testing.T) {
 // TestEveryIDIsProbed: every method of people that takes an id of a record is among
 // those that are tried with another project's ids.
 func TestEveryIDIsProbed(t *testing.T) {
+	t.Parallel()
 	probed := map[string]bool{}
-	for name := range idCalls(t.Context(), newServer(t).member("red")) {
+	for name := range idCalls(t.Context(), newServer(t).Member("red")) {
 		probed[name.method] = true
 	}
-	for name := range operatorCalls(t.Context(), newServer(t).member("red")) {
+	for name := range operatorCalls(t.Context(), newServer(t).Member("red")) {
 		method, _, _ := strings.Cut(name.method, " ")
 		probed[method] = true
 	}
@@ -124,9 +128,10 @@ func TestEveryIDIsProbed(t *testing.T) {
 
 // TestNoSuchMethod: a misspelt method is no question of rights.
 func TestNoSuchMethod(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	for _, who := range []identity.Subject{memberSubject("blue"), operatorSubject()} {
-		got := post(t, httpClient(t, s.tls(who)), s.addr, "/tarn.v1.ShareService/ListShare", &tarnv1.ListSharesRequest{})
+	for _, who := range []identity.Subject{apitest.MemberSubject("blue"), apitest.OperatorSubject()} {
+		got := post(t, apitest.HTTPClient(t, s.TLS(who)), s.Addr, "/tarn.v1.ShareService/ListShare", &tarnv1.ListSharesRequest{})
 		if got.code != connect.CodeUnimplemented.String() || !strings.Contains(got.message, "ListShare") {
 			t.Errorf("%v: %s %s", who, got.code, got.message)
 		}

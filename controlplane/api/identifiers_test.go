@@ -12,10 +12,11 @@ import (
 // TestNoIdentifierIsEmpty walks all requests: what names a record has to name one. A field
 // that may be empty is listed with what it means then; a new request has to do one or the other.
 func TestNoIdentifierIsEmpty(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	callers := s.callers(t)
 	for _, m := range methods(t) {
-		got := post(t, callers(m), s.addr, procedure(m), dynamicpb.NewMessage(m.Input()))
+		got := post(t, callers(m), s.Addr, procedure(m), dynamicpb.NewMessage(m.Input()))
 		for i := range m.Input().Fields().Len() {
 			field := m.Input().Fields().Get(i)
 			name := string(field.Name())

@@ -15,9 +15,10 @@ import (
 // TestNobodyJoinsAsSomebodyElse: whoever has a token chooses an id, and not that of a host,
 // of a control node, of a user, or of whom was revoked. The token is not spent on it.
 func TestNobodyJoinsAsSomebodyElse(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	host := s.host("one", "az1")
+	op := s.Operator()
+	host := s.AddHost("one", "az1")
 	user, err := op.Operator.CreateUser(t.Context(), &tarnv1.CreateUserRequest{Name: "ann", Role: "reader", ProjectId: "blue"})
 	if err != nil {
 		t.Fatal(err)
@@ -43,9 +44,10 @@ func TestNobodyJoinsAsSomebodyElse(t *testing.T) {
 // TestReturningHostNeedsATokenOfItsOwn: a host that is installed anew gets its identity back
 // by a token that names it, which is good for no other.
 func TestReturningHostNeedsATokenOfItsOwn(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	host := s.host("one", "az1")
+	op := s.Operator()
+	host := s.AddHost("one", "az1")
 	join := s.joiner(&tarnv1.CreateJoinTokenRequest{Role: "agent", NodeId: "one"})
 	for range 2 { // the first answer may have been lost
 		res, err := join(uuid.NewString())
@@ -72,22 +74,22 @@ func TestReturningHostNeedsATokenOfItsOwn(t *testing.T) {
 
 // joiner joins by a new token, each time with the same key.
 func (s *server) joiner(req *tarnv1.CreateJoinTokenRequest) func(id string) (*tarnv1.JoinResponse, error) {
-	s.t.Helper()
-	made, err := s.operator().Operator.CreateJoinToken(s.t.Context(), req)
+	s.T.Helper()
+	made, err := s.Operator().Operator.CreateJoinToken(s.T.Context(), req)
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
 	token, err := identity.ParseToken(made.GetToken())
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
 	csr, _, err := identity.NewCSR()
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
-	newcomer := s.client(token.ClientConfig()).Join
+	newcomer := s.Client(token.ClientConfig()).Join
 	return func(id string) (*tarnv1.JoinResponse, error) {
-		return newcomer.Join(s.t.Context(), &tarnv1.JoinRequest{Token: made.GetToken(), NodeId: id, Csr: csr})
+		return newcomer.Join(s.T.Context(), &tarnv1.JoinRequest{Token: made.GetToken(), NodeId: id, Csr: csr})
 	}
 }
 
@@ -109,6 +111,7 @@ func certified(t *testing.T, res *tarnv1.JoinResponse) identity.Identity {
 // TestPeopleDoNotChooseTheirIDs: nobody knows whose certificates there are, so that a
 // person's is made by the cluster, the same for a repetition.
 func TestPeopleDoNotChooseTheirIDs(t *testing.T) {
+	t.Parallel()
 	join := newServer(t).joiner(&tarnv1.CreateJoinTokenRequest{Role: "client", ProjectId: "blue", ProjectRole: "member"})
 	victim, got := uuid.NewString(), map[string]bool{}
 	for _, asked := range []string{victim, uuid.NewString()} {

@@ -12,16 +12,17 @@ import (
 
 // TestOneAnswerIsNotAsLargeAsTheCluster: nobody gets a copy of what was heard of all replicas.
 func TestOneAnswerIsNotAsLargeAsTheCluster(t *testing.T) {
+	// Not parallel: it measures the allocations of the whole process.
 	s := newServer(t)
-	op := s.operator()
-	hosts := []string{s.host("one", "az1"), s.host("two", "az2"), s.host("three", "az3")}
-	share := s.share(op, s.shareType(op, "gold"), "docs")
+	op := s.Operator()
+	hosts := []string{s.AddHost("one", "az1"), s.AddHost("two", "az2"), s.AddHost("three", "az3")}
+	share := s.AddShare(op, s.AddShareType(op, "gold"), "docs")
 	const replicas = 60_000
 	report := &tarnv1.ReportRequest{HostId: hosts[0], SessionId: "first", Sequence: 1, Full: true}
 	for range replicas {
 		report.Replicas = append(report.Replicas, &tarnv1.ReplicaReport{ReplicaId: uuid.NewString()})
 	}
-	s.soft.Report(report, time.Now())
+	s.Soft.Report(report, time.Now())
 	for _, id := range hosts {
 		if _, err := op.Hosts.DrainHost(t.Context(), &tarnv1.DisableHostRequest{Id: id, Reason: "moving"}); err != nil {
 			t.Fatal(err)
@@ -38,7 +39,7 @@ func TestOneAnswerIsNotAsLargeAsTheCluster(t *testing.T) {
 		return after.TotalAlloc - before.TotalAlloc
 	}
 	const one = replicas * 24 // bytes: an id and a pointer each
-	if got := allocated(func() error { s.soft.Snapshot(time.Now(), nil); return nil }); got > one/10 {
+	if got := allocated(func() error { s.Soft.Snapshot(time.Now(), nil); return nil }); got > one/10 {
 		t.Errorf("a snapshot allocates %d bytes, one copy of what was heard is %d", got, one)
 	}
 	if got := allocated(func() error {

@@ -11,11 +11,12 @@ import (
 )
 
 func TestManageShareIsPlacedWhereItsDataAre(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op, ctx := s.operator(), t.Context()
-	id := s.host("one", "az1")
-	s.host("two", "az2")
-	s.shareType(op, "gold")
+	op, ctx := s.Operator(), t.Context()
+	id := s.AddHost("one", "az1")
+	s.AddHost("two", "az2")
+	s.AddShareType(op, "gold")
 	for _, host := range []string{"one", id, "one@dir", "one@dir#tank"} {
 		share, err := op.Shares.ManageShare(ctx, &tarnv1.ManageShareRequest{Dataset: "tank/" + uuid.NewString(), Host: host, ShareType: "gold"})
 		if err != nil {
@@ -41,9 +42,10 @@ func TestManageShareIsPlacedWhereItsDataAre(t *testing.T) {
 
 // What the share's type asks of a pool is asked of the one that has the data; room is not.
 func TestManageShareAsksTheTypesFilters(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op, ctx := s.operator(), t.Context()
-	s.host("one", "az1")
+	op, ctx := s.Operator(), t.Context()
+	s.AddHost("one", "az1")
 	kind, err := op.ShareTypes.CreateShareType(ctx, &tarnv1.CreateShareTypeRequest{Name: "dr", ExtraSpecs: map[string]string{
 		"driver_handles_share_servers": "false", "replication_type": "dr",
 	}})
@@ -55,7 +57,7 @@ func TestManageShareAsksTheTypesFilters(t *testing.T) {
 	if err != nil && !strings.Contains(err.Error(), "replication_type") && !strings.Contains(err.Error(), "no pool") {
 		t.Errorf("refused with %v", err)
 	}
-	s.shareType(op, "gold")
+	s.AddShareType(op, "gold")
 	if _, err = op.Quotas.UpdateQuota(ctx, &tarnv1.QuotaLimits{ProjectId: "default", Limits: map[string]int64{"gigabytes": -1, "replica_gigabytes": -1, "per_share_gigabytes": -1}}); err != nil {
 		t.Fatal(err)
 	}
@@ -65,11 +67,12 @@ func TestManageShareAsksTheTypesFilters(t *testing.T) {
 }
 
 func TestManageIsIdempotentByID(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op, ctx := s.operator(), t.Context()
-	s.host("one", "az1")
-	s.host("two", "az2")
-	s.shareType(op, "gold")
+	op, ctx := s.Operator(), t.Context()
+	s.AddHost("one", "az1")
+	s.AddHost("two", "az2")
+	s.AddShareType(op, "gold")
 	req := &tarnv1.ManageShareRequest{Id: uuid.NewString(), Dataset: "tank/data", Host: "one", ShareType: "gold", Name: "docs"}
 	first, err := op.Shares.ManageShare(ctx, req)
 	if err != nil {
@@ -88,13 +91,14 @@ func TestManageIsIdempotentByID(t *testing.T) {
 }
 
 func TestManagedReplicaIsForOperatorsAndHidesItsName(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op, ctx := s.operator(), t.Context()
-	s.host("one", "az1")
-	s.host("two", "az2")
-	share := s.share(op, s.shareType(op, "gold"), "docs")
+	op, ctx := s.Operator(), t.Context()
+	s.AddHost("one", "az1")
+	s.AddHost("two", "az2")
+	share := s.AddShare(op, s.AddShareType(op, "gold"), "docs")
 	req := &tarnv1.CreateReplicaRequest{ShareId: share.GetId(), OnlyHost: "two", FromDataset: "tank/copy"}
-	member := s.member("default")
+	member := s.Member("default")
 	wantCode(t, second(member.Replicas.CreateReplica(ctx, req)), connect.CodePermissionDenied)
 	r, err := op.Replicas.CreateReplica(ctx, req)
 	if err != nil || r.GetManagedFrom() != "tank/copy" || r.GetStatus() != tarnv1.Status_STATUS_MANAGE_STARTING {
@@ -112,8 +116,9 @@ func TestManagedReplicaIsForOperatorsAndHidesItsName(t *testing.T) {
 }
 
 func TestDatasetNamesAreChecked(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
+	op := s.Operator()
 	for _, name := range []string{"", "tank", "/tank/a", "tank/", "tank//a", "tank/..", "tank/-a", "tank/a ", "tank/a@b", "tank/ä"} {
 		_, err := op.Shares.ManageShare(t.Context(), &tarnv1.ManageShareRequest{Dataset: name, Host: "one"})
 		wantCode(t, err, connect.CodeInvalidArgument)

@@ -11,6 +11,7 @@ import (
 )
 
 func TestPagesMakeTheSortedList(t *testing.T) {
+	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
 		all := rapid.SliceOfDistinct(rapid.IntRange(0, 200), rapid.ID).Draw(t, "all")
 		w := window{limit: rapid.Int32Range(1, 9).Draw(t, "limit"), descending: rapid.Bool().Draw(t, "descending")}

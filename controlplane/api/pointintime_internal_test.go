@@ -12,6 +12,7 @@ import (
 
 // Each state's GUID is its hour.
 func TestRevertLeavesACopyItsOlderHistory(t *testing.T) {
+	t.Parallel()
 	replica := func(id string, hours ...uint64) replicaStates {
 		r := replicaStates{Replica: &tarnv1.Replica{Id: id}, answer: &tarnv1.HistoryAnswer{}}
 		for _, h := range hours {

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/controlplane/api/apitest"
 	"tarn/controlplane/client"
 	"tarn/controlplane/gate"
 	"tarn/controlplane/identity"
@@ -39,15 +40,16 @@ func generous() string {
 // the most generous policy there can be: machines get nothing by it, and what concerns
 // the whole cluster stays with operators.
 func TestNoPolicyGivesMachinesMore(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	s.follow(generous())
+	s.SetPolicy(generous())
 	for role, conf := range map[string]http.Client{
-		"agent":   *httpClient(t, s.tls(identity.Subject{Role: identity.RoleAgent})),
-		"control": *httpClient(t, s.tls(identity.Subject{Role: identity.RoleControl})),
-		"reader":  *httpClient(t, s.tls(identity.Subject{Role: identity.RoleClient, Project: "blue", ProjectRole: identity.ProjectReader})),
+		"agent":   *apitest.HTTPClient(t, s.TLS(identity.Subject{Role: identity.RoleAgent})),
+		"control": *apitest.HTTPClient(t, s.TLS(identity.Subject{Role: identity.RoleControl})),
+		"reader":  *apitest.HTTPClient(t, s.TLS(identity.Subject{Role: identity.RoleClient, Project: "blue", ProjectRole: identity.ProjectReader})),
 	} {
 		for _, m := range methods(t) {
-			got := post(t, &conf, s.addr, procedure(m), dynamicpb.NewMessage(m.Input()))
+			got := post(t, &conf, s.Addr, procedure(m), dynamicpb.NewMessage(m.Input()))
 			may := slices.Contains(allowed(m), role)
 			if role == "reader" {
 				service := string(m.Parent().Name())
@@ -65,11 +67,12 @@ func TestNoPolicyGivesMachinesMore(t *testing.T) {
 // TestPolicyDecidesWhoFailsOver walks through the actions of Manila's policy that matter
 // most, closed and opened.
 func TestPolicyDecidesWhoFailsOver(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op, blue := s.operator(), s.member("blue")
-	s.host("one", "az1")
-	s.host("two", "az2")
-	share := s.share(blue, s.shareType(op, "gold"), "docs")
+	op, blue := s.Operator(), s.Member("blue")
+	s.AddHost("one", "az1")
+	s.AddHost("two", "az2")
+	share := s.AddShare(blue, s.AddShareType(op, "gold"), "docs")
 	r, err := blue.Replicas.CreateReplica(t.Context(), &tarnv1.CreateReplicaRequest{ShareId: share.GetId()})
 	if err != nil {
 		t.Fatal(err)
@@ -95,16 +98,16 @@ func TestPolicyDecidesWhoFailsOver(t *testing.T) {
 		},
 	}
 	for action, call := range calls {
-		s.follow(fmt.Sprintf("%q: \"!\"\n", action))
+		s.SetPolicy(fmt.Sprintf("%q: \"!\"\n", action))
 		wantCode(t, call(op), connect.CodePermissionDenied)
 		wantCode(t, call(blue), connect.CodePermissionDenied)
-		s.follow(fmt.Sprintf("%q: \"role:member and project:blue\"\n", action))
-		if err := call(s.member("red")); connect.CodeOf(err) != connect.CodePermissionDenied {
+		s.SetPolicy(fmt.Sprintf("%q: \"role:member and project:blue\"\n", action))
+		if err := call(s.Member("red")); connect.CodeOf(err) != connect.CodePermissionDenied {
 			t.Errorf("%s by another project: %v", action, err)
 		}
 	}
 	// Opened, the calls get through to the handlers.
-	s.follow(generous())
+	s.SetPolicy(generous())
 	for action, call := range calls {
 		if err := call(blue); connect.CodeOf(err) == connect.CodePermissionDenied {
 			t.Errorf("%s stays closed: %v", action, err)
@@ -115,13 +118,14 @@ func TestPolicyDecidesWhoFailsOver(t *testing.T) {
 // TestGenerousPolicyKeepsProjectsApart probes every method that takes an id, those for
 // operators included, with another project's ids while the policy allows it all.
 func TestGenerousPolicyKeepsProjectsApart(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op, blue, red := s.operator(), s.member("blue"), s.member("red")
-	s.host("one", "az1")
-	s.host("two", "az2")
+	op, blue, red := s.Operator(), s.Member("blue"), s.Member("red")
+	s.AddHost("one", "az1")
+	s.AddHost("two", "az2")
 	ids := s.projectRecords(op, blue)
-	s.follow(generous())
-	before := s.log.proposals()
+	s.SetPolicy(generous())
+	before := s.Log.Proposals()
 	const none = "7f2c8a4e-0f0c-4f5e-9d3a-00000000dead"
 	calls := idCalls(t.Context(), red)
 	for name, call := range operatorCalls(t.Context(), red) {
@@ -134,42 +138,44 @@ func TestGenerousPolicyKeepsProjectsApart(t *testing.T) {
 			t.Errorf("%s: foreign %v, absent %v", name.method, foreign, absent)
 		}
 	}
-	if s.log.proposals() != before {
+	if s.Log.Proposals() != before {
 		t.Error("a request about another project's record reached the log")
 	}
 	lists(t, red, ids["share"])
 }
 
 func TestReasonIsRequiredWhereThePolicySaysSo(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	s.host("one", "az1")
-	share := s.share(op, s.shareType(op, "gold"), "docs")
-	s.follow("\"share:delete\": {reason: required}\n")
+	op := s.Operator()
+	s.AddHost("one", "az1")
+	share := s.AddShare(op, s.AddShareType(op, "gold"), "docs")
+	s.SetPolicy("\"share:delete\": {reason: required}\n")
 	_, err := op.Shares.DeleteShare(t.Context(), &tarnv1.DeleteShareRequest{Id: share.GetId()})
 	if connect.CodeOf(err) != connect.CodeInvalidArgument || !strings.Contains(err.Error(), "justified") {
 		t.Errorf("without: %v", err)
 	}
-	why, err := client.New(client.Config{Addresses: []string{s.addr}, TLS: s.tls(operatorSubject()), Reason: "the team has left"})
+	why, err := client.New(client.Config{Addresses: []string{s.Addr}, TLS: s.TLS(apitest.OperatorSubject()), Reason: "the team has left"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer why.Close()
-	s.auditor.take()
+	s.Auditor.Take()
 	if _, err := why.Shares.DeleteShare(t.Context(), &tarnv1.DeleteShareRequest{Id: share.GetId()}); err != nil {
 		t.Errorf("with: %v", err)
 	}
-	if got := s.auditor.take(); len(got) != 1 || got[0].Reason != "the team has left" {
+	if got := s.Auditor.Take(); len(got) != 1 || got[0].Reason != "the team has left" {
 		t.Errorf("intent: %+v", got)
 	}
 }
 
 // TestUserTokens makes users of each role, uses, revokes and outlives them.
 func TestUserTokens(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	s.host("one", "az1")
-	share := s.share(s.member("blue"), s.shareType(op, "gold"), "docs")
+	op := s.Operator()
+	s.AddHost("one", "az1")
+	share := s.AddShare(s.Member("blue"), s.AddShareType(op, "gold"), "docs")
 	create := func(req *tarnv1.CreateUserRequest) *tarnv1.CreateUserResponse {
 		t.Helper()
 		made, err := op.Operator.CreateUser(t.Context(), req)
@@ -197,11 +203,11 @@ func TestUserTokens(t *testing.T) {
 	if err := second(s.withToken(admin.GetToken()).Hosts.ListHosts(t.Context(), &tarnv1.ListHostsRequest{})); err != nil {
 		t.Errorf("operator: %v", err)
 	}
-	s.auditor.take()
+	s.Auditor.Take()
 	if err := del(s.withToken(member.GetToken())); err != nil {
 		t.Errorf("member: %v", err)
 	}
-	if got := s.auditor.take(); len(got) != 1 || got[0].Actor != "user:max/"+member.GetUser().GetId() {
+	if got := s.Auditor.Take(); len(got) != 1 || got[0].Actor != "user:max/"+member.GetUser().GetId() {
 		t.Errorf("audited as %+v", got)
 	}
 	csr, _, err := identity.NewCSR()
@@ -237,13 +243,14 @@ func TestUserTokens(t *testing.T) {
 }
 
 func TestUserTokenEnds(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	for left, want := range map[time.Duration]bool{-time.Second: false, time.Hour: true} {
-		token, err := identity.NewUserToken("test", s.ca.Hash())
+		token, err := identity.NewUserToken("test", s.CA.Hash())
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = s.log.Propose(t.Context(), &raftv1.Command{Verb: &raftv1.Command_PutUser{PutUser: &raftv1.PutUser{
+		_, err = s.Log.Propose(t.Context(), &raftv1.Command{Verb: &raftv1.Command_PutUser{PutUser: &raftv1.PutUser{
 			User:      &tarnv1.User{Id: left.String(), Name: left.String(), Role: "operator", ExpiresAt: timestamppb.New(time.Now().Add(left))},
 			TokenHash: token.Hash(),
 		}}})
@@ -260,11 +267,12 @@ func TestUserTokenEnds(t *testing.T) {
 // TestRevokedCertificates: whoever was revoked gets no further with a certificate that
 // is still valid, and cannot renew it; an agent loses its lease with it.
 func TestRevokedCertificates(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	for _, subject := range []identity.Subject{memberSubject("blue"), {Role: identity.RoleAgent}, operatorSubject()} {
+	op := s.Operator()
+	for _, subject := range []identity.Subject{apitest.MemberSubject("blue"), {Role: identity.RoleAgent}, apitest.OperatorSubject()} {
 		subject.ID = "7f2c8a4e-0f0c-4f5e-9d3a-0000000000" + fmt.Sprintf("%02x", len(subject.Role))
-		c := s.client(s.tls(subject))
+		c := s.Client(s.TLS(subject))
 		if _, err := c.Operator.GetStatus(t.Context(), &tarnv1.GetStatusRequest{}); err != nil {
 			t.Fatal(err)
 		}
@@ -272,7 +280,7 @@ func TestRevokedCertificates(t *testing.T) {
 			t.Fatal(err)
 		}
 		// Over the connection that is open, and over a new one.
-		for _, c := range []*client.Client{c, s.client(s.tls(subject))} {
+		for _, c := range []*client.Client{c, s.Client(s.TLS(subject))} {
 			wantCode(t, second(c.Operator.GetStatus(t.Context(), &tarnv1.GetStatusRequest{})), connect.CodeUnauthenticated)
 			csr, _, err := identity.NewCSR()
 			if err != nil {
@@ -287,10 +295,11 @@ func TestRevokedCertificates(t *testing.T) {
 // TestHostsHearOfRevocations: with their registration, and with the next report when there
 // are others; what a host has is not told again.
 func TestHostsHearOfRevocations(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
+	op := s.Operator()
 	id := uuid.NewString()
-	cl := s.client(s.tls(identity.Subject{Role: identity.RoleAgent, ID: id}))
+	cl := s.Client(s.TLS(identity.Subject{Role: identity.RoleAgent, ID: id}))
 	h := &tarnv1.Host{
 		Id: id, Name: "h", AvailabilityZone: "z", Address: "127.0.0.1:1", Backend: "dir", SessionId: uuid.NewString(),
 		Pools: []*tarnv1.Pool{{Name: "tank", TotalCapacityGib: 10, FreeCapacityGib: 10, StorageProtocol: "NFS"}},
@@ -332,12 +341,13 @@ func TestHostsHearOfRevocations(t *testing.T) {
 
 // TestTokensThatAreNone are refused alike, whatever is wrong with them.
 func TestTokensThatAreNone(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	forged, err := identity.NewUserToken("test", s.ca.Hash())
+	forged, err := identity.NewUserToken("test", s.CA.Hash())
 	if err != nil {
 		t.Fatal(err)
 	}
-	joining, err := s.operator().Operator.CreateJoinToken(t.Context(), &tarnv1.CreateJoinTokenRequest{Role: "agent"})
+	joining, err := s.Operator().Operator.CreateJoinToken(t.Context(), &tarnv1.CreateJoinTokenRequest{Role: "agent"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -349,13 +359,13 @@ func TestTokensThatAreNone(t *testing.T) {
 		"empty":      {"Bearer "},
 		"two":        {"Bearer " + forged.Reveal(), "Bearer " + forged.Reveal()},
 	} {
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "https://"+s.addr+path, strings.NewReader("{}"))
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "https://"+s.Addr+path, strings.NewReader("{}"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		req.Header["Authorization"] = header
 		req.Header.Set("Content-Type", "application/json")
-		res, err := httpClient(t, anonymous(s)).Do(req)
+		res, err := apitest.HTTPClient(t, s.AnonymousTLS()).Do(req)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -365,7 +375,7 @@ func TestTokensThatAreNone(t *testing.T) {
 		}
 	}
 	// A certificate and a token at once leave it open who asks.
-	both, err := client.New(client.Config{Addresses: []string{s.addr}, TLS: s.tls(operatorSubject()), Token: forged.Reveal()})
+	both, err := client.New(client.Config{Addresses: []string{s.Addr}, TLS: s.TLS(apitest.OperatorSubject()), Token: forged.Reveal()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -375,35 +385,36 @@ func TestTokensThatAreNone(t *testing.T) {
 
 // withToken is a client that has nothing but a user token.
 func (s *server) withToken(text string) *client.Client {
-	s.t.Helper()
+	s.T.Helper()
 	token, err := identity.ParseUserToken(text)
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
-	c, err := client.New(client.Config{Addresses: []string{s.addr}, TLS: token.ClientConfig(), Token: text})
+	c, err := client.New(client.Config{Addresses: []string{s.Addr}, TLS: token.ClientConfig(), Token: text})
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
-	s.t.Cleanup(c.Close)
+	s.T.Cleanup(c.Close)
 	return c
 }
 
 // TestNewTokenAtAFollower: a node that is behind does not call a token wrong that the
 // leader has just made. It names the leader.
 func TestNewTokenAtAFollower(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	token, err := identity.NewUserToken("test", s.ca.Hash())
+	token, err := identity.NewUserToken("test", s.CA.Hash())
 	if err != nil {
 		t.Fatal(err)
 	}
 	ask := func() *http.Response {
-		req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "https://"+s.addr+"/tarn.v1.ShareService/ListShares", strings.NewReader("{}"))
+		req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "https://"+s.Addr+"/tarn.v1.ShareService/ListShares", strings.NewReader("{}"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		req.Header.Set("Content-Type", "application/json")
 		req.Header.Set("Authorization", "Bearer "+token.Reveal())
-		res, err := httpClient(t, anonymous(s)).Do(req)
+		res, err := apitest.HTTPClient(t, s.AnonymousTLS()).Do(req)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -413,20 +424,21 @@ func TestNewTokenAtAFollower(t *testing.T) {
 	if res := ask(); res.StatusCode != http.StatusUnauthorized || res.Header.Get("Tarn-Leader") != "" {
 		t.Errorf("at the leader: %s, %v", res.Status, res.Header)
 	}
-	s.deposed.Store(true)
-	if res := ask(); res.StatusCode == http.StatusUnauthorized || res.Header.Get("Tarn-Leader") != leaderAddr {
+	s.Deposed.Store(true)
+	if res := ask(); res.StatusCode == http.StatusUnauthorized || res.Header.Get("Tarn-Leader") != apitest.LeaderAddr {
 		t.Errorf("at a follower: %s, %v", res.Status, res.Header)
 	}
 }
 
 // TestSoftDeletionNeedsTheRightToDelete: it ends in the deletion of all that the share has.
 func TestSoftDeletionNeedsTheRightToDelete(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	blue := s.member("blue")
-	s.host("one", "az1")
-	req := &tarnv1.SoftDeleteShareRequest{Id: s.share(blue, s.shareType(s.operator(), "gold"), "docs").GetId()}
+	blue := s.Member("blue")
+	s.AddHost("one", "az1")
+	req := &tarnv1.SoftDeleteShareRequest{Id: s.AddShare(blue, s.AddShareType(s.Operator(), "gold"), "docs").GetId()}
 	for _, action := range []string{"share:delete", "share_replica:delete", "share_snapshot:delete"} {
-		s.follow(fmt.Sprintf("%q: \"role:operator\"\n", action))
+		s.SetPolicy(fmt.Sprintf("%q: \"role:operator\"\n", action))
 		wantCode(t, second(blue.Shares.SoftDeleteShare(t.Context(), req)), connect.CodePermissionDenied)
 	}
 }

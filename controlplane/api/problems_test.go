@@ -10,24 +10,25 @@ import (
 )
 
 func (s *server) problems() []*tarnv1.Problem {
-	s.t.Helper()
-	status, err := s.operator().Operator.GetStatus(s.t.Context(), &tarnv1.GetStatusRequest{})
+	s.T.Helper()
+	status, err := s.Operator().Operator.GetStatus(s.T.Context(), &tarnv1.GetStatusRequest{})
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
 	for i, p := range status.GetProblemDetails() {
 		if p.GetText() != status.GetProblems()[i] || p.GetSeverity() == 0 || p.GetRunbook() == "" || p.GetResource().GetKind() == 0 || p.GetCommand() == "" {
-			s.t.Errorf("%q has the details %v", status.GetProblems()[i], p)
+			s.T.Errorf("%q has the details %v", status.GetProblems()[i], p)
 		}
 	}
 	return status.GetProblemDetails()
 }
 
 func TestEveryErrorOfAReplicaIsAProblem(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	share, _ := s.promotable(s.operator())
-	s.soft.Lead(time.Now().Add(-time.Hour))
-	replicas := s.fsm.View().ReplicasOfShare(share.GetId())
+	share, _ := s.AddPromotableShare(s.Operator())
+	s.Soft.Lead(time.Now().Add(-time.Hour))
+	replicas := s.FSM.View().ReplicasOfShare(share.GetId())
 	for number, name := range tarnv1.ReplicaErrorCode_name {
 		for _, r := range replicas {
 			for _, retrying := range []bool{false, true} {
@@ -35,7 +36,7 @@ func TestEveryErrorOfAReplicaIsAProblem(t *testing.T) {
 					s.report(other, 0)
 				}
 				now := time.Now()
-				s.soft.Report(&tarnv1.ReportRequest{HostId: r.GetHostId(), SessionId: "first", Sequence: uint64(now.UnixNano()), Full: true, Replicas: []*tarnv1.ReplicaReport{{
+				s.Soft.Report(&tarnv1.ReportRequest{HostId: r.GetHostId(), SessionId: "first", Sequence: uint64(now.UnixNano()), Full: true, Replicas: []*tarnv1.ReplicaReport{{
 					ReplicaId: r.GetId(), ShareId: r.GetShareId(), Ready: true, ObservedEpoch: 1,
 					Error: &tarnv1.ReplicaError{Code: tarnv1.ReplicaErrorCode(number), Message: "told " + name, Retrying: retrying},
 				}}}, now)
@@ -48,10 +49,11 @@ func TestEveryErrorOfAReplicaIsAProblem(t *testing.T) {
 }
 
 func TestCommandsOfProblemsHaveNoNames(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	s.host("one", "az1")
-	share := s.share(op, s.shareType(op, "gold"), "w $(touch x) `y`")
+	op := s.Operator()
+	s.AddHost("one", "az1")
+	share := s.AddShare(op, s.AddShareType(op, "gold"), "w $(touch x) `y`")
 	all := s.problems()
 	if !slices.ContainsFunc(all, func(p *tarnv1.Problem) bool {
 		return p.GetKind() == tarnv1.ProblemKind_PROBLEM_KIND_NO_COPY && p.GetResource().GetId() == share.GetId() && strings.Contains(p.GetCommand(), share.GetId())

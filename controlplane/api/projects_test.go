@@ -18,14 +18,15 @@ import (
 // project's record with that of another project: the answer must be the one for
 // an id that never was, and nothing may reach the log.
 func TestAnotherProjectsIDsDoNotExist(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op, blue, red := s.operator(), s.member("blue"), s.member("red")
-	s.host("one", "az1")
-	s.host("two", "az2")
+	op, blue, red := s.Operator(), s.Member("blue"), s.Member("red")
+	s.AddHost("one", "az1")
+	s.AddHost("two", "az2")
 	ids := s.projectRecords(op, blue)
 	ctx := t.Context()
 
-	before := s.log.proposals()
+	before := s.Log.Proposals()
 	const none = "7f2c8a4e-0f0c-4f5e-9d3a-00000000dead"
 	for name, call := range idCalls(ctx, red) {
 		foreign, absent := call(ids[name.kind]), call(none)
@@ -33,7 +34,7 @@ func TestAnotherProjectsIDsDoNotExist(t *testing.T) {
 			t.Errorf("%s: foreign %v, absent %v: want not found", name.method, foreign, absent)
 		}
 	}
-	if s.log.proposals() != before {
+	if s.Log.Proposals() != before {
 		t.Error("a request about another project's record reached the log")
 	}
 	lists(t, red, ids["share"])
@@ -41,36 +42,36 @@ func TestAnotherProjectsIDsDoNotExist(t *testing.T) {
 
 // projectRecords makes one record of each kind in a project, and returns their ids.
 func (s *server) projectRecords(op, owner *client.Client) map[string]string {
-	s.t.Helper()
+	s.T.Helper()
 	ctx := context.Background()
-	share := s.share(owner, s.shareType(op, "gold"), "docs")
+	share := s.AddShare(owner, s.AddShareType(op, "gold"), "docs")
 	replica, err := owner.Replicas.CreateReplica(ctx, &tarnv1.CreateReplicaRequest{ShareId: share.GetId()})
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
 	snap, err := owner.Snapshots.CreateSnapshot(ctx, &tarnv1.CreateSnapshotRequest{ShareId: share.GetId(), Name: "s"})
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
 	rule, err := owner.AccessRules.AllowAccess(ctx, &tarnv1.AllowAccessRequest{ShareId: share.GetId(), AccessTo: "192.0.2.0/24"})
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
 	instances, err := owner.Snapshots.ListSnapshotInstances(ctx, &tarnv1.ListSnapshotInstancesRequest{SnapshotId: snap.GetId()})
 	if err != nil || len(instances.GetSnapshotInstances()) != 2 {
-		s.t.Fatalf("instances %v, %v", instances, err)
+		s.T.Fatalf("instances %v, %v", instances, err)
 	}
 	message := uuid.NewString()
-	_, err = s.log.Propose(ctx, &raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: &raftv1.Transitions{
+	_, err = s.Log.Propose(ctx, &raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: &raftv1.Transitions{
 		Messages: []*tarnv1.UserMessage{{Id: message, ProjectId: share.GetProjectId(), ResourceId: share.GetId(), ResourceType: "SHARE",
 			ExpiresAt: timestamppb.New(time.Now().Add(time.Hour))}},
 	}}})
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
 	network, err := owner.Networks.CreateShareNetwork(ctx, &tarnv1.CreateShareNetworkRequest{Name: "n"})
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
 	return map[string]string{
 		"share": share.GetId(), "replica": replica.GetId(), "snapshot": snap.GetId(), "rule": rule.GetId(),
@@ -253,11 +254,12 @@ func lists(t *testing.T, c *client.Client, shareID string) {
 }
 
 func TestPublicSharesAreReadableEverywhere(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op, red := s.operator(), s.member("red")
-	s.host("one", "az1")
-	kind := s.shareType(op, "gold")
-	share := s.share(op, kind, "docs")
+	op, red := s.Operator(), s.Member("red")
+	s.AddHost("one", "az1")
+	kind := s.AddShareType(op, "gold")
+	share := s.AddShare(op, kind, "docs")
 	yes := true
 	if _, err := op.Shares.UpdateShare(t.Context(), &tarnv1.UpdateShareRequest{Id: share.GetId(), IsPublic: &yes}); err != nil {
 		t.Fatal(err)
@@ -269,8 +271,9 @@ func TestPublicSharesAreReadableEverywhere(t *testing.T) {
 }
 
 func TestPrivateTypesAreForTheirProjects(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op, blue, red := s.operator(), s.member("blue"), s.member("red")
+	op, blue, red := s.Operator(), s.Member("blue"), s.Member("red")
 	no := false
 	kind, err := op.ShareTypes.CreateShareType(t.Context(), &tarnv1.CreateShareTypeRequest{
 		Name: "secret", IsPublic: &no, ExtraSpecs: map[string]string{"driver_handles_share_servers": "false"},
@@ -292,10 +295,11 @@ func TestPrivateTypesAreForTheirProjects(t *testing.T) {
 }
 
 func TestPeopleDoNotSeeMachines(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op, blue := s.operator(), s.member("blue")
-	s.host("one", "az1")
-	share := s.share(blue, s.shareType(op, "gold"), "docs")
+	op, blue := s.Operator(), s.Member("blue")
+	s.AddHost("one", "az1")
+	share := s.AddShare(blue, s.AddShareType(op, "gold"), "docs")
 	seen, err := blue.Replicas.ListReplicas(t.Context(), &tarnv1.ListReplicasRequest{ShareId: share.GetId()})
 	if err != nil || len(seen.GetReplicas()) != 1 {
 		t.Fatal(seen, err)

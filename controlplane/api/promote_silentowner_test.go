@@ -16,7 +16,7 @@ import (
 // report has a host say what it has of a share, as of so long ago.
 func (s *server) report(replica *tarnv1.Replica, ago time.Duration) {
 	now := time.Now()
-	s.soft.Report(&tarnv1.ReportRequest{HostId: replica.GetHostId(), SessionId: "first", Sequence: uint64(now.UnixNano()), Full: true, Replicas: []*tarnv1.ReplicaReport{{
+	s.Soft.Report(&tarnv1.ReportRequest{HostId: replica.GetHostId(), SessionId: "first", Sequence: uint64(now.UnixNano()), Full: true, Replicas: []*tarnv1.ReplicaReport{{
 		ReplicaId: replica.GetId(), ShareId: replica.GetShareId(), Ready: true, HeadGuid: 7, ObservedEpoch: 1,
 	}}}, now.Add(-ago))
 }
@@ -24,18 +24,19 @@ func (s *server) report(replica *tarnv1.Replica, ago time.Duration) {
 // TestPlannedPromotionWithoutItsOwner is refused before anything is prepared. Operators
 // read which host it is, and everybody what works instead.
 func TestPlannedPromotionWithoutItsOwner(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	share, target := s.promotable(op)
-	owner, _ := s.fsm.View().Replica(s.fencing(share).GetOwnerReplicaId())
-	ownerHost, _ := s.fsm.View().Host(owner.GetHostId())
+	op := s.Operator()
+	share, target := s.AddPromotableShare(op)
+	owner, _ := s.FSM.View().Replica(s.Fencing(share).GetOwnerReplicaId())
+	ownerHost, _ := s.FSM.View().Host(owner.GetHostId())
 	hour := time.Now().Add(-time.Hour)
-	s.soft.Lead(hour)
-	s.leases.Lead(hour)
+	s.Soft.Lead(hour)
+	s.Leases.Lead(hour)
 	reported := time.Now()
 	s.report(owner, 8*time.Second)
 	s.report(target, 0)
-	for name, who := range map[string]*client.Client{"operator": op, "member": s.member("default")} {
+	for name, who := range map[string]*client.Client{"operator": op, "member": s.Member("default")} {
 		for _, atOnce := range []bool{false, true} {
 			_, err := who.Replicas.PromoteReplica(t.Context(), &tarnv1.PromoteReplicaRequest{Id: target.GetId(), AtOnce: atOnce})
 			wantCode(t, err, connect.CodeFailedPrecondition)
@@ -50,7 +51,7 @@ func TestPlannedPromotionWithoutItsOwner(t *testing.T) {
 			}
 		}
 	}
-	if f := s.fencing(share); f.GetPreparing() != nil || f.GetTargetReplicaId() != "" {
+	if f := s.Fencing(share); f.GetPreparing() != nil || f.GetTargetReplicaId() != "" {
 		t.Errorf("it began: %v", f)
 	}
 	lost, err := op.Hosts.PreviewFailover(t.Context(), &tarnv1.PreviewFailoverRequest{Id: ownerHost.GetName()})
@@ -66,19 +67,19 @@ func TestPlannedPromotionWithoutItsOwner(t *testing.T) {
 // BenchmarkPreviewFailover: a host with 2,000 shares.
 func BenchmarkPreviewFailover(b *testing.B) {
 	s := newServerAt(b, raftfsm.CommandVersion)
-	op := s.operator()
-	lost := s.host("one", "az1")
-	kind := s.shareType(op, "gold")
+	op := s.Operator()
+	lost := s.AddHost("one", "az1")
+	kind := s.AddShareType(op, "gold")
 	if _, err := op.Quotas.UpdateQuota(b.Context(), &tarnv1.QuotaLimits{ProjectId: "default", Limits: map[string]int64{
 		"shares": -1, "gigabytes": -1, "share_replicas": -1, "replica_gigabytes": -1,
 	}}); err != nil {
 		b.Fatal(err)
 	}
 	for range 2000 {
-		s.share(op, kind, "docs")
+		s.AddShare(op, kind, "docs")
 	}
-	s.host("two", "az2")
-	for sh := range s.fsm.View().Shares() {
+	s.AddHost("two", "az2")
+	for sh := range s.FSM.View().Shares() {
 		if _, err := op.Replicas.CreateReplica(context.Background(), &tarnv1.CreateReplicaRequest{ShareId: sh.GetId()}); err != nil {
 			b.Fatal(err)
 		}

@@ -8,40 +8,28 @@ import (
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"tarn/controlplane/api/apitest"
 	"tarn/controlplane/client"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// promotable is a share whose second replica is to be promoted.
-func (s *server) promotable(op *client.Client) (*tarnv1.Share, *tarnv1.Replica) {
-	s.t.Helper()
-	s.host("one", "az1")
-	s.host("two", "az2")
-	share := s.share(op, s.shareType(op, "gold"), "docs")
-	r, err := op.Replicas.CreateReplica(s.t.Context(), &tarnv1.CreateReplicaRequest{ShareId: share.GetId()})
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.available(share.GetId())
-	return share, r
-}
-
 // TestForcedPromotionHasAReason, in the request or in the header, which is kept with the
 // promotion and in the audit log.
 func TestForcedPromotionHasAReason(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	share, r := s.promotable(op)
+	op := s.Operator()
+	share, r := s.AddPromotableShare(op)
 	_, err := op.Replicas.PromoteReplica(t.Context(), &tarnv1.PromoteReplicaRequest{Id: r.GetId(), Force: true})
 	wantCode(t, err, connect.CodeInvalidArgument)
 	if v := client.Violations(err); len(v) != 1 || v[0].GetField() != "consent.reason" {
 		t.Errorf("violations %v", v)
 	}
-	if f := s.fencing(share); f.GetTargetReplicaId() != "" {
+	if f := s.Fencing(share); f.GetTargetReplicaId() != "" {
 		t.Errorf("it began without a reason: %v", f)
 	}
-	why, err := client.New(client.Config{Addresses: []string{s.addr}, TLS: s.tls(operatorSubject()), Reason: "the rack is dark"})
+	why, err := client.New(client.Config{Addresses: []string{s.Addr}, TLS: s.TLS(apitest.OperatorSubject()), Reason: "the rack is dark"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,25 +37,21 @@ func TestForcedPromotionHasAReason(t *testing.T) {
 	if _, err := why.Replicas.PromoteReplica(t.Context(), &tarnv1.PromoteReplicaRequest{Id: r.GetId(), Force: true}); err != nil {
 		t.Fatal(err)
 	}
-	if got := s.fencing(share).GetPreparing().GetConsent().GetReason(); got != "the rack is dark" {
+	if got := s.Fencing(share).GetPreparing().GetConsent().GetReason(); got != "the rack is dark" {
 		t.Errorf("kept with the promotion: %q", got)
 	}
-	if head := s.fsm.View().AuditHead(); head.GetReason() != "the rack is dark" || head.GetAction() != "promote_replica" {
+	if head := s.FSM.View().AuditHead(); head.GetReason() != "the rack is dark" || head.GetAction() != "promote_replica" {
 		t.Errorf("in the audit log: %v", head)
 	}
-}
-
-func (s *server) fencing(share *tarnv1.Share) *tarnv1.Fencing {
-	stored, _ := s.fsm.View().Share(share.GetId())
-	return stored.GetFencing()
 }
 
 // TestPromotionIsAnsweredAlike when it is repeated by its number, also when it has ended
 // meanwhile; another number is none of the promotion that made the replica active.
 func TestPromotionIsAnsweredAlike(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	share, r := s.promotable(op)
+	op := s.Operator()
+	share, r := s.AddPromotableShare(op)
 	req := func(id string) *tarnv1.PromoteReplicaRequest {
 		return &tarnv1.PromoteReplicaRequest{Id: r.GetId(), AtOnce: true, OpId: id}
 	}
@@ -79,7 +63,7 @@ func TestPromotionIsAnsweredAlike(t *testing.T) {
 		{Verb: &raftv1.Command_CommitDemotion{CommitDemotion: &raftv1.CommitDemotion{ShareId: share.GetId(), OpId: number, Epoch: 1, FinalGuid: 7}}},
 		{Verb: &raftv1.Command_Activate{Activate: &raftv1.Activate{ShareId: share.GetId(), OpId: number, Epoch: 1, HeadGuid: 7}}},
 	} {
-		if res, err := s.log.Propose(t.Context(), cmd); err != nil || res.Err != nil {
+		if res, err := s.Log.Propose(t.Context(), cmd); err != nil || res.Err != nil {
 			t.Fatal(res, err)
 		}
 	}
@@ -93,14 +77,15 @@ func TestPromotionIsAnsweredAlike(t *testing.T) {
 
 // TestTimeOfAPlannedPromotionIsKept in the state, where a later leader finds it.
 func TestTimeOfAPlannedPromotionIsKept(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	share, r := s.promotable(op)
+	op := s.Operator()
+	share, r := s.AddPromotableShare(op)
 	req := &tarnv1.PromoteReplicaRequest{Id: r.GetId(), QuiesceWaitTime: durationpb.New(90 * time.Second)}
 	if _, err := op.Replicas.PromoteReplica(t.Context(), req); err != nil {
 		t.Fatal(err)
 	}
-	p := s.fencing(share).GetPreparing()
+	p := s.Fencing(share).GetPreparing()
 	if got := p.GetUntil().AsTime().Sub(p.GetSince().AsTime()); got != 90*time.Second {
 		t.Errorf("it ends after %s", got)
 	}
@@ -112,16 +97,17 @@ func TestTimeOfAPlannedPromotionIsKept(t *testing.T) {
 
 // TestForcedPromotionByTwo: the policy wants a second person, and one is not two.
 func TestForcedPromotionByTwo(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	share, r := s.promotable(op)
-	s.follow("\"share_replica:promote_forced\": {allow: \"role:operator\", second: required}\n")
+	op := s.Operator()
+	share, r := s.AddPromotableShare(op)
+	s.SetPolicy("\"share_replica:promote_forced\": {allow: \"role:operator\", second: required}\n")
 	req := &tarnv1.PromoteReplicaRequest{Id: r.GetId(), Force: true, OpId: "7f2c8a4e-0f0c-4f5e-9d3a-000000000007", Consent: &tarnv1.Consent{Reason: "the rack is dark"}}
 	for _, who := range []*client.Client{op, op} {
 		if _, err := who.Replicas.PromoteReplica(t.Context(), req); err != nil {
 			t.Fatal(err)
 		}
-		if second := s.fencing(share).GetPreparing().GetSecond(); second.GetAskedBy() == "" || second.GetGivenBy() != "" {
+		if second := s.Fencing(share).GetPreparing().GetSecond(); second.GetAskedBy() == "" || second.GetGivenBy() != "" {
 			t.Fatalf("one person asks: %v", second)
 		}
 	}
@@ -131,15 +117,15 @@ func TestForcedPromotionByTwo(t *testing.T) {
 		t.Errorf("it waits for %q, %v", shown.GetFencing().GetRight().GetWaitingFor(), err)
 	}
 	// Whoever asks for the same joins the promotion that waits.
-	answer, err := s.operator().Replicas.PromoteReplica(t.Context(), &tarnv1.PromoteReplicaRequest{Id: r.GetId(), Force: true, Consent: &tarnv1.Consent{Reason: "so it is"}})
+	answer, err := s.Operator().Replicas.PromoteReplica(t.Context(), &tarnv1.PromoteReplicaRequest{Id: r.GetId(), Force: true, Consent: &tarnv1.Consent{Reason: "so it is"}})
 	if err != nil || answer.GetOpId() != req.GetOpId() {
 		t.Fatalf("%v, %v", answer, err)
 	}
-	second := s.fencing(share).GetPreparing().GetSecond()
+	second := s.Fencing(share).GetPreparing().GetSecond()
 	if second.GetGivenBy() == "" || second.GetGivenBy() == second.GetAskedBy() {
 		t.Errorf("two people ask: %v", second)
 	}
-	seen, err := s.member("default").Shares.GetShare(t.Context(), &tarnv1.GetRequest{Id: share.GetId()})
+	seen, err := s.Member("default").Shares.GetShare(t.Context(), &tarnv1.GetRequest{Id: share.GetId()})
 	if got := seen.GetFencing().GetPreparing().GetSecond(); err != nil || got == nil || got.GetAskedBy() != "" || got.GetGivenBy() != "" {
 		t.Errorf("people of the project see %v, %v", got, err)
 	}
@@ -148,9 +134,10 @@ func TestForcedPromotionByTwo(t *testing.T) {
 // TestPromotionAtOnceEnds: an owner that is to stop at once and cannot has a minute, or what
 // was asked for, by the state's own word.
 func TestPromotionAtOnceEnds(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	share, r := s.promotable(op)
+	op := s.Operator()
+	share, r := s.AddPromotableShare(op)
 	for name, c := range map[string]struct {
 		req  *tarnv1.PromoteReplicaRequest
 		want time.Duration
@@ -162,7 +149,7 @@ func TestPromotionAtOnceEnds(t *testing.T) {
 		if _, err := op.Replicas.PromoteReplica(t.Context(), c.req); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		f := s.fencing(share)
+		f := s.Fencing(share)
 		got := time.Duration(0)
 		if f.GetQuiesceUntil() != nil {
 			got = f.GetQuiesceUntil().AsTime().Sub(f.GetStartedAt().AsTime())
@@ -179,18 +166,19 @@ func TestPromotionAtOnceEnds(t *testing.T) {
 // TestCancelledPromotionsAreForgotten: whoever promotes and cancels all day leaves nothing
 // in the leader's memory.
 func TestCancelledPromotionsAreForgotten(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	share, r := s.promotable(op)
+	op := s.Operator()
+	share, r := s.AddPromotableShare(op)
 	for range 3 {
 		if _, err := op.Replicas.PromoteReplica(t.Context(), &tarnv1.PromoteReplicaRequest{
 			Id: r.GetId(), AtOnce: true, QuiesceWaitTime: durationpb.New(time.Minute),
 		}); err != nil {
 			t.Fatal(err)
 		}
-		f, off := s.fencing(share), time.Now().Add(24*time.Hour)
+		f, off := s.Fencing(share), time.Now().Add(24*time.Hour)
 		elapsed := func() time.Duration {
-			return s.soft.Snapshot(time.Now(), nil).Elapsed(f.GetOpId(), f.GetStartedAt().AsTime(), off)
+			return s.Soft.Snapshot(time.Now(), nil).Elapsed(f.GetOpId(), f.GetStartedAt().AsTime(), off)
 		}
 		if elapsed() > time.Hour {
 			t.Errorf("the leader goes by the wall clock, %s", elapsed())

@@ -7,6 +7,7 @@ import (
 	"connectrpc.com/connect"
 	"github.com/google/uuid"
 
+	"tarn/controlplane/api/apitest"
 	"tarn/controlplane/identity"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -14,17 +15,18 @@ import (
 // A machine that is installed anew has another key: it gets neither the name nor the
 // replicas of the host that it was, until an operator has taken that host out.
 func TestNameStaysWithItsHost(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	old := s.host("one", "az1")
-	kind := s.shareType(op, "gold")
+	op := s.Operator()
+	old := s.AddHost("one", "az1")
+	kind := s.AddShareType(op, "gold")
 	if _, err := op.Shares.CreateShare(t.Context(), &tarnv1.CreateShareRequest{Name: "web", SizeGib: 1, ShareType: kind.GetId()}); err != nil {
 		t.Fatal(err)
 	}
 	id := uuid.NewString()
-	anew := s.client(s.tls(identity.Subject{Role: identity.RoleAgent, ID: id})).Agent
+	anew := s.Client(s.TLS(identity.Subject{Role: identity.RoleAgent, ID: id})).Agent
 	register := func() error {
-		_, err := anew.Register(t.Context(), &tarnv1.RegisterRequest{Host: hostRecord(id, "one", "az1")})
+		_, err := anew.Register(t.Context(), &tarnv1.RegisterRequest{Host: apitest.HostRecord(id, "one", "az1")})
 		return err
 	}
 	err := register()
@@ -33,7 +35,7 @@ func TestNameStaysWithItsHost(t *testing.T) {
 		t.Errorf("%v: does not say who has the name", err)
 	}
 	// Under another name it is another host, to which nothing belongs.
-	if _, err := anew.Register(t.Context(), &tarnv1.RegisterRequest{Host: hostRecord(id, "two", "az1")}); err != nil {
+	if _, err := anew.Register(t.Context(), &tarnv1.RegisterRequest{Host: apitest.HostRecord(id, "two", "az1")}); err != nil {
 		t.Fatal(err)
 	}
 	res, err := anew.Assignments(t.Context(), &tarnv1.AssignmentsRequest{HostId: id})

@@ -17,10 +17,10 @@ import (
 
 // reporting plays a host's agent that answers what it is asked, until the test ends.
 func (s *server) reporting(hostID string, agent tarnv1connect.AgentServiceClient, answer func(*tarnv1.Inquiry) *tarnv1.InquiryAnswer) {
-	s.t.Helper()
+	s.T.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
-	s.t.Cleanup(func() { cancel(); <-done })
+	s.T.Cleanup(func() { cancel(); <-done })
 	go func() {
 		defer close(done)
 		req := &tarnv1.ReportRequest{HostId: hostID, SessionId: "first"}
@@ -28,7 +28,7 @@ func (s *server) reporting(hostID string, agent tarnv1connect.AgentServiceClient
 			req.Sequence++
 			res, err := agent.Report(ctx, req)
 			if err != nil && ctx.Err() == nil {
-				s.t.Errorf("report: %v", err)
+				s.T.Errorf("report: %v", err)
 				return
 			}
 			req.Answers = nil
@@ -46,27 +46,28 @@ func (s *server) reporting(hostID string, agent tarnv1connect.AgentServiceClient
 }
 
 func TestShareRetentionAsksEveryHost(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
+	op := s.Operator()
 	agents := map[string]tarnv1connect.AgentServiceClient{}
 	for _, name := range []string{"one", "two", "three"} {
 		id, agent := s.storage(name, "az-"+name)
 		agents[id] = agent
 	}
-	kind := s.shareType(op, "gold")
+	kind := s.AddShareType(op, "gold")
 	_, err := op.ShareTypes.SetExtraSpecs(t.Context(), &tarnv1.SetExtraSpecsRequest{Id: kind.GetId(), ExtraSpecs: map[string]string{"tarn:keep": "1h:all"}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	user := s.member("blue")
-	share := s.share(user, kind, "docs")
+	user := s.Member("blue")
+	share := s.AddShare(user, kind, "docs")
 	for range 2 {
 		if _, err := user.Replicas.CreateReplica(t.Context(), &tarnv1.CreateReplicaRequest{ShareId: share.GetId()}); err != nil {
 			t.Fatal(err)
 		}
-		s.available(share.GetId())
+		s.MakeAvailable(share.GetId())
 	}
-	replicas := s.fsm.View().ReplicasOfShare(share.GetId())
+	replicas := s.FSM.View().ReplicasOfShare(share.GetId())
 	// The first answers, the second cannot, the third is silent.
 	asked := make(chan *tarnv1.RetentionQuestion, 100)
 	s.reporting(replicas[0].GetHostId(), agents[replicas[0].GetHostId()], func(i *tarnv1.Inquiry) *tarnv1.InquiryAnswer {
@@ -78,7 +79,7 @@ func TestShareRetentionAsksEveryHost(t *testing.T) {
 	s.reporting(replicas[1].GetHostId(), agents[replicas[1].GetHostId()], func(*tarnv1.Inquiry) *tarnv1.InquiryAnswer {
 		return &tarnv1.InquiryAnswer{Error: "tank/secret is on fire"}
 	})
-	before := s.log.proposals()
+	before := s.Log.Proposals()
 	req := &tarnv1.GetShareRetentionRequest{Id: share.GetId(), MaxWait: durationpb.New(5 * time.Second)}
 	got, err := op.Shares.GetShareRetention(t.Context(), req)
 	if err != nil {
@@ -109,29 +110,29 @@ func TestShareRetentionAsksEveryHost(t *testing.T) {
 	if text := got.String(); strings.Contains(text, "secret") || strings.Contains(text, "dir#tank") {
 		t.Errorf("a user sees %s", text)
 	}
-	if s.log.proposals() != before {
+	if s.Log.Proposals() != before {
 		t.Error("questions were written to the log")
 	}
 	s.retentionRefuses(share.GetId(), req)
 }
 
 func (s *server) retentionRefuses(shareID string, req *tarnv1.GetShareRetentionRequest) {
-	t := s.t
+	t := s.T
 	t.Helper()
-	op := s.operator()
+	op := s.Operator()
 	bad := "1h:all,nonsense"
 	req.Keep = &bad
 	wantCode(t, second(op.Shares.GetShareRetention(t.Context(), req)), connect.CodeInvalidArgument)
 	req.Keep, req.MaxWait = nil, durationpb.New(time.Minute)
 	wantCode(t, second(op.Shares.GetShareRetention(t.Context(), req)), connect.CodeInvalidArgument)
 	req.MaxWait = durationpb.New(time.Second)
-	wantCode(t, second(s.member("green").Shares.GetShareRetention(t.Context(), req)), connect.CodeNotFound)
+	wantCode(t, second(s.Member("green").Shares.GetShareRetention(t.Context(), req)), connect.CodeNotFound)
 	// Of hosts that are down nobody waits for an answer.
 	batch := &raftv1.Transitions{}
-	for h := range s.fsm.View().Hosts() {
+	for h := range s.FSM.View().Hosts() {
 		batch.Hosts = append(batch.Hosts, &raftv1.HostTransition{Id: h.GetId(), State: tarnv1.HostState_HOST_STATE_DOWN, ExpectedState: h.GetState()})
 	}
-	if _, err := s.log.Propose(t.Context(), &raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: batch}}); err != nil {
+	if _, err := s.Log.Propose(t.Context(), &raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: batch}}); err != nil {
 		t.Fatal(err)
 	}
 	req.MaxWait = durationpb.New(20 * time.Second)

@@ -10,17 +10,19 @@ import (
 	"connectrpc.com/connect"
 	"github.com/google/uuid"
 
+	"tarn/controlplane/api/apitest"
 	"tarn/controlplane/client"
 	"tarn/controlplane/consensus"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 func TestCreateIsIdempotentByID(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	s.host("one", "az1")
-	s.host("two", "az2")
-	kind := s.shareType(op, "gold")
+	op := s.Operator()
+	s.AddHost("one", "az1")
+	s.AddHost("two", "az2")
+	kind := s.AddShareType(op, "gold")
 	req := &tarnv1.CreateShareRequest{Id: uuid.NewString(), Name: "docs", SizeGib: 2, ShareType: kind.GetId()}
 	first, err := op.Shares.CreateShare(t.Context(), req)
 	if err != nil {
@@ -32,7 +34,7 @@ func TestCreateIsIdempotentByID(t *testing.T) {
 	}
 	req.SizeGib = 3
 	wantCode(t, second(op.Shares.CreateShare(t.Context(), req)), connect.CodeAlreadyExists)
-	s.available(first.GetId())
+	s.MakeAvailable(first.GetId())
 
 	snap := &tarnv1.CreateSnapshotRequest{Id: uuid.NewString(), ShareId: first.GetId(), Name: "a"}
 	rule := &tarnv1.AllowAccessRequest{Id: uuid.NewString(), ShareId: first.GetId(), AccessTo: "192.0.2.0/24"}
@@ -48,7 +50,7 @@ func TestCreateIsIdempotentByID(t *testing.T) {
 			}
 		}
 	}
-	if n := len(s.fsm.View().ReplicasOfShare(first.GetId())); n != 2 {
+	if n := len(s.FSM.View().ReplicasOfShare(first.GetId())); n != 2 {
 		t.Errorf("%d replicas, want 2", n)
 	}
 	snap.Name, rule.AccessTo, replica.AvailabilityZone = "b", "192.0.2.1", "az9"
@@ -58,11 +60,12 @@ func TestCreateIsIdempotentByID(t *testing.T) {
 }
 
 func TestPlacementFailureSaysWhyPerPool(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	s.host("one", "az1")
+	op := s.Operator()
+	s.AddHost("one", "az1")
 	_, err := op.Shares.CreateShare(t.Context(), &tarnv1.CreateShareRequest{
-		SizeGib: 1, ShareType: s.shareType(op, "gold").GetId(), AvailabilityZone: "mars",
+		SizeGib: 1, ShareType: s.AddShareType(op, "gold").GetId(), AvailabilityZone: "mars",
 	})
 	wantCode(t, err, connect.CodeFailedPrecondition)
 	why, ok := client.Detail[*tarnv1.PlacementFailure](err)
@@ -72,14 +75,15 @@ func TestPlacementFailureSaysWhyPerPool(t *testing.T) {
 }
 
 func TestQuotaExceededNamesTheLimit(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	s.host("one", "az1")
-	kind := s.shareType(op, "gold")
+	op := s.Operator()
+	s.AddHost("one", "az1")
+	kind := s.AddShareType(op, "gold")
 	if _, err := op.Quotas.UpdateQuota(t.Context(), &tarnv1.QuotaLimits{ProjectId: "default", Limits: map[string]int64{"gigabytes": 3}}); err != nil {
 		t.Fatal(err)
 	}
-	s.share(op, kind, "fits")
+	s.AddShare(op, kind, "fits")
 	_, err := op.Shares.CreateShare(t.Context(), &tarnv1.CreateShareRequest{SizeGib: 2, ShareType: kind.GetId()})
 	wantCode(t, err, connect.CodeResourceExhausted)
 	if q, ok := client.Detail[*tarnv1.QuotaExceeded](err); !ok || q.GetKey() != "gigabytes" || q.GetLimit() != 3 || q.GetInUse() != 2 {
@@ -92,17 +96,18 @@ func TestQuotaExceededNamesTheLimit(t *testing.T) {
 }
 
 func TestUnknownOutcomeIsCalledUnknown(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	s.host("one", "az1")
-	kind := s.shareType(op, "gold")
-	s.log.set(func() { s.log.fail = consensus.ErrUnknownOutcome })
+	op := s.Operator()
+	s.AddHost("one", "az1")
+	kind := s.AddShareType(op, "gold")
+	s.Log.FailWith(consensus.ErrUnknownOutcome)
 	req := &tarnv1.CreateShareRequest{Id: uuid.NewString(), SizeGib: 1, ShareType: kind.GetId()}
-	got := post(t, httpClient(t, s.tls(operatorSubject())), s.addr, "/tarn.v1.ShareService/CreateShare", req)
+	got := post(t, apitest.HTTPClient(t, s.TLS(apitest.OperatorSubject())), s.Addr, "/tarn.v1.ShareService/CreateShare", req)
 	if got.code != connect.CodeUnavailable.String() || got.message != "outcome unknown, retry with the same id" {
 		t.Fatalf("%s %s", got.code, got.message)
 	}
-	s.log.set(func() { s.log.fail = nil })
+	s.Log.FailWith(nil)
 	// It had taken effect: the repetition finds it.
 	if share, err := op.Shares.CreateShare(t.Context(), req); err != nil || share.GetId() != req.GetId() {
 		t.Errorf("repetition: %v", err)
@@ -110,34 +115,36 @@ func TestUnknownOutcomeIsCalledUnknown(t *testing.T) {
 }
 
 func TestFollowersNameTheLeader(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	s.log.set(func() { s.log.notFirst = true })
-	web := httpClient(t, s.tls(operatorSubject()))
+	s.Log.BecomeFollower()
+	web := apitest.HTTPClient(t, s.TLS(apitest.OperatorSubject()))
 	for method, msg := range map[string]*tarnv1.ListSharesRequest{
 		"linearizable": {}, "stale": {Consistency: tarnv1.Consistency_CONSISTENCY_STALE},
 	} {
-		got := post(t, web, s.addr, "/tarn.v1.ShareService/ListShares", msg)
+		got := post(t, web, s.Addr, "/tarn.v1.ShareService/ListShares", msg)
 		if method == "stale" {
 			if got.code != "ok" {
 				t.Errorf("stale read: %s %s", got.code, got.message)
 			}
 			continue
 		}
-		if got.code != connect.CodeFailedPrecondition.String() || got.header.Get("Tarn-Leader") != leaderAddr {
+		if got.code != connect.CodeFailedPrecondition.String() || got.header.Get("Tarn-Leader") != apitest.LeaderAddr {
 			t.Errorf("%s read: %s %s, leader %q", method, got.code, got.message, got.header.Get("Tarn-Leader"))
 		}
 	}
-	got := post(t, web, s.addr, "/tarn.v1.ShareService/CreateShare", &tarnv1.CreateShareRequest{SizeGib: 1})
-	if got.code != connect.CodeFailedPrecondition.String() || got.header.Get("Tarn-Leader") != leaderAddr {
+	got := post(t, web, s.Addr, "/tarn.v1.ShareService/CreateShare", &tarnv1.CreateShareRequest{SizeGib: 1})
+	if got.code != connect.CodeFailedPrecondition.String() || got.header.Get("Tarn-Leader") != apitest.LeaderAddr {
 		t.Errorf("write: %s %s", got.code, got.message)
 	}
 }
 
 func TestListsPageSortAndFilter(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	s.host("one", "az1")
-	kind := s.shareType(op, "gold")
+	op := s.Operator()
+	s.AddHost("one", "az1")
+	kind := s.AddShareType(op, "gold")
 	for i := range 25 {
 		_, err := op.Shares.CreateShare(t.Context(), &tarnv1.CreateShareRequest{
 			Name: fmt.Sprintf("share-%02d", i), SizeGib: int64(1 + i%3), ShareType: kind.GetId(),
@@ -185,9 +192,10 @@ func TestListsPageSortAndFilter(t *testing.T) {
 }
 
 func TestShareTypesLifecycle(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	kind := s.shareType(op, "gold")
+	op := s.Operator()
+	kind := s.AddShareType(op, "gold")
 	changed, err := op.ShareTypes.SetExtraSpecs(t.Context(), &tarnv1.SetExtraSpecsRequest{Id: "gold", ExtraSpecs: map[string]string{"tarn:rpo": "30s"}})
 	if err != nil || changed.GetExtraSpecs()["tarn:rpo"] != "30s" || len(changed.GetExtraSpecs()) != 4 {
 		t.Errorf("set: %v, %v", changed, err)
@@ -205,27 +213,28 @@ func TestShareTypesLifecycle(t *testing.T) {
 }
 
 func TestOperatorsChooseAProject(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	s.host("one", "az1")
-	kind := s.shareType(s.operator(), "gold")
+	s.AddHost("one", "az1")
+	kind := s.AddShareType(s.Operator(), "gold")
 	in := func(project string) (*client.Client, error) {
-		return client.New(client.Config{Addresses: []string{s.addr}, TLS: s.tls(operatorSubject()), Project: project})
+		return client.New(client.Config{Addresses: []string{s.Addr}, TLS: s.TLS(apitest.OperatorSubject()), Project: project})
 	}
 	green, err := in("green")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer green.Close()
-	if share := s.share(green, kind, "g"); share.GetProjectId() != "green" {
+	if share := s.AddShare(green, kind, "g"); share.GetProjectId() != "green" {
 		t.Errorf("share in %q", share.GetProjectId())
 	}
-	if list, err := s.operator().Shares.ListShares(t.Context(), &tarnv1.ListSharesRequest{}); err != nil || list.GetTotal() != 0 {
+	if list, err := s.Operator().Shares.ListShares(t.Context(), &tarnv1.ListSharesRequest{}); err != nil || list.GetTotal() != 0 {
 		t.Errorf("default project: %v, %v", list, err)
 	}
-	if list, err := s.operator().Shares.ListShares(t.Context(), &tarnv1.ListSharesRequest{AllProjects: true}); err != nil || list.GetTotal() != 1 {
+	if list, err := s.Operator().Shares.ListShares(t.Context(), &tarnv1.ListSharesRequest{AllProjects: true}); err != nil || list.GetTotal() != 1 {
 		t.Errorf("all projects: %v, %v", list, err)
 	}
-	bad, err := client.New(client.Config{Addresses: []string{s.addr}, TLS: s.tls(memberSubject("blue")), Project: "green"})
+	bad, err := client.New(client.Config{Addresses: []string{s.Addr}, TLS: s.TLS(apitest.MemberSubject("blue")), Project: "green"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -234,9 +243,10 @@ func TestOperatorsChooseAProject(t *testing.T) {
 }
 
 func TestJSONOverHTTPWorks(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	web := httpClient(t, s.tls(operatorSubject()))
-	res, err := web.Post("https://"+s.addr+"/tarn.v1.OperatorService/GetStatus", "application/json", strings.NewReader("{}"))
+	web := apitest.HTTPClient(t, s.TLS(apitest.OperatorSubject()))
+	res, err := web.Post("https://"+s.Addr+"/tarn.v1.OperatorService/GetStatus", "application/json", strings.NewReader("{}"))
 	if err != nil {
 		t.Fatal(err)
 	}

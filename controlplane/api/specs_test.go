@@ -11,11 +11,12 @@ import (
 )
 
 func TestSharesGetSpecsOfTheirOwn(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op, blue := s.operator(), s.member("blue")
-	s.host("one", "az1")
-	kind := s.shareType(op, "gold")
-	share := s.share(blue, kind, "docs")
+	op, blue := s.Operator(), s.Member("blue")
+	s.AddHost("one", "az1")
+	kind := s.AddShareType(op, "gold")
+	share := s.AddShare(blue, kind, "docs")
 	set := func(specs map[string]string) *tarnv1.SetShareSpecsRequest {
 		return &tarnv1.SetShareSpecsRequest{Id: share.GetId(), ExtraSpecs: specs}
 	}

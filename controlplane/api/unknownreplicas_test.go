@@ -17,32 +17,33 @@ import (
 // TestUnknownReplicasAreDecidedAbout: an operator sees what a host has and the restored
 // state does not know, and makes it a replica or lets the share go on without it.
 func TestUnknownReplicasAreDecidedAbout(t *testing.T) {
+	t.Parallel()
 	const x, y, old = "7f2c8a4e-0f0c-4f5e-9d3a-0000000000a1", "7f2c8a4e-0f0c-4f5e-9d3a-0000000000a2", "7f2c8a4e-0f0c-4f5e-9d3a-0000000000a3"
 	s := newServer(t)
-	op := s.operator()
-	share, _ := s.promotable(op)
-	host := s.host("three", "az3")
+	op := s.Operator()
+	share, _ := s.AddPromotableShare(op)
+	host := s.AddHost("three", "az3")
 	var saved, state bytes.Buffer
-	if _, err := s.fsm.View().WriteTo(&saved); err != nil {
+	if _, err := s.FSM.View().WriteTo(&saved); err != nil {
 		t.Fatal(err)
 	}
 	if err := raftfsm.RestoredState(&state, &saved); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.fsm.Restore(io.NopCloser(&state)); err != nil {
+	if err := s.FSM.Restore(io.NopCloser(&state)); err != nil {
 		t.Fatal(err)
 	}
-	s.log.set(func() { s.log.index = s.fsm.View().Index() })
+	s.Log.SetIndex(s.FSM.View().Index())
 	unknown := func(id string, epoch uint64) *tarnv1.UnknownReplica {
 		return &tarnv1.UnknownReplica{ReplicaId: id, ShareId: share.GetId(), HostId: host, Pool: "tank", Dataset: "tank/tarn/" + id, Epoch: epoch}
 	}
 	news := &raftv1.Transitions{Shares: []*raftv1.ShareTransition{{
 		Id: share.GetId(), Found: &raftv1.FoundEpochs{ExpectedEpoch: 1, Unknown: []*tarnv1.UnknownReplica{unknown(x, 2), unknown(y, 3)}},
 	}}}
-	if res, err := s.log.Propose(t.Context(), &raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: news}}); err != nil || res.Dropped != 0 {
+	if res, err := s.Log.Propose(t.Context(), &raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: news}}); err != nil || res.Dropped != 0 {
 		t.Fatal(res, err)
 	}
-	s.soft.Report(&tarnv1.ReportRequest{
+	s.Soft.Report(&tarnv1.ReportRequest{
 		HostId: host, SessionId: "first", Sequence: 1, OrphansKnown: true,
 		UnknownReplicas: []*tarnv1.UnknownReplica{unknown(x, 2), unknown(y, 3), unknown(old, 1)},
 	}, time.Now())
@@ -65,7 +66,7 @@ func TestUnknownReplicasAreDecidedAbout(t *testing.T) {
 		t.Errorf("shown %v, %v", shown.GetFencing().GetRight(), err)
 	}
 
-	seen, err := s.member("default").Shares.GetShare(t.Context(), &tarnv1.GetRequest{Id: share.GetId()})
+	seen, err := s.Member("default").Shares.GetShare(t.Context(), &tarnv1.GetRequest{Id: share.GetId()})
 	if err != nil || len(seen.GetFencing().GetUnknownReplicas()) != 2 {
 		t.Fatalf("a user sees %v, %v", seen.GetFencing(), err)
 	}
@@ -75,10 +76,10 @@ func TestUnknownReplicasAreDecidedAbout(t *testing.T) {
 		}
 	}
 	// They are of all projects: no policy opens them to one.
-	s.follow(generous())
-	_, err = s.member("red").Replicas.DismissUnknownReplica(t.Context(), &tarnv1.UnknownReplicaRequest{ReplicaId: x})
+	s.SetPolicy(generous())
+	_, err = s.Member("red").Replicas.DismissUnknownReplica(t.Context(), &tarnv1.UnknownReplicaRequest{ReplicaId: x})
 	wantCode(t, err, connect.CodePermissionDenied)
-	_, err = s.member("red").Replicas.ListUnknownReplicas(t.Context(), &tarnv1.ListUnknownReplicasRequest{})
+	_, err = s.Member("red").Replicas.ListUnknownReplicas(t.Context(), &tarnv1.ListUnknownReplicasRequest{})
 	wantCode(t, err, connect.CodePermissionDenied)
 	_, err = op.Replicas.AdoptUnknownReplica(t.Context(), &tarnv1.UnknownReplicaRequest{ReplicaId: share.GetId()})
 	wantCode(t, err, connect.CodeNotFound)
@@ -93,7 +94,7 @@ func TestUnknownReplicasAreDecidedAbout(t *testing.T) {
 	if err != nil || len(left.GetFencing().GetUnknownReplicas()) != 1 || left.GetFencing().GetUnknownReplicas()[0].GetDismissedBy() == "" {
 		t.Errorf("dismissed %v, %v", left.GetFencing(), err)
 	}
-	if head := s.fsm.View().AuditHead(); head.GetAction() != "dismiss_unknown_replica" {
+	if head := s.FSM.View().AuditHead(); head.GetAction() != "dismiss_unknown_replica" {
 		t.Errorf("in the audit log: %v", head)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"tarn/controlplane/api/apitest"
 	"tarn/controlplane/identity"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -19,9 +20,9 @@ import (
 // caller that may call a method, for tests that are about its fields.
 func (s *server) callers(t testing.TB) func(protoreflect.MethodDescriptor) *http.Client {
 	web := map[string]*http.Client{
-		"operator": httpClient(t, s.tls(operatorSubject())),
-		"agent":    httpClient(t, s.tls(identity.Subject{Role: identity.RoleAgent})),
-		"control":  httpClient(t, s.tls(identity.Subject{Role: identity.RoleControl})),
+		"operator": apitest.HTTPClient(t, s.TLS(apitest.OperatorSubject())),
+		"agent":    apitest.HTTPClient(t, s.TLS(identity.Subject{Role: identity.RoleAgent})),
+		"control":  apitest.HTTPClient(t, s.TLS(identity.Subject{Role: identity.RoleControl})),
 	}
 	return func(m protoreflect.MethodDescriptor) *http.Client {
 		for _, role := range allowed(m) {
@@ -37,9 +38,10 @@ func (s *server) callers(t testing.TB) func(protoreflect.MethodDescriptor) *http
 // TestEveryFieldIsChecked breaks each scalar field of each request in turn and
 // wants the refusal to name it, and nothing to have been proposed.
 func TestEveryFieldIsChecked(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	callers := s.callers(t)
-	before := s.log.proposals()
+	before := s.Log.Proposals()
 	checked := 0
 	for _, m := range methods(t) {
 		for i := range m.Input().Fields().Len() {
@@ -47,7 +49,7 @@ func TestEveryFieldIsChecked(t *testing.T) {
 			for name, value := range badValues(field) {
 				msg := dynamicpb.NewMessage(m.Input())
 				msg.Set(field, value)
-				got := post(t, callers(m), s.addr, procedure(m), msg)
+				got := post(t, callers(m), s.Addr, procedure(m), msg)
 				if got.code != connect.CodeInvalidArgument.String() || !got.violates(string(field.Name())) {
 					t.Errorf("%s.%s %s: %s %s", m.FullName(), field.Name(), name, got.code, got.message)
 				}
@@ -55,7 +57,7 @@ func TestEveryFieldIsChecked(t *testing.T) {
 			}
 		}
 	}
-	if s.log.proposals() != before {
+	if s.Log.Proposals() != before {
 		t.Error("a bad request reached the log")
 	}
 	if checked < 300 {
@@ -88,6 +90,7 @@ func badValues(f protoreflect.FieldDescriptor) map[string]protoreflect.Value {
 }
 
 func TestIDsAreUUIDs(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	callers := s.callers(t)
 	for _, m := range methods(t) {
@@ -103,7 +106,7 @@ func TestIDsAreUUIDs(t *testing.T) {
 			for _, bad := range []string{"nonsense", "../../etc", "6BA7B810-9DAD-11D1-80B4-00C04FD430C8", "00000000-0000-0000-0000-000000000000"} {
 				msg := dynamicpb.NewMessage(m.Input())
 				msg.Set(field, protoreflect.ValueOfString(bad))
-				got := post(t, callers(m), s.addr, procedure(m), msg)
+				got := post(t, callers(m), s.Addr, procedure(m), msg)
 				if got.code != connect.CodeInvalidArgument.String() || !got.violates(string(name)) {
 					t.Errorf("%s.%s = %q: %s %s", m.FullName(), name, bad, got.code, got.message)
 				}
@@ -114,6 +117,7 @@ func TestIDsAreUUIDs(t *testing.T) {
 
 // TestRules has one case for each rule that is not the same for all fields.
 func TestRules(t *testing.T) {
+	t.Parallel()
 	const id = "7f2c8a4e-0f0c-4f5e-9d3a-000000000001"
 	empty, name := "", "n"
 	many := map[string]string{}
@@ -121,7 +125,7 @@ func TestRules(t *testing.T) {
 		many[fmt.Sprint(i)] = "v"
 	}
 	host := func(f func(*tarnv1.Host)) *tarnv1.RegisterRequest {
-		h := hostRecord(id, "one", "az1")
+		h := apitest.HostRecord(id, "one", "az1")
 		f(h)
 		return &tarnv1.RegisterRequest{Host: h}
 	}
@@ -179,16 +183,16 @@ func TestRules(t *testing.T) {
 	} {
 		t.Run(c.method+"/"+c.field, func(t *testing.T) {
 			s := newServer(t)
-			conf := s.tls(operatorSubject())
+			conf := s.TLS(apitest.OperatorSubject())
 			if strings.HasPrefix(c.method, "Agent") {
-				conf = s.tls(identity.Subject{Role: identity.RoleAgent, ID: id})
+				conf = s.TLS(identity.Subject{Role: identity.RoleAgent, ID: id})
 			}
-			before := s.log.proposals()
-			got := post(t, httpClient(t, conf), s.addr, "/tarn.v1."+c.method, c.msg)
+			before := s.Log.Proposals()
+			got := post(t, apitest.HTTPClient(t, conf), s.Addr, "/tarn.v1."+c.method, c.msg)
 			if got.code != connect.CodeInvalidArgument.String() || !got.violates(c.field) {
 				t.Errorf("%s %s %v", got.code, got.message, got.violations)
 			}
-			if s.log.proposals() != before {
+			if s.Log.Proposals() != before {
 				t.Error("a bad request reached the log")
 			}
 		})
@@ -196,11 +200,12 @@ func TestRules(t *testing.T) {
 }
 
 func TestUnknownFieldsAreRefused(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	// An unset list of quotas, as a newer client might send it: field 99.
 	msg := &tarnv1.ListSharesRequest{}
 	msg.ProtoReflect().SetUnknown([]byte{0x98, 0x06, 0x01})
-	got := post(t, httpClient(t, s.tls(operatorSubject())), s.addr, "/tarn.v1.ShareService/ListShares", msg)
+	got := post(t, apitest.HTTPClient(t, s.TLS(apitest.OperatorSubject())), s.Addr, "/tarn.v1.ShareService/ListShares", msg)
 	if got.code != connect.CodeInvalidArgument.String() {
 		t.Errorf("%s %s", got.code, got.message)
 	}

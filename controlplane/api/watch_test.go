@@ -7,6 +7,7 @@ import (
 	"connectrpc.com/connect"
 	"github.com/google/uuid"
 
+	"tarn/controlplane/api/apitest"
 	"tarn/controlplane/identity"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
@@ -14,18 +15,18 @@ import (
 
 // watch opens a stream as somebody, over HTTP/2 with gRPC or over HTTP/1.1.
 func (s *server) watch(subject identity.Subject, grpc bool, req *tarnv1.WatchEventsRequest) *connect.ServerStreamForClient[tarnv1.ListEventsResponse] {
-	s.t.Helper()
-	transport := &http.Transport{TLSClientConfig: s.tls(subject), ForceAttemptHTTP2: grpc}
-	s.t.Cleanup(transport.CloseIdleConnections)
+	s.T.Helper()
+	transport := &http.Transport{TLSClientConfig: s.TLS(subject), ForceAttemptHTTP2: grpc}
+	s.T.Cleanup(transport.CloseIdleConnections)
 	var opts []connect.ClientOption
 	if grpc {
 		opts = append(opts, connect.WithGRPC())
 	}
-	stream, err := tarnv1connect.NewEventServiceClient(&http.Client{Transport: transport}, "https://"+s.addr, opts...).WatchEvents(s.t.Context(), req)
+	stream, err := tarnv1connect.NewEventServiceClient(&http.Client{Transport: transport}, "https://"+s.Addr, opts...).WatchEvents(s.T.Context(), req)
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
-	s.t.Cleanup(func() { _ = stream.Close() })
+	s.T.Cleanup(func() { _ = stream.Close() })
 	return stream
 }
 
@@ -47,30 +48,31 @@ func next(t *testing.T, stream *connect.ServerStreamForClient[tarnv1.ListEventsR
 
 // TestChangesAreStreamed: from now on, to whom they concern, until the watcher is revoked.
 func TestChangesAreStreamed(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
+	op := s.Operator()
 	s.storage("one", "az1")
-	kind := s.shareType(op, "gold")
-	before := s.share(op, kind, "before")
+	kind := s.AddShareType(op, "gold")
+	before := s.AddShare(op, kind, "before")
 	for _, grpc := range []bool{true, false} {
-		watched := operatorSubject()
+		watched := apitest.OperatorSubject()
 		watched.ID = uuid.NewString()
-		stream, strange := s.watch(watched, grpc, &tarnv1.WatchEventsRequest{}), s.watch(memberSubject("green"), grpc, &tarnv1.WatchEventsRequest{})
+		stream, strange := s.watch(watched, grpc, &tarnv1.WatchEventsRequest{}), s.watch(apitest.MemberSubject("green"), grpc, &tarnv1.WatchEventsRequest{})
 		if !stream.Receive() || !strange.Receive() || len(stream.Msg().GetEvents()) != 0 {
 			t.Fatalf("no first answer: %v, %v, %v", stream.Err(), strange.Err(), stream.Msg())
 		}
-		web := s.share(op, kind, "web")
+		web := s.AddShare(op, kind, "web")
 		if ids := next(t, stream); !ids[web.GetId()] || ids[before.GetId()] {
 			t.Errorf("heard of %v, want %s", ids, web.GetId())
 		}
-		green := s.share(s.member("green"), kind, "green")
+		green := s.AddShare(s.Member("green"), kind, "green")
 		if ids := next(t, strange); !ids[green.GetId()] || ids[web.GetId()] {
 			t.Errorf("another project heard of %v, want %s alone", ids, green.GetId())
 		}
 		if _, err := op.Operator.RevokeUser(t.Context(), &tarnv1.RevokeUserRequest{User: watched.ID, Reason: "left"}); err != nil {
 			t.Fatal(err)
 		}
-		s.share(op, kind, "after")
+		s.AddShare(op, kind, "after")
 		for stream.Receive() {
 		}
 		if code := connect.CodeOf(stream.Err()); code != connect.CodeUnauthenticated {
@@ -80,6 +82,7 @@ func TestChangesAreStreamed(t *testing.T) {
 }
 
 func TestStreamsAreForPeople(t *testing.T) {
+	t.Parallel()
 	stream := newServer(t).watch(identity.Subject{Role: identity.RoleAgent}, true, &tarnv1.WatchEventsRequest{})
 	for stream.Receive() {
 		t.Errorf("heard %v", stream.Msg())

@@ -10,11 +10,12 @@ import (
 // TestUsersDoNotReadAgentsWords: what an agent says of an error may name hosts and datasets.
 // Users get the code and a sentence of the control plane's.
 func TestUsersDoNotReadAgentsWords(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
+	op := s.Operator()
 	id, agent := s.storage("one", "az1")
-	share := s.share(op, s.shareType(op, "gold"), "docs")
-	replica := s.fsm.View().ReplicasOfShare(share.GetId())[0]
+	share := s.AddShare(op, s.AddShareType(op, "gold"), "docs")
+	replica := s.FSM.View().ReplicasOfShare(share.GetId())[0]
 	told := &tarnv1.ReplicaError{
 		Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_OUT_OF_SPACE, Message: "receive tank/secret: no space left", Retrying: true,
 	}
@@ -28,7 +29,7 @@ func TestUsersDoNotReadAgentsWords(t *testing.T) {
 	if err != nil || seen.GetObserved().GetError().GetMessage() != told.GetMessage() {
 		t.Errorf("operators see %v, %v", seen.GetObserved().GetError(), err)
 	}
-	user := s.member(share.GetProjectId())
+	user := s.Member(share.GetProjectId())
 	seen, err = user.Replicas.GetReplica(t.Context(), &tarnv1.GetRequest{Id: replica.GetId()})
 	got := seen.GetObserved().GetError()
 	if err != nil || got.GetCode() != told.GetCode() || !got.GetRetrying() || got.GetMessage() == "" || strings.Contains(got.GetMessage(), "secret") {

@@ -1,4 +1,4 @@
-package api_test
+package manila_test
 
 import (
 	"net/http"
@@ -6,25 +6,27 @@ import (
 
 	"github.com/google/uuid"
 
+	"tarn/controlplane/api/apitest"
 	"tarn/controlplane/identity"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // TestManilaNetworks: a project sees its own networks, and only operators see VLANs and servers.
 func TestManilaNetworks(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	host := hostRecord(uuid.NewString(), "one", "a")
+	host := apitest.HostRecord(uuid.NewString(), "one", "a")
 	host.Capabilities = map[string]string{"driver_handles_share_servers": "false,true", "tarn:vlan_tags": "trunk", "share_servers": "true"}
-	agent := s.client(s.tls(identity.Subject{Role: identity.RoleAgent, ID: host.GetId()}))
+	agent := s.Client(s.TLS(identity.Subject{Role: identity.RoleAgent, ID: host.GetId()}))
 	if _, err := agent.Agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: host}); err != nil {
 		t.Fatal(err)
 	}
-	blue, err := s.member("default").Networks.CreateShareNetwork(t.Context(), &tarnv1.CreateShareNetworkRequest{Name: "blue"})
+	blue, err := s.Member("default").Networks.CreateShareNetwork(t.Context(), &tarnv1.CreateShareNetworkRequest{Name: "blue"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	subnet := &tarnv1.Subnet{Cidr: "192.168.1.0/24", Tag: "trunk", SegmentationId: 101}
-	if _, err := s.operator().Networks.AddSubnet(t.Context(), &tarnv1.AddSubnetRequest{Id: blue.GetId(), Subnet: subnet}); err != nil {
+	if _, err := s.Operator().Networks.AddSubnet(t.Context(), &tarnv1.AddSubnetRequest{Id: blue.GetId(), Subnet: subnet}); err != nil {
 		t.Fatal(err)
 	}
 	admin, member, other := s.manila(t, ""), s.manila(t, "default"), s.manila(t, "other")

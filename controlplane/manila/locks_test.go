@@ -1,4 +1,4 @@
-package api_test
+package manila_test
 
 import (
 	"net/http"
@@ -21,10 +21,11 @@ func (c *rest) made(path, body, key string) string {
 
 // TestManilaLocks: a lock holds against everybody, and only its user or an operator removes it.
 func TestManilaLocks(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	s.host("one", "a")
-	op := s.operator()
-	share := s.share(op, s.shareType(op, "readable"), "web").GetId()
+	s.AddHost("one", "a")
+	op := s.Operator()
+	share := s.AddShare(op, s.AddShareType(op, "readable"), "web").GetId()
 	admin, alice, stranger := s.manila(t, ""), s.manila(t, "default"), s.manila(t, "blue")
 	second, err := op.Operator.CreateUser(t.Context(), &tarnv1.CreateUserRequest{Name: "bob", Role: "member", ProjectId: "default"})
 	if err != nil {
@@ -75,12 +76,13 @@ func TestManilaLocks(t *testing.T) {
 
 // TestManilaPublicSharesAndSnapshotInstances also has the filters by extra specs.
 func TestManilaPublicSharesAndSnapshotInstances(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	s.host("one", "a")
-	s.host("two", "b")
+	s.AddHost("one", "a")
+	s.AddHost("two", "b")
 	share, active, copied, snapshot := s.replicated("web", map[string]string{"replication_type": "readable", "snapshot_support": "true"})
-	first, _ := s.fsm.View().InstanceOn(snapshot, active)
-	second, _ := s.fsm.View().InstanceOn(snapshot, copied)
+	first, _ := s.FSM.View().InstanceOn(snapshot, active)
+	second, _ := s.FSM.View().InstanceOn(snapshot, copied)
 	admin, stranger := s.manila(t, ""), s.manila(t, "blue")
 	const reset = `{"reset_status": {"status": "error"}}`
 	s.refuse([]refusalRow{

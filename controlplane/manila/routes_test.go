@@ -1,4 +1,4 @@
-package api_test
+package manila_test
 
 import (
 	"encoding/json"
@@ -7,8 +7,17 @@ import (
 	"strings"
 	"testing"
 
+	"tarn/controlplane/api/apitest"
 	tarnv1 "tarn/proto/tarn/v1"
 )
+
+// server adds the methods that only this package's tests need.
+type server struct{ *apitest.Server }
+
+func newServer(t testing.TB) *server {
+	t.Helper()
+	return &server{apitest.New(t)}
+}
 
 // rest is a client of Manila's API.
 type rest struct {
@@ -26,11 +35,11 @@ func (s *server) manila(t testing.TB, project string) *rest {
 	if project == "" {
 		user = &tarnv1.CreateUserRequest{Name: "an-operator", Role: "operator"}
 	}
-	made, err := s.operator().Operator.CreateUser(t.Context(), user)
+	made, err := s.Operator().Operator.CreateUser(t.Context(), user)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &rest{t: t, http: httpClient(t, anonymous(s)), addr: s.addr, token: made.GetToken(), version: "2.95"}
+	return &rest{t: t, http: apitest.HTTPClient(t, s.AnonymousTLS()), addr: s.Addr, token: made.GetToken(), version: "2.95"}
 }
 
 // do returns the status, the answer's headers and its JSON.
@@ -65,11 +74,12 @@ func (c *rest) do(method, path, body string, headers ...string) (int, http.Heade
 }
 
 func TestManilaReplicas(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	s.host("one", "a")
-	s.host("two", "b")
-	op := s.operator()
-	share := s.share(op, s.shareType(op, "readable"), "web")
+	s.AddHost("one", "a")
+	s.AddHost("two", "b")
+	op := s.Operator()
+	share := s.AddShare(op, s.AddShareType(op, "readable"), "web")
 	if _, err := op.Replicas.CreateReplica(t.Context(), &tarnv1.CreateReplicaRequest{ShareId: share.GetId(), AvailabilityZone: "b"}); err != nil {
 		t.Fatal(err)
 	}
@@ -93,18 +103,19 @@ func TestManilaReplicas(t *testing.T) {
 
 // TestManilaReplicaActions: each action and each refusal, by code.
 func TestManilaReplicaActions(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	s.host("one", "a")
-	s.host("two", "b")
-	op := s.operator()
-	share := s.share(op, s.shareType(op, "readable"), "web")
+	s.AddHost("one", "a")
+	s.AddHost("two", "b")
+	op := s.Operator()
+	share := s.AddShare(op, s.AddShareType(op, "readable"), "web")
 	admin, member := s.manila(t, ""), s.manila(t, "default")
 	code, _, out := member.do("POST", "/v2/share-replicas", `{"share_replica": {"share_id": "`+share.GetId()+`", "availability_zone": "b", "scheduler_hints": null, "metadata": {"a": "1"}}}`)
 	made, _ := out["share_replica"].(map[string]any)
 	if code != http.StatusAccepted || made["status"] != "creating" || made["replica_state"] != nil || made["availability_zone"] != "b" {
 		t.Fatalf("create: %d %v", code, out)
 	}
-	s.available(share.GetId())
+	s.MakeAvailable(share.GetId())
 	copyPath := "/v2/share-replicas/" + made["id"].(string)
 	_, _, out = member.do("GET", "/v2/share-replicas?limit=1", "")
 	activePath := "/v2/share-replicas/" + records(t, out, "share_replicas")[0]["id"].(string)
@@ -168,6 +179,7 @@ func records(t *testing.T, out map[string]any, key string) []map[string]any {
 
 // TestManilaVersions: what a version does not have is not there, as a client asks for it.
 func TestManilaVersions(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	c := s.manila(t, "default")
 	for _, row := range []struct {
@@ -228,9 +240,10 @@ func (s step) run(ids *strings.Replacer) map[string]any {
 
 // TestManilaShares: the life of a share with its type, rules and snapshots, with each refusal.
 func TestManilaShares(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	s.host("one", "a")
-	s.host("two", "b")
+	s.AddHost("one", "a")
+	s.AddHost("two", "b")
 	admin, member := s.manila(t, ""), s.manila(t, "default")
 	kind := step{admin, "POST", "/v2/types", `{"share_type": {"name": "gold", "share_type_access:is_public": true,
 		"extra_specs": {"driver_handles_share_servers": false, "snapshot_support": true, "create_share_from_snapshot_support": "True"}}}`, http.StatusOK}.run(strings.NewReplacer())
@@ -264,7 +277,7 @@ func TestManilaShares(t *testing.T) {
 	made := step{member, "POST", "/v2/shares", `{"share": {"share_proto": "nfs", "size": "1", "name": "web", "description": null, "share_type": "gold",
 		"metadata": {"a": "1"}, "share_network_id": null, "snapshot_id": null, "is_public": false, "availability_zone": "a", "scheduler_hints": {}}}`, http.StatusOK}.run(ids)
 	shareID := made["share"].(map[string]any)["id"].(string)
-	s.available(shareID)
+	s.MakeAvailable(shareID)
 	snap := step{member, "POST", "/v2/snapshots", `{"snapshot": {"share_id": "` + shareID + `", "force": false, "name": "monday", "description": null, "metadata": {"a": "1"}}}`, http.StatusAccepted}.run(ids)
 	rule := step{member, "POST", "/v2/shares/" + shareID + "/action", `{"allow_access": {"access_type": "ip", "access_to": "192.0.2.0/24", "access_level": "ro"}}`, http.StatusOK}.run(ids)
 	ids = strings.NewReplacer("{type}", typeID, "{share}", shareID, "{snapshot}", snap["snapshot"].(map[string]any)["id"].(string), "{rule}", rule["access"].(map[string]any)["id"].(string))
@@ -320,12 +333,13 @@ func TestManilaShares(t *testing.T) {
 
 // TestManilaLists: filters, orders and windows, as far as the services have them and beyond.
 func TestManilaLists(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	s.host("one", "a")
-	op := s.operator()
-	kind := s.shareType(op, "gold")
+	s.AddHost("one", "a")
+	op := s.Operator()
+	kind := s.AddShareType(op, "gold")
 	for _, name := range []string{"b", "c", "a"} {
-		s.share(op, kind, name)
+		s.AddShare(op, kind, name)
 	}
 	c := s.manila(t, "default")
 	for query, want := range map[string]string{
@@ -375,11 +389,12 @@ func TestManilaLists(t *testing.T) {
 
 // TestManilaSoftDelete: a share that was deleted softly is in a list of its own until it is back.
 func TestManilaSoftDelete(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	s.host("one", "a")
-	op := s.operator()
-	kind := s.shareType(op, "gold")
-	id := s.share(op, kind, "web").GetId()
+	s.AddHost("one", "a")
+	op := s.Operator()
+	kind := s.AddShareType(op, "gold")
+	id := s.AddShare(op, kind, "web").GetId()
 	c, admin := s.manila(t, "default"), s.manila(t, "")
 	for _, row := range []struct {
 		action     string
@@ -400,9 +415,10 @@ func TestManilaSoftDelete(t *testing.T) {
 
 // TestManilaBadInput: nonsense is refused with Manila's codes, and makes nothing.
 func TestManilaBadInput(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	c := s.manila(t, "default")
-	before := s.log.proposals()
+	before := s.Log.Proposals()
 	deep := strings.Repeat(`{"a":`, 11_000) + "1" + strings.Repeat("}", 11_000)
 	for name, row := range map[string]struct {
 		body, kind string
@@ -426,7 +442,7 @@ func TestManilaBadInput(t *testing.T) {
 			t.Errorf("%s: %d %v, want %d", name, code, out, row.code)
 		}
 	}
-	if n := s.log.proposals() - before; n != 0 {
+	if n := s.Log.Proposals() - before; n != 0 {
 		t.Errorf("%d commands came of it", n)
 	}
 }

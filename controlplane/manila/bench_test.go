@@ -1,4 +1,4 @@
-package api_test
+package manila_test
 
 import (
 	"fmt"
@@ -6,17 +6,18 @@ import (
 	"net/http"
 	"testing"
 
+	"tarn/controlplane/api/apitest"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // BenchmarkManilaReplicaList lists the five replicas of a share, over TLS and eight at a time.
 func BenchmarkManilaReplicaList(b *testing.B) {
 	s := newServer(b)
-	op := s.operator()
+	op := s.Operator()
 	for _, name := range []string{"one", "two", "three", "four", "five"} {
-		s.host(name, name)
+		s.AddHost(name, name)
 	}
-	share := s.share(op, s.shareType(op, "readable"), "web")
+	share := s.AddShare(op, s.AddShareType(op, "readable"), "web")
 	for range 4 {
 		if _, err := op.Replicas.CreateReplica(b.Context(), &tarnv1.CreateReplicaRequest{ShareId: share.GetId()}); err != nil {
 			b.Fatal(err)
@@ -31,11 +32,11 @@ func BenchmarkManilaReplicaList(b *testing.B) {
 		}
 		tokens <- made.GetToken()
 	}
-	web := httpClient(b, anonymous(s))
+	web := apitest.HTTPClient(b, s.AnonymousTLS())
 	b.SetParallelism(4)
 	b.ResetTimer()
 	b.RunParallel(func(pb *testing.PB) {
-		req, err := http.NewRequestWithContext(b.Context(), http.MethodGet, "https://"+s.addr+"/v2/share-replicas/detail?share_id="+share.GetId(), nil)
+		req, err := http.NewRequestWithContext(b.Context(), http.MethodGet, "https://"+s.Addr+"/v2/share-replicas/detail?share_id="+share.GetId(), nil)
 		if err != nil {
 			b.Error(err)
 			return

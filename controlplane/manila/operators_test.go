@@ -1,4 +1,4 @@
-package api_test
+package manila_test
 
 import (
 	"encoding/json"
@@ -34,10 +34,11 @@ func (a ask) check(t *testing.T) {
 
 // TestManilaMachines: zones, services and pools are the cluster's hosts.
 func TestManilaMachines(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	s.host("one", "a")
-	s.host("two", "b")
-	s.shareType(s.operator(), "readable")
+	s.AddHost("one", "a")
+	s.AddHost("two", "b")
+	s.AddShareType(s.Operator(), "readable")
 	admin, member := s.manila(t, ""), s.manila(t, "default")
 	for _, a := range []ask{
 		{member, "2.7", "GET", "/v2/availability-zones", "", http.StatusOK, `"id":"a","name":"a","updated_at":null`},
@@ -79,10 +80,11 @@ func TestManilaMachines(t *testing.T) {
 
 // TestManilaQuotas: each scope of limits, and what a version has of them.
 func TestManilaQuotas(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	s.host("one", "a")
-	op := s.operator()
-	s.share(op, s.shareType(op, "readable"), "web")
+	s.AddHost("one", "a")
+	op := s.Operator()
+	s.AddShare(op, s.AddShareType(op, "readable"), "web")
 	admin, member := s.manila(t, ""), s.manila(t, "default")
 	for _, a := range []ask{
 		{member, "2.95", "GET", "/v2/quota-sets/default", "", http.StatusOK, `"share_networks":0,"share_replicas":100,"shares":50`},
@@ -144,6 +146,7 @@ func TestManilaQuotas(t *testing.T) {
 
 // TestManilaAbsent: of what tarn does not have, lists are empty, and the reason is in the refusal.
 func TestManilaAbsent(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	member := s.manila(t, "default")
 	for _, a := range []ask{
@@ -170,10 +173,11 @@ func compact(t *testing.T, out map[string]any) string {
 
 // TestManilaMessages: the newest first, for the project alone.
 func TestManilaMessages(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	say := func(kind, action string) string {
 		m := &tarnv1.UserMessage{Id: uuid.NewString(), ProjectId: "default", ResourceId: uuid.NewString(), ResourceType: kind, ActionId: action, DetailId: "010", MessageLevel: "ERROR"}
-		s.must(&raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: &raftv1.Transitions{Messages: []*tarnv1.UserMessage{m}}}})
+		s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: &raftv1.Transitions{Messages: []*tarnv1.UserMessage{m}}}})
 		return m.GetId()
 	}
 	first, second := say("SHARE_REPLICA", "002"), say("SHARE", "005")
@@ -222,9 +226,10 @@ func TestManilaMessages(t *testing.T) {
 
 // TestManilaFields: records have the fields that Manila's have in the same version.
 func TestManilaFields(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	s.host("one", "a")
-	s.must(&raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: &raftv1.Transitions{Messages: []*tarnv1.UserMessage{
+	s.AddHost("one", "a")
+	s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_Transitions{Transitions: &raftv1.Transitions{Messages: []*tarnv1.UserMessage{
 		{Id: uuid.NewString(), ProjectId: "default", ResourceId: uuid.NewString()},
 	}}}})
 	admin := s.manila(t, "")

@@ -1,4 +1,4 @@
-package api_test
+package manila_test
 
 import (
 	"fmt"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"tarn/controlplane/api/apitest"
 	"tarn/controlplane/identity"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -21,51 +22,52 @@ type refusalRow struct {
 }
 
 func (s *server) refuse(rows []refusalRow, ids ...string) {
-	s.t.Helper()
+	s.T.Helper()
 	replace := strings.NewReplacer(ids...)
 	for _, r := range rows {
 		path, body := replace.Replace(r.path), replace.Replace(r.body)
 		code, _, out := r.as.do(r.method, path, body)
 		if text := fmt.Sprint(out); code != r.code || !strings.Contains(text, replace.Replace(r.word)) {
-			s.t.Errorf("%s %s %s: %d %s, want %d with %q", r.method, path, body, code, text, r.code, r.word)
+			s.T.Errorf("%s %s %s: %d %s, want %d with %q", r.method, path, body, code, text, r.code, r.word)
 		}
 	}
 }
 
 // replicated is a share with a second replica and a snapshot, under the name of its type.
 func (s *server) replicated(name string, specs map[string]string) (share, active, copied, snapshot string) {
-	s.t.Helper()
-	op := s.operator()
+	s.T.Helper()
+	op := s.Operator()
 	specs["driver_handles_share_servers"] = "false"
-	kind, err := op.ShareTypes.CreateShareType(s.t.Context(), &tarnv1.CreateShareTypeRequest{Name: name, ExtraSpecs: specs})
+	kind, err := op.ShareTypes.CreateShareType(s.T.Context(), &tarnv1.CreateShareTypeRequest{Name: name, ExtraSpecs: specs})
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
-	share = s.share(op, kind, name).GetId()
-	snap, err := op.Snapshots.CreateSnapshot(s.t.Context(), &tarnv1.CreateSnapshotRequest{ShareId: share})
+	share = s.AddShare(op, kind, name).GetId()
+	snap, err := op.Snapshots.CreateSnapshot(s.T.Context(), &tarnv1.CreateSnapshotRequest{ShareId: share})
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
-	r, err := op.Replicas.CreateReplica(s.t.Context(), &tarnv1.CreateReplicaRequest{ShareId: share})
+	r, err := op.Replicas.CreateReplica(s.T.Context(), &tarnv1.CreateReplicaRequest{ShareId: share})
 	if err != nil {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
-	stored, _ := s.fsm.View().Share(share)
+	stored, _ := s.FSM.View().Share(share)
 	return share, stored.GetFencing().GetOwnerReplicaId(), r.GetId(), snap.GetId()
 }
 
 // TestManilaRefusals: each refusal of Manila that can occur, by code and message.
 func TestManilaRefusals(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
 	for name, zone := range map[string]string{"one": "a", "two": "b", "three": "c"} {
-		host := hostRecord(uuid.NewString(), name, zone)
+		host := apitest.HostRecord(uuid.NewString(), name, zone)
 		host.Capabilities = map[string]string{"revert_to_snapshot_support": "true"}
-		agent := s.client(s.tls(identity.Subject{Role: identity.RoleAgent, ID: host.GetId()}))
+		agent := s.Client(s.TLS(identity.Subject{Role: identity.RoleAgent, ID: host.GetId()}))
 		if _, err := agent.Agent.Register(t.Context(), &tarnv1.RegisterRequest{Host: host}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	op, admin, member := s.operator(), s.manila(t, ""), s.manila(t, "default")
+	op, admin, member := s.Operator(), s.manila(t, ""), s.manila(t, "default")
 	share, active, copied, snapshot := s.replicated("gold", map[string]string{
 		"replication_type": "readable", "snapshot_support": "true", "revert_to_snapshot_support": "true", "availability_zones": "a,b",
 	})
@@ -73,7 +75,7 @@ func TestManilaRefusals(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	plain, gone := s.share(op, plainType, "plain"), s.share(op, s.shareType(op, "silver"), "gone")
+	plain, gone := s.AddShare(op, plainType, "plain"), s.AddShare(op, s.AddShareType(op, "silver"), "gone")
 	if _, err := op.Snapshots.CreateSnapshot(t.Context(), &tarnv1.CreateSnapshotRequest{ShareId: gone.GetId()}); err != nil {
 		t.Fatal(err)
 	}
@@ -97,7 +99,7 @@ func TestManilaRefusals(t *testing.T) {
 		{member, "POST", shares + "/{share}/action", `{"revert": {"snapshot_id": "{snapshot}"}}`, conflicting, "snapshot"},
 		{member, "DELETE", snapshots + "/{snapshot}", "", bad, "creating"},
 	}, ids...)
-	s.available(share)
+	s.MakeAvailable(share)
 	s.refuse([]refusalRow{
 		// create a replica
 		{member, "POST", replicas, `{}`, misshapen, "share_replica"},
@@ -185,12 +187,13 @@ func TestManilaRefusals(t *testing.T) {
 
 // TestManilaReplicaStates: a replica is read in each of its states.
 func TestManilaReplicaStates(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	op := s.operator()
-	share, r := s.promotable(op)
-	s.host("three", "az3")
+	op := s.Operator()
+	share, r := s.AddPromotableShare(op)
+	s.AddHost("three", "az3")
 	admin, member := s.manila(t, ""), s.manila(t, "default")
-	owner := s.fencing(share).GetOwnerReplicaId()
+	owner := s.Fencing(share).GetOwnerReplicaId()
 	const replica, reset = "/v2/share-replicas/{copy}", `{"reset_replica_state": {"replica_state": "`
 	s.refuse([]refusalRow{
 		{member, "GET", "/v2/share-replicas/" + owner, "", http.StatusOK, "replica_state:active"},
@@ -198,7 +201,7 @@ func TestManilaReplicaStates(t *testing.T) {
 		{admin, "POST", replica + "/action", reset + `in_sync"}}`, http.StatusAccepted, ""},
 		{member, "GET", replica, "", http.StatusOK, "replica_state:out_of_sync"}, // as measured
 	}, "{copy}", r.GetId())
-	s.inSync(r.GetId())
+	s.MarkInSync(r.GetId())
 	s.refuse([]refusalRow{
 		{member, "GET", replica, "", http.StatusOK, "replica_state:in_sync"},
 		{admin, "POST", replica + "/action", reset + `error"}}`, http.StatusAccepted, ""},
@@ -213,9 +216,10 @@ func TestManilaReplicaStates(t *testing.T) {
 
 // TestManilaSpellings: filters, sort keys and values as the clients send them.
 func TestManilaSpellings(t *testing.T) {
+	t.Parallel()
 	s := newServer(t)
-	s.host("one", "a")
-	s.host("two", "b")
+	s.AddHost("one", "a")
+	s.AddHost("two", "b")
 	share, _, _, snapshot := s.replicated("web", map[string]string{"replication_type": "readable", "snapshot_support": "true"})
 	admin, stranger := s.manila(t, ""), s.manila(t, "blue")
 	stranger.version = "2.46"
