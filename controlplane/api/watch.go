@@ -44,7 +44,7 @@ type watching struct {
 func newWatcher(state gate.State, services http.Handler) (path string, h http.Handler) {
 	path, stream := tarnv1connect.NewEventServiceHandler(&watcher{state, services}, connect.WithReadMaxBytes(4<<10))
 	return path, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// Only test ResponseWriters lack deadlines; those of net/http support them.
+		// The error is ignored: only a ResponseWriter without a connection lacks deadlines.
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(watchBody))
 		stream.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), watchKey{}, watching{w, r})))
 	})

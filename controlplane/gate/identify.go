@@ -105,7 +105,7 @@ func limitReading(w http.ResponseWriter, who Caller, known bool) {
 		limit = strangerBodyTime
 	}
 	if known {
-		// Only test ResponseWriters lack deadlines; those of net/http support them.
+		// The error is ignored: only a ResponseWriter without a connection lacks deadlines.
 		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(limit))
 	}
 }

@@ -110,7 +110,7 @@ func (s *Server) login(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return &fault{code: http.StatusTooManyRequests, message: err.Error(), retry: strconv.Itoa(wait)}
 	}
-	// Only test ResponseWriters lack deadlines; those of net/http support them.
+	// The error is ignored: only a ResponseWriter without a connection lacks deadlines.
 	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyTime))
 	var a authentication
 	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody)).Decode(&a); err != nil {

@@ -150,7 +150,7 @@ func (s *Server) serve(c *call) (reply, error) {
 
 // body reads the request's body, within the limits of size and time, and checks its Content-Type.
 func (c *call) body() ([]byte, error) {
-	// Only test ResponseWriters lack deadlines; those of net/http support them.
+	// The error is ignored: only a ResponseWriter without a connection lacks deadlines.
 	_ = http.NewResponseController(c.w).SetReadDeadline(time.Now().Add(bodyTime))
 	data, err := io.ReadAll(http.MaxBytesReader(c.w, c.r.Body, maxBody))
 	if _, large := errors.AsType[*http.MaxBytesError](err); large {
