@@ -9,7 +9,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Every alert names the command that prints its section of docs/operate/operations.md, and the section is there.
+// Every alert names the command that prints its section of docs/operate/alerts.md, and the section is there.
 func TestEveryAlertHasARunbook(t *testing.T) {
 	rules, err := os.ReadFile("rules/tarn.rules.yml")
 	if err != nil {
@@ -26,7 +26,7 @@ func TestEveryAlertHasARunbook(t *testing.T) {
 	if err := yaml.Unmarshal(rules, &file); err != nil {
 		t.Fatal(err)
 	}
-	doc, err := os.ReadFile("../docs/operate/operations.md")
+	doc, err := os.ReadFile("../docs/operate/alerts.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +42,7 @@ func TestEveryAlertHasARunbook(t *testing.T) {
 			}
 			alerts[r.Alert] = true
 			if r.Annotations["runbook"] != "tarn runbook "+r.Alert || !anchors[strings.ToLower(r.Alert)] {
-				t.Errorf("alert %s: runbook is %q, which prints no section of docs/operate/operations.md", r.Alert, r.Annotations["runbook"])
+				t.Errorf("alert %s: runbook is %q, which prints no section of docs/operate/alerts.md", r.Alert, r.Annotations["runbook"])
 			}
 		}
 	}

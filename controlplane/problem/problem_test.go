@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"tarn/docs"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -17,7 +18,7 @@ func TestEveryKindHasItsAlertAndItsRunbook(t *testing.T) {
 		}
 		return string(text)
 	}
-	rules, runbooks, page := read("metrics/rules/tarn.rules.yml"), read("docs/operate/operations.md"), read("docs/operate/monitoring.md")
+	rules, runbooks, page := read("metrics/rules/tarn.rules.yml"), strings.Join(docs.Runbooks(), "\n"), read("docs/operate/monitoring.md")
 	for number, name := range tarnv1.ProblemKind_name {
 		if number != 0 && !slices.ContainsFunc(kinds, func(k Kind) bool { return int32(k.Kind) == number }) {
 			t.Errorf("the table lacks %s", name)

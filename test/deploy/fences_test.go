@@ -7,7 +7,7 @@ import (
 const dropIns = "/usr/share/tarn/fence/"
 
 // fences checks that the units grant no fence class what it needs but by the drop-in that
-// docs/operate/operations.md names, and that this is all that the class needs.
+// docs/operate/hosts.md names, and that this is all that the class needs.
 func (m *machine) fences() {
 	m.t.Helper()
 	m.device()

@@ -13,7 +13,7 @@ const (
 	homeOnS2 = "/tank/backup"
 )
 
-// TestInstall runs every command of docs/start/install.md on machines that boot systemd, with the
+// TestInstall runs every command of guidePages on machines that boot systemd, with the
 // package, zfs-fuse, NFS-Ganesha and libnfs.
 func TestInstall(t *testing.T) {
 	if os.Getenv("TARN_E2E") == "" {
@@ -26,7 +26,7 @@ func TestInstall(t *testing.T) {
 	t.Cleanup(func() {
 		for command, ran := range g.ran {
 			if !ran && len(told) == len(stories) {
-				t.Errorf("nothing runs %q of docs/start/install.md", command)
+				t.Errorf("nothing runs %q of %v", command, guidePages)
 			}
 		}
 	})

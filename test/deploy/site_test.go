@@ -14,19 +14,26 @@ import (
 	"github.com/google/uuid"
 )
 
-// guide has the commands of docs/start/install.md, and whether each was run.
+// guidePages are the pages of the manual whose blocks marked sh TestInstall runs.
+var guidePages = []string{"docs/start/two-servers.md", "docs/start/install.md", "docs/operate/servers.md", "docs/start/uninstall.md"}
+
+// guide has the commands of guidePages, and whether each was run.
 type guide struct {
 	mu  sync.Mutex
 	ran map[string]bool
 }
 
 func readGuide(t *testing.T) *guide {
-	page, err := os.ReadFile(filepath.Join(tree, "docs/start/install.md"))
-	if err != nil {
-		t.Fatal(err)
+	var pages []byte
+	for _, name := range guidePages {
+		page, err := os.ReadFile(filepath.Join(tree, name))
+		if err != nil {
+			t.Fatal(err)
+		}
+		pages = append(pages, page...)
 	}
 	g := &guide{ran: map[string]bool{}}
-	for _, block := range regexp.MustCompile("(?ms)^```sh\n(.*?)^```$").FindAllStringSubmatch(string(page), -1) {
+	for _, block := range regexp.MustCompile("(?ms)^```sh\n(.*?)^```$").FindAllStringSubmatch(string(pages), -1) {
 		for line := range strings.Lines(block[1]) {
 			g.ran[strings.TrimSpace(line)] = false
 		}
@@ -108,7 +115,7 @@ func (v *server) types(command string, words ...string) string {
 	g := v.site.guide
 	g.mu.Lock()
 	if _, ok := g.ran[command]; !ok {
-		v.t.Errorf("docs/start/install.md lacks %q", command)
+		v.t.Errorf("none of %v has %q", guidePages, command)
 	}
 	g.ran[command] = true
 	g.mu.Unlock()

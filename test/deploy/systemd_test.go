@@ -1,11 +1,11 @@
 package deploy
 
 import (
-	"os"
-	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
+
+	"tarn/docs"
 )
 
 const (
@@ -167,14 +167,11 @@ func (m *machine) backedUp() {
 	m.run("systemctl", "is-active", "tarn-backup.timer")
 }
 
-// hostRunbooks runs the commands of docs/operate/operations.md that are for a storage host.
+// hostRunbooks runs the commands of the runbook pages that are for a storage host.
 func (m *machine) hostRunbooks() {
 	m.t.Helper()
-	doc, err := os.ReadFile(filepath.Join(tree, "docs/operate/operations.md"))
-	if err != nil {
-		m.t.Fatal(err)
-	}
-	blocks := regexp.MustCompile("(?ms)^```sh host\n(.*?)^```$").FindAllStringSubmatch(string(doc), -1)
+	doc := strings.Join(docs.Runbooks(), "\n")
+	blocks := regexp.MustCompile("(?ms)^```sh host\n(.*?)^```$").FindAllStringSubmatch(doc, -1)
 	if len(blocks) < 5 {
 		m.t.Errorf("only %d blocks were found", len(blocks))
 	}

@@ -14,16 +14,17 @@ import (
 	"time"
 
 	"tarn/cmd/tarn/dev"
+	"tarn/docs"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // block is a fenced block of a page with the section that it stands in.
 type block struct{ section, kind, text string }
 
-// runbooks reads every block of docs/operate/operations.md. All of them are commands, and have a kind.
+// runbooks returns every block of the runbook pages. All of them are commands, and have a kind.
 func runbooks(t *testing.T) []block {
 	t.Helper()
-	return blocks(t, "operate/operations.md", "sh", "sh host", "sh restore")
+	return parseBlocks(t, strings.Join(docs.Runbooks(), "\n"), "sh", "sh host", "sh restore")
 }
 
 // blocks reads every block of a page, whose kinds are all known.
@@ -33,9 +34,15 @@ func blocks(t *testing.T, page string, kinds ...string) []block {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return parseBlocks(t, string(doc), kinds...)
+}
+
+// parseBlocks returns the fenced blocks of a Markdown text, and fails the test for a block of another kind.
+func parseBlocks(t *testing.T, doc string, kinds ...string) []block {
+	t.Helper()
 	var all []block
 	section := ""
-	for _, m := range regexp.MustCompile("(?ms)^(#+) ([^\n]+)$|^```([^\n]*)\n(.*?)^```$").FindAllStringSubmatch(string(doc), -1) {
+	for _, m := range regexp.MustCompile("(?ms)^(#+) ([^\n]+)$|^```([^\n]*)\n(.*?)^```$").FindAllStringSubmatch(doc, -1) {
 		if m[1] != "" {
 			section = m[2]
 			continue
@@ -83,7 +90,7 @@ func (o *operator) follow(kind, section string) {
 	}
 }
 
-// Every command of docs/operate/operations.md that is for a cluster does what the document says,
+// Every command of the runbook pages that is for a cluster does what the document says,
 // as it stands: first what only looks, then what changes, then what happens to a cluster.
 func TestRunbooks(t *testing.T) {
 	o := &operator{

@@ -9,10 +9,11 @@ import (
 )
 
 type runbookCmd struct {
-	Topic []string `arg:"" optional:"" help:"An alert, a kind of problem, or another heading of the manual; a list of them if left out."`
+	Topic []string `arg:"" optional:"" help:"Alert, kind of problem, or heading of a procedure. Without it, the headings are listed."`
 }
 
-// Run needs no cluster: it is for the night in which there is none.
+// Run prints one section of the embedded runbooks, or all headings. It makes no API call, so it
+// works while the cluster is down.
 func (c *runbookCmd) Run(a *app) error {
 	wanted := anchor(strings.Join(c.Topic, " "))
 	for _, k := range problem.Kinds() {
@@ -21,7 +22,7 @@ func (c *runbookCmd) Run(a *app) error {
 		}
 	}
 	var headings []string
-	for _, section := range sections(docs.Operations) {
+	for _, section := range runbookSections() {
 		heading, _, _ := strings.Cut(section, "\n")
 		heading = strings.TrimLeft(heading, "# ")
 		if wanted != "" && anchor(heading) == wanted {
@@ -37,12 +38,22 @@ func (c *runbookCmd) Run(a *app) error {
 	return nil
 }
 
-// anchor is how links name a heading.
+// anchor returns the form of a heading that Markdown links use: lower case, with hyphens for spaces.
 func anchor(heading string) string {
 	return strings.ReplaceAll(strings.ToLower(strings.TrimLeft(heading, "#")), " ", "-")
 }
 
-// sections are the parts of a page below its title, each from its heading to the next one.
+// runbookSections returns the sections of all runbook pages, in order.
+func runbookSections() []string {
+	var all []string
+	for _, page := range docs.Runbooks() {
+		all = append(all, sections(page)...)
+	}
+	return all
+}
+
+// sections splits a page at its second- and third-level headings. Each section includes its heading;
+// the page's title and introduction are dropped.
 func sections(page string) []string {
 	var all []string
 	for line := range strings.Lines(page) {

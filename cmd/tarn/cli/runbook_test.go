@@ -24,3 +24,29 @@ func TestRunbook(t *testing.T) {
 		}
 	}
 }
+
+// Released builds accept these headings besides the alerts' names, and messages and scripts use them.
+// Each must select exactly one section, whichever page it is on.
+func TestRunbookKeepsItsHeadings(t *testing.T) {
+	count := map[string]int{}
+	for _, section := range runbookSections() {
+		heading, _, _ := strings.Cut(section, "\n")
+		heading = strings.TrimLeft(heading, "# ")
+		if count[heading]++; count[heading] > 1 {
+			t.Errorf("two sections are called %q", heading)
+		}
+		if strings.Contains(section, "\n# ") {
+			t.Errorf("section %q runs into the next page", heading)
+		}
+	}
+	for _, heading := range []string{
+		"Replication", "Who may write", "Hosts and the control plane", "Fence class", "Lost host",
+		"Two lives of one host", "Compromised host", "Lost zone", "Lost quorum", "Full pool", "Share without a copy",
+		"Damaged data", "Divergent copy", "Upgrade", "Rotation", "Restore", "Newer than the backup",
+		"Unknown to the backup",
+	} {
+		if count[heading] == 0 {
+			t.Errorf("no section is called %q", heading)
+		}
+	}
+}
