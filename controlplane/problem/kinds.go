@@ -1,5 +1,5 @@
-// Package problem has the table of all kinds of problems, and the list in which a status collects them.
-// Package api finds them.
+// Package problem defines the kinds of problems, with their severities, alerts and runbooks, and
+// collects problems for a cluster status. Package api detects them.
 package problem
 
 import (
@@ -9,17 +9,17 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Kind is one row of the table.
+// Kind describes one kind of problem.
 type Kind struct {
 	Kind     tarnv1.ProblemKind
 	Severity tarnv1.Severity
 	// Alert is the rule of metrics/rules that fires when such a problem lasts.
 	Alert string
-	// Runbook is a heading of docs/operate/operations.md.
+	// Runbook is the heading of the section of docs.Runbooks that describes the remedy.
 	Runbook string
 }
 
-// AnyAlert fires for the kinds that have no alert of their own.
+// AnyAlert is the alert that fires for kinds without a dedicated alert.
 const AnyAlert = "TarnProblem"
 
 const (
@@ -27,7 +27,7 @@ const (
 	warning  = tarnv1.Severity_SEVERITY_WARNING
 )
 
-// kinds has the most important kind first.
+// kinds lists all kinds, the most important first.
 var kinds = []Kind{
 	{tarnv1.ProblemKind_PROBLEM_KIND_NO_LEADER, critical, "TarnNoLeader", "TarnNoLeader"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_UNKNOWN_REPLICAS, critical, "TarnUnknownReplicas", "TarnUnknownReplicas"},
@@ -70,7 +70,7 @@ var kinds = []Kind{
 // Kinds returns the table, the most important kind first.
 func Kinds() []Kind { return slices.Clone(kinds) }
 
-// Name is how metrics and people call the kind, as in host_down.
+// Name returns the kind's name in metrics and output, such as host_down.
 func (k Kind) Name() string {
 	return strings.ToLower(strings.TrimPrefix(k.Kind.String(), "PROBLEM_KIND_"))
 }

@@ -6,7 +6,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// maxListed bounds the problems that a status describes. All are counted.
+// maxListed is the maximum number of problems that a status describes. Further ones are only counted.
 const maxListed = 50
 
 // List collects problems. The zero value is empty.
@@ -15,7 +15,8 @@ type List struct {
 	counts map[tarnv1.ProblemKind]int32
 }
 
-// Add takes a problem, and gives it its text. Severity and runbook come from the table.
+// Add counts p and, unless maxListed problems of its kind are already stored, formats its text and
+// stores it. Fill sets its severity and runbook.
 func (l *List) Add(p *tarnv1.Problem, format string, args ...any) {
 	if l.counts == nil {
 		l.listed, l.counts = map[tarnv1.ProblemKind][]*tarnv1.Problem{}, map[tarnv1.ProblemKind]int32{}
@@ -26,7 +27,7 @@ func (l *List) Add(p *tarnv1.Problem, format string, args ...any) {
 	}
 }
 
-// Fill puts the problems into a status, the most important first.
+// Fill adds the stored problems, the most important first, and the counts of all problems to out.
 func (l *List) Fill(out *tarnv1.ClusterStatus) {
 	total := 0
 	for _, k := range kinds {
