@@ -13,32 +13,34 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// DefaultAdminAddr is where an admin listener binds when told nothing: loopback,
-// any free port.
+// DefaultAdminAddr is the address of the admin listener if none is configured: any free port on
+// loopback.
 const DefaultAdminAddr = "127.0.0.1:0"
 
-// adminDrain bounds the wait for scrapes under way when the process ends.
+// adminDrain limits how long shutdown waits for running scrapes.
 const adminDrain = 2 * time.Second
 
-// Admin is the plain HTTP listener for machines that watch a process: /metrics,
-// /livez and /readyz, and /debug/pprof if allowed. It has no authentication and
-// changes nothing; it belongs on loopback or a management network.
+// Admin is the plain HTTP listener for monitoring: /metrics, /livez, /readyz and, if enabled,
+// /debug/pprof. It has no authentication and is read-only; it belongs on loopback or a management
+// network.
 type Admin struct {
-	// Addr is host:port; empty is DefaultAdminAddr.
+	// Addr is the host:port to listen on. If empty, DefaultAdminAddr is used.
 	Addr string
 	// Listener, if set, is used instead of Addr and closed by Run.
 	Listener net.Listener
-	// Gatherer is what /metrics shows.
+	// Gatherer supplies the metrics for /metrics.
 	Gatherer prometheus.Gatherer
-	// Ready answers /readyz: nil is 200, an error 503 with its text. Unset is always ready.
+	// Ready is the check behind /readyz: nil gives status 200, an error 503 with its text. If Ready is
+	// unset, the process is always ready.
 	Ready func() error
-	// Live answers /livez likewise: an error says that only a restart helps.
+	// Live is the check behind /livez, with the same statuses. An error means that the process needs a
+	// restart.
 	Live func() error
-	// Pprof serves /debug/pprof.
+	// Pprof enables /debug/pprof.
 	Pprof bool
-	// Admit, if set, wraps the listener: it bounds the connections.
+	// Admit, if set, wraps the listener to limit the number of connections.
 	Admit func(net.Listener) net.Listener
-	// Serving, if set, is told the bound address once the listener is open.
+	// Serving, if set, is called with the bound address once the listener is open.
 	Serving func(net.Addr)
 }
 
@@ -102,8 +104,8 @@ func (a Admin) Run(ctx context.Context) error {
 	return stop(server, done)
 }
 
-// writeTimeout bounds how long an answer may take to be made and read. Profiles take as
-// long as they are asked for.
+// writeTimeout returns the time limit for producing and sending a response. It is longer with pprof,
+// because the caller chooses the duration of a profile.
 func (a Admin) writeTimeout() time.Duration {
 	if a.Pprof {
 		return 10 * time.Minute
@@ -115,7 +117,7 @@ func stop(server *http.Server, done <-chan error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), adminDrain)
 	defer cancel()
 	if err := server.Shutdown(ctx); err != nil {
-		// A scrape that will not end must not hold up the process.
+		// A stuck scrape must not delay the exit of the process.
 		_ = server.Close()
 	}
 	if err := <-done; !errors.Is(err, http.ErrServerClosed) {

@@ -4,82 +4,89 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Agent holds the counters of a storage host's agent. Its facts of the moment
-// come from RegisterLocal. Safe for concurrent use.
+// Agent holds the counters and histograms of a storage host's agent. RegisterLocal adds the gauges
+// that are computed at each scrape. Agent is safe for concurrent use.
 type Agent struct {
-	// TransferBytes actually moved, by share, replica and direction (send, receive).
+	// TransferBytes counts stream bytes by share, replica and direction (send, receive).
 	TransferBytes *prometheus.CounterVec
-	// Steps by share, replica, kind (full, incremental, resume, bookmark) and result (ok, retry, failed).
+	// Steps counts replication steps by share, replica, kind (full, incremental, resume, bookmark) and
+	// result (ok, retry, failed).
 	Steps *prometheus.CounterVec
-	// StepPhase by phase (plan, receive, verify, prune).
+	// StepPhase measures the duration of each phase of a step (plan, receive, verify, prune).
 	StepPhase *prometheus.HistogramVec
-	// StepErrors by class of storage failure.
+	// StepErrors counts failed steps by class of storage error.
 	StepErrors *prometheus.CounterVec
-	// ResumeDiscarded bytes by reason (dead_token, role, diverged, removed): work thrown away.
+	// ResumeDiscarded counts the bytes of partial receives that were aborted, by reason (dead_token,
+	// role, diverged, removed).
 	ResumeDiscarded *prometheus.CounterVec
-	// Divergences found, by share.
+	// Divergences counts, by share, how often a replica had data outside the share's history.
 	Divergences *prometheus.CounterVec
-	// Purges of divergent copies by result (ok, failed).
+	// Purges counts attempts to destroy a divergent copy, by result (ok, failed).
 	Purges *prometheus.CounterVec
-	// FenceActions by action (suspend, demote, seal, deadman, retire) and result (ok, failed).
+	// FenceActions counts actions that stop writes, by action (suspend, demote, seal, deadman, retire)
+	// and result (ok, failed).
 	FenceActions *prometheus.CounterVec
-	// StaleHolds released by the janitor.
+	// StaleHolds counts the ZFS holds of vanished replicas that retention released.
 	StaleHolds *prometheus.CounterVec
-	// PruneDestroyed and PruneFailed snapshots by side (source, target) and reason:
-	// retention; held, clones, busy, error.
+	// PruneDestroyed and PruneFailed count the snapshots that retention destroyed or failed to
+	// destroy, by side (source, target) and reason. The reason is retention for the first; held,
+	// clones, busy or error for the second.
 	PruneDestroyed *prometheus.CounterVec
 	PruneFailed    *prometheus.CounterVec
-	// StorageCommands by op and result, and their duration by op.
+	// StorageCommands counts storage operations by op and result. StorageCommandDuration measures them
+	// by op.
 	StorageCommands        *prometheus.CounterVec
 	StorageCommandDuration *prometheus.HistogramVec
 	// StorageCapability is 1 for each feature that the host's engine has.
 	StorageCapability *prometheus.GaugeVec
-	// LeaseRenewals by result (renewed, partial, failed, stale, unguarded, another_life).
+	// LeaseRenewals counts renewal requests by result (renewed, partial, failed, stale, unguarded,
+	// another_life).
 	LeaseRenewals *prometheus.CounterVec
-	// LeaseTransitions by transition (gained, lost), per share.
+	// LeaseTransitions counts each lease of a share that was gained or lost, by transition (gained,
+	// lost).
 	LeaseTransitions *prometheus.CounterVec
-	// ControlRequests to the control plane by procedure and result (ok, failed).
+	// ControlRequests counts calls to the control plane by procedure and result (ok, failed).
 	ControlRequests *prometheus.CounterVec
-	// WorkerRestarts by reason (error, panic).
+	// WorkerRestarts counts restarts of replica workers by reason (error, panic).
 	WorkerRestarts *prometheus.CounterVec
-	// GossipMembers by state (alive, failed, left).
+	// GossipMembers is the number of ring members by state (alive, failed, left).
 	GossipMembers *prometheus.GaugeVec
-	// GossipRefused members by reason (stranger, address, malformed).
+	// GossipRefused counts refused ring members by reason (stranger, address, malformed).
 	GossipRefused *prometheus.CounterVec
 }
 
-// NewAgent registers the agent's counters with reg. Panics if they are there already.
+// NewAgent registers the agent's counters with reg. It panics if they are already registered.
 func NewAgent(reg prometheus.Registerer) *Agent {
 	m := maker{reg}
 	return &Agent{
 		TransferBytes:          m.counter("tarn_transfer_bytes_total", "Stream bytes moved.", "share", "replica", "direction"),
-		Steps:                  m.counter("tarn_steps_total", "Replication steps ended.", "share", "replica", "kind", "result"),
+		Steps:                  m.counter("tarn_steps_total", "Replication steps that ended.", "share", "replica", "kind", "result"),
 		StepPhase:              m.histogram("tarn_step_phase_duration_seconds", "Duration of the phases of a replication step.", stepBuckets(), "phase"),
 		StepErrors:             m.counter("tarn_step_errors_total", "Failures of replication steps by class.", "class"),
-		ResumeDiscarded:        m.counter("tarn_resume_discarded_bytes_total", "Half-received bytes that had to be dropped.", "reason"),
+		ResumeDiscarded:        m.counter("tarn_resume_discarded_bytes_total", "Bytes of partial receives that were discarded.", "reason"),
 		Divergences:            m.counter("tarn_divergence_total", "Times that a copy was found outside the share's history.", "share"),
-		Purges:                 begin(m.counter("tarn_divergent_purges_total", "Tries to destroy a divergent copy on an operator's order.", "result"), []string{"ok", "failed"}),
-		FenceActions:           begin(m.counter("tarn_fence_actions_total", "Actions that end a host's right to write.", "action", "result"), []string{"suspend", "demote", "seal", "deadman", "retire"}, []string{"ok", "failed"}),
-		StaleHolds:             begin(m.counter("tarn_stale_holds_released_total", "Forgotten holds released by the janitor.")),
+		Purges:                 initSeries(m.counter("tarn_divergent_purges_total", "Attempts to purge a divergent copy.", "result"), []string{"ok", "failed"}),
+		FenceActions:           initSeries(m.counter("tarn_fence_actions_total", "Actions that end a host's right to write.", "action", "result"), []string{"suspend", "demote", "seal", "deadman", "retire"}, []string{"ok", "failed"}),
+		StaleHolds:             initSeries(m.counter("tarn_stale_holds_released_total", "Holds of vanished replicas that retention released.")),
 		PruneDestroyed:         m.counter("tarn_prune_destroyed_total", "Replication snapshots destroyed by retention.", "side", "reason"),
-		PruneFailed:            begin(m.counter("tarn_prune_failed_total", "Replication snapshots that retention could not destroy.", "side", "reason"), []string{"source", "target"}, []string{"held", "clones", "busy", "error"}),
+		PruneFailed:            initSeries(m.counter("tarn_prune_failed_total", "Replication snapshots that retention could not destroy.", "side", "reason"), []string{"source", "target"}, []string{"held", "clones", "busy", "error"}),
 		StorageCommands:        m.counter("tarn_zfs_commands_total", "Storage operations.", "op", "result"),
 		StorageCommandDuration: m.histogram("tarn_zfs_command_duration_seconds", "Duration of storage operations.", stepBuckets(), "op"),
 		StorageCapability:      m.gauge("tarn_zfs_capability", "1 for each feature that the host's storage engine has.", "host", "feature"),
-		LeaseRenewals:          begin(m.counter("tarn_lease_renewals_total", "Lease renewals asked for.", "result"), []string{"renewed", "partial", "failed", "stale", "unguarded", "another_life"}),
-		LeaseTransitions:       begin(m.counter("tarn_lease_transitions_total", "Rights to write gained and lost.", "transition"), []string{"gained", "lost"}),
+		LeaseRenewals:          initSeries(m.counter("tarn_lease_renewals_total", "Lease renewal requests.", "result"), []string{"renewed", "partial", "failed", "stale", "unguarded", "another_life"}),
+		LeaseTransitions:       initSeries(m.counter("tarn_lease_transitions_total", "Rights to write gained and lost.", "transition"), []string{"gained", "lost"}),
 		ControlRequests:        m.counter("tarn_control_requests_total", "Calls to the control plane.", "procedure", "result"),
-		WorkerRestarts:         begin(m.counter("tarn_worker_restarts_total", "Replica workers that ended and were started again.", "reason"), []string{"error", "panic"}),
+		WorkerRestarts:         initSeries(m.counter("tarn_worker_restarts_total", "Replica workers that ended and were started again.", "reason"), []string{"error", "panic"}),
 		GossipMembers:          newGossipMembers(m),
 		GossipRefused:          newGossipRefused(m),
 	}
 }
 
-// Follow begins the series of a share that came to this host.
-func (a *Agent) Follow(share string) { begin(a.Divergences, []string{share}) }
+// Follow initializes the per-share counters to zero when a share is assigned to this host.
+func (a *Agent) Follow(share string) { initSeries(a.Divergences, []string{share}) }
 
-// Forget drops the series of a replica that left this host. It names each, because a partial
-// match would go through the series of all replicas.
+// Forget deletes the series of a replica that left this host. It lists every label combination,
+// because DeletePartialMatch would scan the series of all replicas.
 func (a *Agent) Forget(share, replica string) {
 	for _, direction := range []string{"send", "receive"} {
 		a.TransferBytes.DeleteLabelValues(share, replica, direction)
@@ -92,33 +99,35 @@ func (a *Agent) Forget(share, replica string) {
 	a.Divergences.DeleteLabelValues(share)
 }
 
-// Local is what an agent knows of itself at one moment.
+// Local is the state of an agent at the time of a scrape.
 type Local struct {
 	Replicas []LocalReplica
 	Pools    []PoolSample
 	Links    []LinkSample
-	// LeaseRemaining is seconds until the lease ends; NaN without one.
+	// LeaseRemaining is the number of seconds until the lease ends, or NaN without a lease.
 	LeaseRemaining float64
 	// LeasedShares is how many shares this host may write.
 	LeasedShares int
-	// AssignmentsRevision is the newest that the agent acts on.
+	// AssignmentsRevision is the revision of the newest assignments that the agent has applied.
 	AssignmentsRevision uint64
-	// ControlContact is seconds since the control plane last answered; NaN for never.
+	// ControlContact is the number of seconds since the control plane last answered, or NaN if it
+	// never has.
 	ControlContact float64
 	// OrphanedCopies are divergent copies of replicas that are not on this host.
 	OrphanedCopies []CopySample
-	// OrphanDatasets by pool: marked as tarn's, but assigned by nobody.
+	// OrphanDatasets counts, by pool, the datasets that have tarn's marks but no assignment.
 	OrphanDatasets map[string]int
-	// DeadmanUp tells that the helper process lives and takes deadlines.
+	// DeadmanUp reports whether the dead-man process is running and accepts deadlines.
 	DeadmanUp bool
 }
 
 // LocalReplica is one replica on this host. NaN in a float means unknown; times are Unix seconds.
 type LocalReplica struct {
 	Share, Replica, Role string
-	// Lag as the agent measures it, seconds.
+	// Lag is the lag in seconds, as the agent measures it.
 	Lag float64
-	// Transfer: Active with expected and done bytes and the time of the last byte.
+	// Active reports whether a stream is running. Expected and Done are its estimated and transferred
+	// bytes, and LastProgress is the time of its last byte.
 	Active       bool
 	Expected     float64
 	Done         float64
@@ -128,25 +137,26 @@ type LocalReplica struct {
 	LastAttempt         float64
 	LastVerified        float64
 	ConsecutiveFailures int
-	// SourceRolledBack: the primary is at an older snapshot than this copy.
+	// SourceRolledBack reports whether the active replica is at an older snapshot than this copy.
 	SourceRolledBack bool
 	Snapshots        int
 	OldestSnapshot   float64
 	NewestSnapshot   float64
-	// Holds by kind (step, last, divergent, foreign) as retention last counted them.
+	// Holds is the number of ZFS holds by kind (step, last, divergent, foreign) at the last run of
+	// retention.
 	Holds map[string]int
-	// Copies kept aside when history forked, and the bytes that they alone use.
+	// Copies is the number of divergent copies, and PreservedBytes the space that only they use.
 	Copies         int
 	PreservedBytes float64
 
-	// RetentionRun is when retention last ran; RetentionKeep the age in seconds beyond which
-	// the policy keeps nothing, NaN without one.
+	// RetentionRun is the time of the last run of retention. RetentionKeep is the age in seconds
+	// beyond which the policy keeps nothing, or NaN without a policy.
 	RetentionRun, RetentionKeep float64
-	// RetentionOldest is when the oldest snapshot was taken that the policy keeps or that is
-	// overdue; Overdue counts those that retention would remove and cannot.
+	// RetentionOldest is the creation time of the oldest snapshot that the policy keeps or that is
+	// overdue. Overdue counts the snapshots that retention should remove but cannot.
 	RetentionOldest float64
 	Overdue         int
-	// HistoryBytes is the space that only its snapshots use.
+	// HistoryBytes is the space that only the replica's snapshots use.
 	HistoryBytes float64
 }
 
@@ -159,5 +169,5 @@ type CopySample struct {
 // LinkSample is the connection to another agent.
 type LinkSample struct {
 	Host, Peer string
-	RTT        float64 // seconds, NaN unknown
+	RTT        float64 // round-trip time in seconds; NaN if unknown
 }

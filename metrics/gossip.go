@@ -7,14 +7,14 @@ func newGossipMembers(m maker) *prometheus.GaugeVec {
 }
 
 func newGossipRefused(m maker) *prometheus.CounterVec {
-	return begin(m.counter("tarn_gossip_refused_total", "Announcements of members that this process kept out of the ring.", "reason"),
+	return initSeries(m.counter("tarn_gossip_refused_total", "Announcements of members that this process kept out of the ring.", "reason"),
 		[]string{"stranger", "address", "malformed"})
 }
 
-// RegisterGossipKeys collects how many keys of the gossip ring the process understands, at
-// each scrape.
+// RegisterGossipKeys registers a gauge for the number of gossip keys that the process can decrypt
+// with. It calls keys at each scrape.
 func RegisterGossipKeys(reg prometheus.Registerer, keys func() int) {
 	register(reg, func(to scrape) {
-		to.gauge("tarn_gossip_keys", "Keys of the gossip ring that this process understands: more than one while they are rotated.", float64(keys()))
+		to.gauge("tarn_gossip_keys", "Gossip keys that this process can decrypt with; more than one during a rotation.", float64(keys()))
 	})
 }

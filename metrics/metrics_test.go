@@ -115,7 +115,7 @@ func TestFleetShowsUnservedSharesAndLeavesOutTheUnknown(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	RegisterFleet(reg, func() Fleet { return sampleFleet() })
 	want := `
-# HELP tarn_share_primary 1 for each host that accepts writes for the share: exactly one in health. A host that is silent accepts none.
+# HELP tarn_share_primary 1 for each host that accepts writes for the share; a healthy share has exactly one. A silent host counts as 0.
 # TYPE tarn_share_primary gauge
 tarn_share_primary{host="h1",share="s"} 1
 tarn_share_primary{host="h2",share="lost"} 0
@@ -248,7 +248,7 @@ func TestCountersOfEventsBeginAtZero(t *testing.T) {
 tarn_failovers_total{kind="automatic"} 0
 tarn_failovers_total{kind="forced"} 0
 tarn_failovers_total{kind="planned"} 0
-# HELP tarn_stonith_total Storage hosts that were to be switched off.
+# HELP tarn_stonith_total Attempts to switch a storage host off with a STONITH command.
 # TYPE tarn_stonith_total counter
 tarn_stonith_total{result="failed"} 0
 tarn_stonith_total{result="off"} 0

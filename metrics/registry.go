@@ -11,14 +11,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 )
 
-// Build says which program this is: the labels of tarn_build_info.
+// Build identifies the binary. Its fields are labels of tarn_build_info.
 type Build struct {
 	Version  string
 	Revision string
 }
 
-// NewRegistry returns a registry with the Go runtime, the process and build.
-// Each process has exactly one; there is no global registry.
+// NewRegistry returns a registry with the collectors for the Go runtime, the process and
+// tarn_build_info. Each process creates exactly one; there is no global registry.
 func NewRegistry(build Build) *prometheus.Registry {
 	reg := prometheus.NewRegistry()
 	info := prometheus.NewGaugeVec(prometheus.GaugeOpts{
@@ -34,13 +34,14 @@ func NewRegistry(build Build) *prometheus.Registry {
 	return reg
 }
 
-// scrape limits: more than this many at once, or slower than this, is a broken scraper.
+// Limits for scrapes. A scraper that exceeds them is assumed to be broken.
 const (
 	scrapesInFlight = 4
 	scrapeTimeout   = 30 * time.Second
 )
 
-// Handler serves what gatherer holds. A collector that fails leaves the rest visible.
+// Handler returns an HTTP handler that serves the metrics of gatherer. If one collector fails, the
+// others are still served.
 func Handler(gatherer prometheus.Gatherer) http.Handler {
 	return promhttp.HandlerFor(gatherer, promhttp.HandlerOpts{
 		ErrorHandling:       promhttp.ContinueOnError,
@@ -50,8 +51,8 @@ func Handler(gatherer prometheus.Gatherer) http.Handler {
 	})
 }
 
-// maker registers what it makes; a name taken twice is a bug of the caller and
-// panics at start-up, where it cannot be missed.
+// maker creates metrics and registers them. A duplicate name is a programming error and panics at
+// start-up.
 type maker struct{ reg prometheus.Registerer }
 
 func (m maker) counter(name, help string, labels ...string) *prometheus.CounterVec {
@@ -60,9 +61,10 @@ func (m maker) counter(name, help string, labels ...string) *prometheus.CounterV
 	return v
 }
 
-// begin makes the series of all combinations of values, so that the first event is an
-// increase: a series that appears with the value 1 has not grown for Prometheus.
-func begin(v *prometheus.CounterVec, values ...[]string) *prometheus.CounterVec {
+// initSeries creates the series of v for every combination of the label values, at zero, and returns
+// v. Prometheus does not count a series that first appears with the value 1 as an increase, so the
+// first event would be missed otherwise.
+func initSeries(v *prometheus.CounterVec, values ...[]string) *prometheus.CounterVec {
 	combinations := [][]string{nil}
 	for _, of := range values {
 		var longer [][]string
@@ -91,8 +93,8 @@ func (m maker) histogram(name, help string, buckets []float64, labels ...string)
 	return v
 }
 
-// Buckets in seconds. RPCs are fast or stuck; steps last from a tiny delta to a
-// full copy of a large share.
+// rpcBuckets and stepBuckets return histogram buckets in seconds. RPCs are either fast or stuck;
+// replication steps range from a tiny increment to the full copy of a large share.
 func rpcBuckets() []float64 {
 	return []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 15, 60}
 }

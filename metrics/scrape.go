@@ -7,21 +7,21 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// scrape takes the facts of one moment to Prometheus.
+// scrape sends the gauge values of one scrape to Prometheus.
 type scrape struct {
 	metrics chan<- prometheus.Metric
-	descs   *sync.Map // by name, kept from scrape to scrape
+	descs   *sync.Map // cache of descriptors by metric name, shared by all scrapes
 	labels  []string
 }
 
-// with has these labels, names and values in turn, on all that it is given.
+// with returns a copy of s that adds labels (alternating names and values) to every gauge.
 func (s scrape) with(labels ...string) scrape {
 	s.labels = labels
 	return s
 }
 
-// gauge gives one series its value. labels are names and values in turn. NaN is left out: an
-// absent series is honest, a zero is not.
+// gauge emits one series. labels are alternating names and values. If value is NaN, the series is
+// omitted, so that an unknown value is not mistaken for zero.
 func (s scrape) gauge(name, help string, value float64, labels ...string) {
 	if math.IsNaN(value) {
 		return
@@ -39,18 +39,19 @@ func (s scrape) gauge(name, help string, value float64, labels ...string) {
 	s.metrics <- prometheus.MustNewConstMetric(desc.(*prometheus.Desc), prometheus.GaugeValue, value, values...)
 }
 
-// collector calls tell at each scrape.
+// collector is a prometheus.Collector that calls emit at each scrape.
 type collector struct {
-	tell  func(scrape)
+	emit  func(scrape)
 	descs sync.Map
 }
 
-func register(reg prometheus.Registerer, tell func(scrape)) { reg.MustRegister(&collector{tell: tell}) }
+func register(reg prometheus.Registerer, emit func(scrape)) { reg.MustRegister(&collector{emit: emit}) }
 
-// Describe implements prometheus.Collector: which series there are depends on the moment.
+// Describe implements prometheus.Collector. It describes nothing, which makes the collector unchecked:
+// the set of series varies between scrapes.
 func (*collector) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
 func (c *collector) Collect(ch chan<- prometheus.Metric) {
-	c.tell(scrape{metrics: ch, descs: &c.descs})
+	c.emit(scrape{metrics: ch, descs: &c.descs})
 }

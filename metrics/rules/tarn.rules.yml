@@ -3,9 +3,9 @@
 # lease come from the agents. Tested by the files beside this one
 # (promtool test rules).
 #
-# Whatever is scraped once a minute is as old as that: no alert goes by less than what one
-# scrape proves. Texts call shares and replicas by their names while there is a leader to ask.
-# Commands always have ids: names are members' text, and mean something in one project only.
+# The rules allow for a scrape interval of one minute, so a sample may be that old.
+# Summaries use the names of shares and replicas while a leader exports them. Commands always
+# use ids, because names are chosen by members and are only meaningful within one project.
 groups:
   # Rules of a group are evaluated in order: the alerts see the ratio of their own round.
   - name: tarn-replication
@@ -81,7 +81,7 @@ groups:
             The primary of share {{ $share }} is older than its copy {{ $replica }}
           description: Somebody has rolled it back, or destroyed its snapshots. As soon as the share is written again, what only the copy has is put aside.
       - alert: TarnDivergence
-        # A process that began within the hour may have counted before it was scraped first.
+        # A process that started within the hour may have counted an event before its first scrape.
         expr: >-
           sum by (share) (increase(tarn_divergence_total[1h]) > 0
           or tarn_divergence_total > 0 and on (job, instance) time() - process_start_time_seconds < 3600) > 0
@@ -145,7 +145,7 @@ groups:
     interval: 15s
     rules:
       - alert: TarnTwoPrimaries
-        # By the word of the newest leader alone: the last one of a lost leader is older than a failover.
+        # Use only the newest leader's sample: the last sample of a lost leader may predate a failover.
         expr: >-
           sum by (share) (max by (share, host) (tarn_share_primary and on (job, instance)
           tarn_raft_term == scalar(max(tarn_raft_term and on (job, instance) tarn_raft_is_leader == 1)))) > 1
@@ -266,7 +266,7 @@ groups:
     interval: 15s
     rules:
       - alert: TarnNoLeader
-        # Longer than it takes to scrape every node once a minute, and to start.
+        # Long enough for the nodes to start and for each to be scraped once.
         expr: (max(tarn_raft_leader_known) or vector(0)) == 0
         for: 2m
         labels: {severity: critical}
@@ -275,7 +275,7 @@ groups:
           summary: The control plane has no leader
           description: Shares are served until their leases end, then suspended. Bring back a majority of the control-plane nodes.
       - alert: TarnProblem
-        # Every kind of problem that has no alert of its own. TarnProcessDown tells of most silent nodes.
+        # Covers the kinds of problems without a dedicated alert. TarnProcessDown reports most silent nodes.
         expr: >-
           max by (kind, severity) (tarn_problems{alert="TarnProblem",kind!="node_down"}) > 0
           or max by (kind, severity) (tarn_problems{kind="node_down"}) > 0 unless on () up{job=~"tarn.*"} == 0
@@ -309,7 +309,7 @@ groups:
           summary: "{{ $labels.job }} on {{ $labels.instance }} cannot be scraped"
           description: The process is gone or its admin listener is unreachable.
       - alert: TarnCertificateEnds
-        # Renewed when two thirds of its life are over, which may be years before its end; an authority is replaced by hand.
+        # A certificate is renewed after two thirds of its lifetime, possibly years before it expires. An authority is renewed by hand.
         expr: >-
           tarn_certificate_expiry_timestamp_seconds - time() < (tarn_certificate_expiry_timestamp_seconds - tarn_certificate_renewal_timestamp_seconds) / 2
           and tarn_certificate_expiry_timestamp_seconds - time() < 30 * 86400
