@@ -148,15 +148,36 @@ func (n *night) sameLag(ctx context.Context, leader, id string) error {
 	return err
 }
 
-// act records until the cluster is in the state that it stays in.
+// act records until the cluster is in the state that it stays in. The last frame is held for
+// minutes, so it must not show a problem that a real cluster clears within seconds.
 func (n *night) act(what string, settled func(context.Context) error, alerts ...string) {
 	n.t.Helper()
 	n.eventually(90*time.Second, what, func(ctx context.Context) error {
+		err := settled(ctx)
 		n.tape.record(ctx, n.Nodes())
-		return settled(ctx)
+		if err != nil {
+			return err
+		}
+		if err = transient(n.tape.frames[len(n.tape.frames)-1]); err != nil {
+			n.t.Logf("%s: %v", what, err)
+		}
+		return err
 	})
-	n.tape.record(n.t.Context(), n.Nodes())
 	n.acts = append(n.acts, act{what, alerts, n.tape.hold(actLasts)})
+}
+
+// transient returns an error if a frame shows a state that no act of the night leaves behind.
+func transient(f frame) (err error) {
+	for node, page := range f.pages {
+		for line := range strings.Lines(page) {
+			problem := strings.HasPrefix(line, "tarn_problems{") && strings.Contains(line, `alert="TarnProblem"`) && !strings.Contains(line, `kind="node_down"`)
+			degraded := strings.HasPrefix(line, "tarn_host_fence_degraded{")
+			if (problem || degraded) && !strings.HasSuffix(line, " 0\n") {
+				err = errors.Join(err, fmt.Errorf("%s shows %s", node, strings.TrimSpace(line)))
+			}
+		}
+	}
+	return err
 }
 
 func (n *night) behind(ctx context.Context, id string, least time.Duration) error {
