@@ -33,7 +33,9 @@ var zfsVerbs = map[string]verb{
 	"mount": {true, func(p Policy, args []string) error {
 		return checkArgs(args, options{"-o": checkMountOptions}, one(p.orAdopted(p.is(kindReplica))))
 	}},
-	"unmount":  {true, func(p Policy, args []string) error { return checkArgs(args, options{"-f": nil}, one(p.orAdopted(p.Owned))) }},
+	"unmount": {true, func(p Policy, args []string) error {
+		return checkArgs(args, options{"-f": nil}, one(p.orAdopted(p.Owned)))
+	}},
 	"snapshot": {true, func(p Policy, args []string) error { return checkArgs(args, nil, each(p.snapshot)) }},
 	"rollback": {true, func(p Policy, args []string) error { return checkArgs(args, nil, one(p.snapshot)) }},
 	"hold":     {true, Policy.checkHold},
