@@ -13,35 +13,35 @@ import (
 	"tarn/internal/config"
 )
 
-// Config of a control-plane node, as in controlplane.toml. Durations are Go's
-// ("1m30s"). Zero values take the defaults named here; see Defaults.
+// Config is the configuration of a control-plane node, as read from controlplane.toml. Durations use
+// Go's syntax ("1m30s"). Defaults replaces zero values with the defaults named here.
 type Config struct {
-	// Name is for people, in logs. Default: the node's id.
+	// Name is the node's readable name in logs. Default: the node's id.
 	Name string `toml:"name"`
 	// DataDir holds the log, snapshots and the node's identity. Required.
 	DataDir string `toml:"data_dir"`
-	// Listen is host:port of the one TLS port: API and Raft. Default 0.0.0.0:7400.
+	// Listen is the host:port of the TLS port, which serves both the API and Raft. Default
+	// 0.0.0.0:7400.
 	Listen string `toml:"listen"`
 	// Advertise is host:port under which others reach Listen. Default: Listen,
 	// which then must not be a wildcard.
 	Advertise string `toml:"advertise"`
 	// Join names other control-plane nodes, host:port; one is enough.
 	Join []string `toml:"join"`
-	// BootstrapExpect is how many empty nodes found a cluster together: 0 never,
-	// 1 this one alone, up to 9.
+	// BootstrapExpect is how many empty nodes bootstrap a new cluster together, up to 9. With 0 this
+	// node never bootstraps, and with 1 it does so alone.
 	BootstrapExpect int `toml:"bootstrap_expect"`
 	// PKIDir holds ca.pem, node.pem, node.key and, to let others join, ca.key.
 	// Default: pki below DataDir.
 	PKIDir string `toml:"pki_dir"`
-	// PolicyFile is a policy.yaml: what people may do, where it differs from the built-in
-	// rules. It is taken up again when it changes.
+	// PolicyFile is the path of a policy.yaml, which overrides the built-in authorization rules for
+	// users. It is reloaded when it changes.
 	PolicyFile string `toml:"policy_file"`
 	// Reflection serves the gRPC reflection service to operators.
 	Reflection bool `toml:"reflection"`
-	// SoftDeletedShareRetentionTime is how long shares are kept that were deleted softly. Default
-	// 168 h.
+	// SoftDeletedShareRetentionTime is how long soft-deleted shares are kept. Default 168 h.
 	SoftDeletedShareRetentionTime time.Duration `toml:"soft_deleted_share_retention_time"`
-	// ReplicaStateUpdateInterval is how long a replica_state stays that was set by hand. Default 300 s.
+	// ReplicaStateUpdateInterval is how long a manually set replica_state is kept. Default 300 s.
 	ReplicaStateUpdateInterval time.Duration `toml:"replica_state_update_interval"`
 
 	Gossip config.Gossip `toml:"gossip"`
@@ -51,12 +51,12 @@ type Config struct {
 	Hosts  HostsConfig   `toml:"hosts"`
 	API    APIConfig     `toml:"api"`
 	Log    config.Log    `toml:"log"`
-	// Keystone is asked for tokens that the cluster did not give out. Default: none.
+	// Keystone validates tokens that this cluster did not issue. Default: none.
 	Keystone keystone.Config `toml:"keystone"`
 	// Stonith are commands that switch storage hosts off. Default: none.
 	Stonith []StonithConfig `toml:"stonith"`
 
-	// What a file cannot hold. All may be zero.
+	// The remaining fields are set by the calling program, not in the file. All are optional.
 
 	// Logger receives the node's messages. Nil: one made from Log, on stderr.
 	Logger *slog.Logger `toml:"-"`
@@ -65,51 +65,51 @@ type Config struct {
 	Revision string `toml:"-"`
 	// Socket is used instead of opening Listen. Run closes it.
 	Socket net.Listener `toml:"-"`
-	// Connections bounds those of the TLS port.
+	// Connections limits the connections to the TLS port.
 	Connections identity.Limits `toml:"-"`
 	// AdminSocket is used instead of opening Admin.Listen. Run closes it.
 	AdminSocket net.Listener `toml:"-"`
 }
 
-// APIConfig bounds what one user of the API may ask for.
+// APIConfig limits the request rate of each API user.
 type APIConfig struct {
-	// RequestsPerSecond of one identity over time; agents and control nodes are
-	// exempt. Default 2000; negative for no limit.
+	// RequestsPerSecond is the sustained rate allowed for one identity; agents and control-plane nodes
+	// are exempt. Default 2000; negative for no limit.
 	RequestsPerSecond float64 `toml:"requests_per_second"`
 	// Burst is how many requests may come at once. Default: twice RequestsPerSecond.
 	Burst int `toml:"burst"`
 }
 
-// RaftConfig holds the log's clocks.
+// RaftConfig holds Raft's timeouts and its settings for log compaction.
 type RaftConfig struct {
-	// HeartbeatTimeout after which a follower seeks votes; at least 100 ms. Default: 1 to 3 s, as
-	// leases allow.
+	// HeartbeatTimeout is how long a follower waits for the leader before it starts an election; at
+	// least 100 ms. Default: 1 to 3 s, derived from the lease settings.
 	HeartbeatTimeout time.Duration `toml:"heartbeat_timeout"`
-	// ElectionTimeout of a candidate. Default: HeartbeatTimeout; never less.
+	// ElectionTimeout is how long a candidate waits for votes. Default: HeartbeatTimeout; never less.
 	ElectionTimeout time.Duration `toml:"election_timeout"`
-	// LeaderLeaseTimeout without a majority after which a leader stands down.
-	// Default: HeartbeatTimeout; never more.
+	// LeaderLeaseTimeout is how long a leader may be without a majority before it steps down. Default:
+	// HeartbeatTimeout; never more.
 	LeaderLeaseTimeout time.Duration `toml:"leader_lease_timeout"`
-	// StoreTimeout of one write to the log, after which the process gives up. Default 10 s.
+	// StoreTimeout limits one write to the log. If it is exceeded, the process exits. Default 10 s.
 	StoreTimeout time.Duration `toml:"store_timeout"`
-	// PromoteAfter is how long a joined node is caught up before it votes. Default 10 s.
+	// PromoteAfter is how long a new node must stay caught up before it becomes a voter. Default 10 s.
 	PromoteAfter time.Duration `toml:"promote_after"`
-	// TrailingLogs kept after a snapshot, in entries. Default 50,000.
+	// TrailingLogs is how many log entries are kept after a snapshot. Default 50,000.
 	TrailingLogs uint64 `toml:"trailing_logs"`
-	// SnapshotThreshold in new entries. Default 16,384.
+	// SnapshotThreshold is how many new log entries trigger a snapshot. Default 16,384.
 	SnapshotThreshold uint64 `toml:"snapshot_threshold"`
 }
 
-// LeaseConfig is the right of agents to serve writes (docs/operate/fencing.md). The
-// agents' own margins must be the same everywhere.
+// LeaseConfig sets the timing of leases, the agents' right to serve writes (docs/operate/fencing.md).
+// All agents must be configured with the same margin.
 type LeaseConfig struct {
-	// Duration that a grant lasts, from when the agent sent its request. Default 10 s.
+	// Duration is how long a lease lasts, counted from when the agent sent its request. Default 10 s.
 	Duration time.Duration `toml:"duration"`
-	// Wait of the leader until it calls a lease expired. Default 15 s.
+	// Wait is how long after the last grant the leader considers a lease expired. Default 15 s.
 	Wait time.Duration `toml:"wait"`
 	// Renew is how often agents renew. Default 2 s.
 	Renew time.Duration `toml:"renew"`
-	// Margin before the end at which an agent stops serving by itself. Default 4 s.
+	// Margin is how long before the lease's end an agent voluntarily stops serving. Default 4 s.
 	Margin time.Duration `toml:"margin"`
 	// Drift is the assumed rate error of any clock, 0 to 0.2. Default 0.01.
 	Drift float64 `toml:"drift"`
@@ -119,9 +119,9 @@ type LeaseConfig struct {
 
 // HostsConfig says when storage hosts count as down.
 type HostsConfig struct {
-	// TTL of silence. Default 10 s.
+	// TTL is how long a host may be silent. Default 10 s.
 	TTL time.Duration `toml:"ttl"`
-	// ReportInterval at which agents report at the least. Default 5 s, below TTL.
+	// ReportInterval is the longest time between two reports of an agent. Default 5 s, below TTL.
 	ReportInterval time.Duration `toml:"report_interval"`
 }
 
@@ -162,25 +162,27 @@ func (l LeaseConfig) defaults() LeaseConfig {
 // log, so a long timeout spares slow disks an election.
 const longHeartbeat = 3 * time.Second
 
-// heartbeat is the longest heartbeat timeout with which leases outlast the death of a leader, and
-// 1 s at least. Followers miss it after one timeout, and a repeated vote takes up to two more.
+// heartbeat returns the longest heartbeat timeout with which leases survive the death of a leader, but
+// at least 1 s. Followers notice the death after one timeout, and a repeated election takes up to two
+// more.
 func (l LeaseConfig) heartbeat() time.Duration {
 	return max(time.Second, (l.Duration-l.Margin-l.Renew)/4)
 }
 
-// RaftDir is where the log of a node with this data directory lives.
+// RaftDir returns the directory of the Raft log below a node's data directory.
 func RaftDir(dataDir string) string { return filepath.Join(dataDir, "raft") }
 
-// AuditDir is where a node with this data directory keeps its audit files.
+// AuditDir returns the directory of the audit files below a node's data directory.
 func AuditDir(dataDir string) string { return filepath.Join(dataDir, "audit") }
 
-// longest is how long a lease can last by any two clocks.
+// longest returns the longest time that a lease can last on the leader's clock, allowing for drift of
+// both clocks.
 func (l LeaseConfig) longest() time.Duration {
 	return time.Duration(float64(l.Duration) * (1 + 2*l.Drift))
 }
 
-// problems checks the law of leases: the leader's wait outlasts the agent's
-// lease whatever their clocks do, and a lease survives two lost renewals.
+// problems checks the lease timing rules: the leader's wait must outlast the agent's lease despite
+// clock drift, and a lease must survive two lost renewals.
 func (l LeaseConfig) problems() []error {
 	var out []error
 	if l.Drift < 0 || l.Drift > 0.2 {

@@ -7,8 +7,8 @@ import (
 	"tarn/internal/config"
 )
 
-// LoadConfig reads a controlplane.toml, applies Defaults and validates. Every
-// problem is in the error, keys that do not exist with their line.
+// LoadConfig reads a controlplane.toml, applies Defaults and validates the result. The error lists
+// every problem, and gives the line numbers of unknown keys.
 func LoadConfig(path string) (Config, error) { return config.Load[Config](path) }
 
 // Validate returns every rule that c breaks, each naming its key. It expects

@@ -11,7 +11,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// openGossip prepares this node's part in the ring. Nothing is decided by what the ring says.
+// openGossip prepares this node's membership in the gossip ring. No decision depends on gossip.
 func (n *Node) openGossip() error {
 	var err error
 	n.gossip, err = control.New(control.Config{
@@ -48,7 +48,7 @@ func (n *Node) openGossip() error {
 func (n *Node) heardGossip(events []gossip.Event) {
 	for _, e := range events {
 		if e.ConflictAddr != "" || e.Refused != nil {
-			continue // told by the ring
+			continue // the ring has logged it already
 		}
 		n.log.Debug("gossip", "host", e.Member.Name, "state", e.Member.State.String())
 	}

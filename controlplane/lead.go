@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	// hashEvery entries the leader writes down what its state hashes to, so that a
-	// node that differs finds out. Below raftfsm's memory of
-	// hashes, or no node could compare.
+	// hashEvery is how many log entries pass before the leader logs the hash of its state, so that a
+	// node with a different state notices. It must be below the number of hashes that raftfsm
+	// remembers, or no node could compare.
 	hashEvery = 512
 	hashCheck = 10 * time.Second
 )
@@ -33,7 +33,7 @@ func (n *Node) openLeader() error {
 		NewID:     newID,
 		ThirdVote: n.quorum.ThirdVote,
 		Logger:    n.log,
-		Promoted:  n.failedOver,
+		Promoted:  n.countPromotion,
 		Measure: func(took time.Duration, _ int) {
 			n.counters.ReconcileDuration.WithLabelValues().Observe(took.Seconds())
 		},
@@ -48,11 +48,12 @@ func (n *Node) policy() reconcile.Policy {
 	return policy
 }
 
-// lead is the leader's work of one term.
+// lead runs the leader's tasks for one term, until ctx ends or one of them fails.
 func (n *Node) lead(ctx context.Context, term uint64) error {
 	n.log.Info("this node leads", "term", term)
 	now := time.Now()
-	// Grants of earlier leaders are unknown: every host may have had one just now.
+	// The grants of earlier leaders are unknown, so assume that every host has just been granted a
+	// lease.
 	n.leases.Lead(now)
 	n.soft.Lead(now)
 	if err := n.initCluster(ctx); err != nil {
@@ -69,16 +70,17 @@ func (n *Node) lead(ctx context.Context, term uint64) error {
 		group.Go(func() error { return n.switchOff(ctx) })
 	}
 	err := group.Wait()
-	// What agents said is old from now on; a stale read must not show it as news.
+	// Discard the agents' reports, so that a stale read cannot show them as current.
 	n.soft.Lead(time.Now())
-	// Nor may the grants of this term be taken for all there were when it leads again: requests
-	// are answered from the moment that the next term begins, before its lead is called.
+	// Discard the grants too. If this node is elected again, it answers requests before lead is
+	// called, and must not take this term's grants for the latest ones.
 	n.leases.Lead(time.Time{})
 	n.log.Info("this node no longer leads", "term", term)
 	return err
 }
 
-// initCluster writes the cluster's name into a new log, and refuses a log of another.
+// initCluster writes the cluster id into a new log. If the log belongs to another cluster, it stops
+// the node.
 func (n *Node) initCluster(ctx context.Context) error {
 	mine := n.material.Identity().Cluster
 	switch stored := n.fsm.View().ClusterID(); stored {
@@ -95,7 +97,8 @@ func (n *Node) initCluster(ctx context.Context) error {
 	}
 }
 
-// decide proposes a command of the leader's own and returns its refusal as an error.
+// decide proposes a command on the leader's own behalf. It also returns an error if the state machine
+// rejects the command.
 func (n *Node) decide(ctx context.Context, cmd *raftv1.Command) error {
 	result, err := n.commands.Propose(ctx, cmd)
 	if err != nil {
@@ -107,9 +110,8 @@ func (n *Node) decide(ctx context.Context, cmd *raftv1.Command) error {
 	return nil
 }
 
-// compareHashes makes every node check its state against the leader's: once in every
-// leadership, which covers what was restored or replayed at a start, then every
-// hashEvery entries.
+// compareHashes makes every node compare its state hash with the leader's: once per term, which covers
+// state that was restored or replayed at startup, and then every hashEvery entries.
 func (n *Node) compareHashes(ctx context.Context) error {
 	ticker := time.Tick(hashCheck)
 	last, first := n.fsm.View().Index(), true

@@ -9,8 +9,9 @@ import (
 	raftv1 "tarn/proto/tarn/raft/v1"
 )
 
-// keepLeaseWait has the log say how long leases of this leader are to be waited for (see
-// reconcile.Policy.WaitDue). since is when its term, or its latest attempt at it, began.
+// keepLeaseWait records this leader's lease.wait in the log when that is due, so that later leaders
+// wait long enough for its leases (see reconcile.Policy.WaitDue). since is when lead was last called
+// for this term.
 func (n *Node) keepLeaseWait(ctx context.Context, term uint64, since time.Time) error {
 	policy := n.policy()
 	for ctx.Err() == nil {
@@ -30,7 +31,7 @@ func (n *Node) keepLeaseWait(ctx context.Context, term uint64, since time.Time) 
 	return nil
 }
 
-// awaitChange waits for a change, or for d unless that is 0.
+// awaitChange blocks until changed fires, ctx ends or, unless d is 0, d has passed.
 func awaitChange(ctx context.Context, changed <-chan struct{}, d time.Duration) {
 	var late <-chan time.Time
 	if d > 0 {

@@ -18,22 +18,21 @@ const (
 	readHeaderTimeout = 5 * time.Second
 	idleTimeout       = 2 * time.Minute
 	maxHeader         = 32 << 10
-	// drainTime is how long requests under way may take once the node stops.
+	// drainTime is how long requests in progress may take once the node stops.
 	drainTime = 5 * time.Second
 )
 
-// listener is the one TLS port: Raft's connections are told apart by ALPN, all
-// else is HTTP.
+// listener serves the node's TLS port. ALPN separates Raft's connections from HTTP.
 type listener struct {
 	server *http.Server
 	net    net.Listener
 	cancel context.CancelFunc
-	// admission knows whose the open connections are, Raft's too.
+	// admission tracks the identity of each open connection, including Raft's.
 	admission *identity.Admission
 }
 
-// newListener wraps an open socket. Requests get contexts that end when the node
-// begins to stop, so that long polls do not hold it up.
+// newListener wraps an open socket. Request contexts are canceled when the node begins to stop, so
+// that long polls do not delay the shutdown.
 func newListener(socket net.Listener, material *identity.Material, stream *consensus.StreamLayer, handler http.Handler, errorLog *log.Logger, limits identity.Limits) *listener {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
@@ -45,7 +44,8 @@ func newListener(socket net.Listener, material *identity.Material, stream *conse
 		cancel: cancel, admission: admission,
 		server: &http.Server{
 			Handler: handler,
-			// Join's callers have no certificate yet; the API refuses them elsewhere.
+			// A client certificate is optional, since callers of Join have none yet. The API refuses
+			// them for all other calls.
 			TLSConfig:         admission.Config(material.JoinServerConfig(consensus.ALPN, "h2", "http/1.1")),
 			ConnContext:       admission.ConnContext,
 			TLSNextProto:      map[string]func(*http.Server, *tls.Conn, http.Handler){consensus.ALPN: stream.Handle},
@@ -55,13 +55,13 @@ func newListener(socket net.Listener, material *identity.Material, stream *conse
 			MaxHeaderBytes:    maxHeader,
 			BaseContext:       func(net.Listener) context.Context { return base },
 			ErrorLog:          errorLog,
-			// Agents that went silent must not keep their connections for ever.
+			// Pings close the connections of agents that have vanished.
 			HTTP2: &http.HTTP2Config{SendPingTimeout: 15 * time.Second, PingTimeout: 10 * time.Second, MaxConcurrentStreams: 1000},
 		},
 	}
 }
 
-// serve answers until shutdown is called.
+// serve handles connections until shutdown is called.
 func (l *listener) serve() error {
 	err := l.server.ServeTLS(l.net, "", "")
 	if errors.Is(err, http.ErrServerClosed) {
@@ -70,14 +70,14 @@ func (l *listener) serve() error {
 	return fmt.Errorf("serve %s: %w", l.net.Addr(), err)
 }
 
-// shutdown ends long polls at once, lets short requests finish, then closes. Raft
-// must have stopped: its connections count as requests under way.
+// shutdown cancels long polls, gives other requests drainTime to finish, and closes the server. Raft
+// must have stopped first, because its connections count as requests in progress.
 func (l *listener) shutdown() {
 	l.cancel()
 	ctx, cancel := context.WithTimeout(context.Background(), drainTime)
 	defer cancel()
 	if l.server.Shutdown(ctx) != nil {
-		// Whoever is still talking after that long is cut off.
+		// Close the connections that are still active after drainTime.
 		_ = l.server.Close()
 	}
 }

@@ -22,20 +22,19 @@ type proposals interface {
 	ReadIndex(ctx context.Context) (uint64, error)
 }
 
-// commandLog turns commands into entries of the log and back into results. The
-// API and the leader's loops propose through it.
+// commandLog encodes commands as Raft log entries, proposes them and returns their results. The API
+// and the leader's loops propose through it.
 type commandLog struct {
 	node proposals
 	gate *versionGate
-	// counted is told each proposal's verb and result.
+	// counted is called with each proposal's verb and result, for metrics.
 	counted func(verb, result string)
 }
 
-// Propose stamps the command with the time, this node and the term that it leads,
-// and returns what the state machine answered. An entry that is stored under another
-// term (the command waited inside raft while leadership was lost and won again, or
-// raft#695) has changed nothing; as for its author, the outcome is unknown then,
-// because a log with such entries may yet be replaced by another.
+// Propose stamps the command with the time, this node's id and its current term as leader, commits it,
+// and returns the state machine's result. If the entry is stored under another term (it waited inside
+// raft while leadership was lost and regained, or raft#695), the state machine ignores it. Propose
+// then returns ErrUnknownOutcome, because a log with such entries may yet be replaced by another.
 func (l *commandLog) Propose(ctx context.Context, cmd *raftv1.Command) (*raftfsm.Result, error) {
 	term, err := l.node.LeadTerm(ctx)
 	if err != nil {
@@ -55,7 +54,7 @@ func (l *commandLog) Propose(ctx context.Context, cmd *raftv1.Command) (*raftfsm
 		cmd.Audit = nil // An older member would not keep the record.
 	}
 	if l.gate.state.View().CommandVersion() < raftfsm.Version6 {
-		cmd.Key = nil // An older member would do it again.
+		cmd.Key = nil // An older member would ignore the idempotency key and apply a retry again.
 	}
 	verb := verbOf(cmd)
 	data, err := proto.Marshal(cmd)
@@ -86,10 +85,10 @@ func (l *commandLog) Propose(ctx context.Context, cmd *raftv1.Command) (*raftfsm
 	return result, nil
 }
 
-// ReadIndex is the log's, see consensus.Node.
+// ReadIndex calls consensus.Node.ReadIndex.
 func (l *commandLog) ReadIndex(ctx context.Context) (uint64, error) { return l.node.ReadIndex(ctx) }
 
-// verbOf names the command for metrics: a bounded set.
+// verbOf returns the name of the command's verb, as a metric label of bounded cardinality.
 func verbOf(cmd *raftv1.Command) string {
 	m := cmd.ProtoReflect()
 	if field := m.WhichOneof(m.Descriptor().Oneofs().ByName("verb")); field != nil {

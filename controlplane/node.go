@@ -56,9 +56,8 @@ type Node struct {
 	policies  *policyFile
 }
 
-// NodeID returns the identity of the node with this data directory, minting it if
-// the directory is new. The node's certificate must carry it: whoever makes the
-// certificate asks here first.
+// NodeID returns the id of the node with this data directory, and generates one if the directory is
+// new. The node's certificate must carry this id, so call NodeID before issuing it.
 func NodeID(dataDir string) (string, error) { return consensus.ServerID(RaftDir(dataDir)) }
 
 // New checks the configuration, the certificate and the data directory, and
@@ -80,7 +79,7 @@ func New(cfg Config) (*Node, error) {
 // ID returns the node's identity.
 func (n *Node) ID() string { return n.id }
 
-// Registry is where the node's metrics are; main installs the libraries' sink on it.
+// Registry returns the registry of the node's metrics. main adds the libraries' metrics to it.
 func (n *Node) Registry() *prometheus.Registry { return n.registry }
 
 // View returns the node's copy of the replicated state.
@@ -117,7 +116,7 @@ func (n *Node) openIdentity() error {
 }
 
 func (n *Node) openState() error {
-	// The log cannot deliver anything before Run, when n.consensus is set.
+	// OnHalt may use n.consensus: it is set before Run, and no entry is applied earlier.
 	n.registry = metrics.NewRegistry(metrics.Build{Version: n.cfg.Version, Revision: n.cfg.Revision})
 	n.counters = metrics.NewControlPlane(n.registry)
 	n.fsm = raftfsm.New(raftfsm.Config{
@@ -127,7 +126,7 @@ func (n *Node) openState() error {
 	n.gate = newVersionGate(n.fsm)
 	n.leases = observe.NewLeases()
 	var err error
-	n.soft, err = observe.New(observe.Config{TTL: n.cfg.Hosts.TTL, ReportInterval: n.cfg.Hosts.ReportInterval, Asleep: asleep, Wakened: func(lost time.Duration) {
+	n.soft, err = observe.New(observe.Config{TTL: n.cfg.Hosts.TTL, ReportInterval: n.cfg.Hosts.ReportInterval, Asleep: suspendedTime, Wakened: func(lost time.Duration) {
 		n.log.Warn("this machine was frozen, or its clock was set: what hosts said before is forgotten", "time", lost)
 	}})
 	return err
@@ -172,8 +171,8 @@ func (n *Node) openConsensus() error {
 	return nil
 }
 
-// verifySnapshot tells damage, which an older snapshot may make good, from what a newer
-// version wrote.
+// verifySnapshot checks a Raft snapshot. It wraps corruption in consensus.ErrTorn, so that an older
+// snapshot is tried. Other errors, such as a format of a newer version, stop the node.
 func verifySnapshot(r io.Reader) error {
 	err := raftfsm.VerifySnapshot(r)
 	if errors.Is(err, raftfsm.ErrCorrupt) {
@@ -202,7 +201,8 @@ func (n *Node) openAPI() error {
 	if err != nil {
 		return err
 	}
-	// A nil client in the interface would be one that is asked.
+	// Leave the interface nil without Keystone: holding a nil *Client, it would not compare equal to
+	// nil.
 	var cloud gate.Keystone
 	if n.cfg.Keystone.URL != "" {
 		if cloud, err = keystone.New(n.cfg.Keystone); err != nil {
@@ -246,7 +246,7 @@ func (n *Node) openAPI() error {
 	return err
 }
 
-// addresses of the control-plane nodes that this one knows of.
+// addresses returns the addresses of all Raft members, or this node's own if none are known.
 func (n *Node) addresses() []string {
 	servers, err := n.consensus.Servers()
 	if err != nil || len(servers) == 0 {
@@ -259,8 +259,8 @@ func (n *Node) addresses() []string {
 	return out
 }
 
-// Run serves until ctx ends, then stops in order and returns nil. An error but ErrRestart
-// means that the node must not go on: its log, its state machine or its port failed.
+// Run serves until ctx ends, then shuts down in order and returns nil. Any error other than ErrRestart
+// means that the node must not continue: its log, its state machine or its port failed.
 func (n *Node) Run(ctx context.Context) error {
 	socket, err := n.socket()
 	if err != nil {
@@ -276,7 +276,7 @@ func (n *Node) Run(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(l.serve)
 	group.Go(func() error {
-		// Raft first, the port after it: Raft's connections hold the port open.
+		// Stop Raft before the listener, whose shutdown waits for Raft's connections.
 		defer l.shutdown()
 		return n.consensus.Run(ctx)
 	})
@@ -287,7 +287,7 @@ func (n *Node) Run(ctx context.Context) error {
 	group.Go(func() error { return n.followRevocations(ctx, l) })
 	group.Go(func() error { return n.gossip.Run(ctx) })
 	group.Go(func() error { return n.quorum.Run(ctx) })
-	group.Go(func() error { return n.tellWaiting(ctx) })
+	group.Go(func() error { return n.logWaiting(ctx) })
 	if err := errors.Join(group.Wait(), n.audit.Close()); err != nil {
 		return fmt.Errorf("control-plane node %s: %w", n.id, err)
 	}

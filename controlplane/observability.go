@@ -27,7 +27,7 @@ func (n *Node) registerMetrics() {
 	metrics.RegisterCertificate(n.registry, n.material.Dates)
 }
 
-// measureRPC counts a request; those that wait on purpose without their duration.
+// measureRPC records a request in the metrics. Long polls are counted without their duration.
 func (n *Node) measureRPC(procedure, code string, took time.Duration) {
 	if procedure == tarnv1connect.AgentServiceAssignmentsProcedure {
 		n.counters.RPC.ObserveLongPoll(procedure, code)
@@ -36,7 +36,7 @@ func (n *Node) measureRPC(procedure, code string, took time.Duration) {
 	n.counters.RPC.Observe(procedure, code, took)
 }
 
-// count takes the API's decisions to their counters.
+// count adds the API's placement, report and lease outcomes to their counters.
 func (n *Node) count(what, result string, count int) {
 	switch what {
 	case "placement":
@@ -48,8 +48,8 @@ func (n *Node) count(what, result string, count int) {
 	}
 }
 
-// failedOver counts a promotion that the leader has finished.
-func (n *Node) failedOver(share *tarnv1.Share) {
+// countPromotion records a finished promotion and its duration in the metrics.
+func (n *Node) countPromotion(share *tarnv1.Share) {
 	f := share.GetFencing()
 	kind := "planned"
 	if f.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_FORCED {
@@ -65,7 +65,7 @@ func (n *Node) failedOver(share *tarnv1.Share) {
 	}
 }
 
-// admin is the plain listener for machines that watch the process.
+// admin returns the plain HTTP server for metrics and health checks.
 func (n *Node) admin() metrics.Admin {
 	return metrics.Admin{
 		Addr:     n.cfg.Admin.Listen,
@@ -78,9 +78,9 @@ func (n *Node) admin() metrics.Admin {
 	}
 }
 
-// Alive returns nil once the node's log and its state machine have proved that they are at
-// work; leading or following, with a majority or without. It errors with the part that
-// gave no sign until ctx ended, and before Run and after it.
+// Alive returns nil once Raft and the state machine have both shown that they are responsive, whether
+// or not the node leads or has a majority. If ctx ends first, the error names the unresponsive part.
+// Alive also fails before and after Run.
 func (n *Node) Alive(ctx context.Context) error {
 	if err := n.fsm.Halted(); err != nil {
 		return err
@@ -88,7 +88,8 @@ func (n *Node) Alive(ctx context.Context) error {
 	return n.consensus.Alive(ctx)
 }
 
-// ready says why requests would not get through this node now.
+// ready returns an error if this node cannot serve requests now: its state machine has halted, or no
+// leader is known.
 func (n *Node) ready() error {
 	if err := n.fsm.Halted(); err != nil {
 		return err
@@ -110,8 +111,8 @@ func (n *Node) raftMetrics() metrics.Raft {
 	}
 }
 
-// fleet gives what the leader knows; other nodes nothing, so that every series
-// exists once in the cluster.
+// fleet returns the metrics of all hosts, pools and shares. Only the leader returns any, so that each
+// series exists once in the cluster.
 func (n *Node) fleet() metrics.Fleet {
 	if !n.consensus.IsLeader() {
 		return metrics.Fleet{Refused: math.NaN()}
@@ -129,7 +130,8 @@ func (n *Node) fleet() metrics.Fleet {
 	return f
 }
 
-// sampleProblems has every kind, so that a count of 0 can be told from a leader that is not scraped.
+// sampleProblems returns a sample for every kind of problem, so that a count of 0 differs from a
+// leader that is not scraped.
 func sampleProblems(counts []*tarnv1.ProblemCount) (all []metrics.ProblemSample) {
 	for _, k := range problem.Kinds() {
 		sample := metrics.ProblemSample{Kind: k.Name(), Critical: k.Severity == tarnv1.Severity_SEVERITY_CRITICAL, Alert: k.Alert}
@@ -141,8 +143,8 @@ func sampleProblems(counts []*tarnv1.ProblemCount) (all []metrics.ProblemSample)
 	return all
 }
 
-// sampleService adds whether shares are served, and those that ought to fail over by
-// themselves and cannot.
+// sampleService adds to each share's sample whether it is served, and whether its automatic failover
+// is blocked.
 func (n *Node) sampleService(f *metrics.Fleet, v *raftfsm.View, now time.Time) {
 	policy, observed := n.policy(), n.soft.Snapshot(now, n.leases)
 	serving := api.Serving(policy, v, n.soft, n.leases, false)
@@ -154,7 +156,8 @@ func (n *Node) sampleService(f *metrics.Fleet, v *raftfsm.View, now time.Time) {
 	}
 }
 
-// servedValue is neither 0 nor 1 where nobody has to look: shares on their way, and deleted ones.
+// servedValue returns 1 for a served share and 0 for one that is not served. It returns NaN where no
+// alert is wanted: for shares in transition, and for soft-deleted ones.
 func servedValue(s *tarnv1.Serving) float64 {
 	switch {
 	case s.GetState() == tarnv1.ServingState_SERVING_STATE_SERVED:

@@ -17,14 +17,15 @@ import (
 	"tarn/raftfsm"
 )
 
-// peers reaches other control-plane nodes before there is a leader to follow. It
-// asks exactly the address it is told, once: consensus repeats.
+// peers calls other control-plane nodes directly, which works without a leader. Each call goes to
+// exactly the given address, once; package consensus does the retries.
 type peers struct {
 	transport *http.Transport
 	dialer    *identity.Dialer
 }
 
-// newPeers calls nobody whom refuse gives an error for; nil refuses nobody.
+// newPeers returns a client that does not connect to any identity for which refuse returns an error.
+// refuse may be nil.
 func newPeers(material *identity.Material, refuse func(id string) error) *peers {
 	conf := material.ClientConfig(identity.RoleControl)
 	conf.NextProtos = []string{"h2"}
@@ -49,7 +50,7 @@ func (p *peers) dial(ctx context.Context, network, addr string) (net.Conn, error
 	return conn, nil
 }
 
-// drop ends the connections to a node, and tells how many they were.
+// drop closes the connections to a node, and returns their number.
 func (p *peers) drop(id string) int { return p.dialer.Drop(id) }
 
 // Join implements consensus.Peers.
@@ -78,8 +79,8 @@ func (p *peers) at(addr string) tarnv1connect.OperatorServiceClient {
 	return tarnv1connect.NewOperatorServiceClient(&http.Client{Transport: p.transport}, "https://"+addr, connect.WithReadMaxBytes(1<<20))
 }
 
-// commandVersion asks the node at addr which commands of the log it can apply. self is
-// the caller.
+// commandVersion asks the node at addr for the highest command version that it can apply. self is the
+// calling node.
 func (p *peers) commandVersion(ctx context.Context, addr string, self consensus.Server) (uint32, error) {
 	res, err := p.hello(ctx, addr, self)
 	if err != nil {
@@ -88,7 +89,7 @@ func (p *peers) commandVersion(ctx context.Context, addr string, self consensus.
 	return max(1, res.GetCommandVersion()), nil
 }
 
-// hello asks a member what it is like.
+// hello queries a member's command version and policy hash, without asking to join.
 func (p *peers) hello(ctx context.Context, addr string, self consensus.Server) (*tarnv1.HelloResponse, error) {
 	return p.at(addr).Hello(ctx, &tarnv1.HelloRequest{
 		Id: self.ID, Address: self.Addr, StillMember: true, CommandVersion: raftfsm.CommandVersion,

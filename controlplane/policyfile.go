@@ -13,8 +13,8 @@ import (
 	"tarn/controlplane/policy"
 )
 
-// CheckPolicy reads a policy.yaml as a node would and returns where it differs from the
-// built-in rules. Every problem is in the error.
+// CheckPolicy loads a policy.yaml as a node would, and returns its differences from the built-in
+// rules. The error lists every problem.
 func CheckPolicy(path string) ([]policy.Change, error) {
 	p, err := policy.Load(path, gate.Actions())
 	if err != nil {
@@ -27,19 +27,19 @@ func CheckPolicy(path string) ([]policy.Change, error) {
 	return builtIn.Compare(p), nil
 }
 
-// PolicyActions are what a policy.yaml can decide on, with the built-in rules.
+// PolicyActions returns the actions that a policy.yaml can control, with their built-in rules.
 func PolicyActions() []policy.Action { return gate.Actions() }
 
-// policyCheck is how often the file is looked at.
+// policyCheck is the interval between checks of the policy file for changes.
 const policyCheck = 2 * time.Second
 
-// policyFile is the policy that a node follows: the built-in one, or that of a file,
-// which is taken up again when it changes. While it is wrong, the last good one holds.
+// policyFile holds a node's authorization policy: the built-in one, or that of a file, which is
+// reloaded when it changes. While the file is invalid, the last valid policy stays in force.
 type policyFile struct {
 	path    string
 	current atomic.Pointer[policy.Policy]
 	stamp   fileStamp
-	// differing are the members that follow other rules, as the leader has heard.
+	// differing describes the members whose policy differs from this node's. Only the leader sets it.
 	differing atomic.Pointer[[]string]
 }
 
@@ -48,7 +48,8 @@ type fileStamp struct {
 	size     int64
 }
 
-// loadPolicy reads the file, if there is one; a wrong one is an error.
+// loadPolicy loads the policy file, or the built-in policy if path is empty. An invalid file is an
+// error.
 func loadPolicy(path string) (*policyFile, error) {
 	f := &policyFile{path: path}
 	_, err := f.load()
@@ -58,7 +59,7 @@ func loadPolicy(path string) (*policyFile, error) {
 // Policy implements gate.Policies.
 func (f *policyFile) Policy() *policy.Policy { return f.current.Load() }
 
-// load reads the file if it is another one than before.
+// load reloads the file if its modification time or size has changed.
 func (f *policyFile) load() (changed bool, err error) {
 	if f.path == "" {
 		p, err := policy.Default(gate.Actions())
@@ -73,7 +74,7 @@ func (f *policyFile) load() (changed bool, err error) {
 	if stamp == f.stamp {
 		return false, nil
 	}
-	f.stamp = stamp // a wrong file is complained of once, until it changes
+	f.stamp = stamp // so that an invalid file is reported only once per change
 	p, err := policy.Load(f.path, gate.Actions())
 	if err != nil {
 		return false, err
@@ -82,7 +83,7 @@ func (f *policyFile) load() (changed bool, err error) {
 	return true, nil
 }
 
-// followPolicy takes up a changed file until ctx ends.
+// followPolicy reloads the policy file whenever it changes, until ctx ends.
 func (n *Node) followPolicy(ctx context.Context) error {
 	if n.policies.path == "" {
 		<-ctx.Done()
@@ -106,7 +107,7 @@ func (n *Node) followPolicy(ctx context.Context) error {
 		if changed {
 			complained = ""
 			n.notePolicy()
-			n.warnOfMore(before.Compare(n.policies.Policy()))
+			n.warnOfNewRights(before.Compare(n.policies.Policy()))
 		}
 	}
 }
@@ -118,8 +119,9 @@ func (n *Node) notePolicy() {
 	}
 }
 
-// warnOfMore says what people may do by the new rules that they could not by the old ones.
-func (n *Node) warnOfMore(changes []policy.Change) {
+// warnOfNewRights logs a warning for each action that the new policy allows to more users than the old
+// one.
+func (n *Node) warnOfNewRights(changes []policy.Change) {
 	for _, c := range changes {
 		if len(c.Given) > 0 {
 			n.log.Warn("the policy gives more than before", "action", c.Action, "to", strings.Join(c.Given, ", "), "rule", c.New, "before", c.Old)
@@ -127,10 +129,11 @@ func (n *Node) warnOfMore(changes []policy.Change) {
 	}
 }
 
-// comparePause is how often the leader asks the members for their rules.
+// comparePause is how often the leader asks the members for their policy hash.
 const comparePause = 5 * time.Second
 
-// comparePolicies finds out which members follow other rules than this node, as long as it leads.
+// comparePolicies periodically records which members have another policy than this node. It runs on
+// the leader until ctx ends.
 func (n *Node) comparePolicies(ctx context.Context) error {
 	defer n.policies.differing.Store(nil)
 	ticker := time.Tick(comparePause)
@@ -155,7 +158,7 @@ func (n *Node) otherRules(ctx context.Context, servers []consensus.Server) (all 
 		limited, cancel := context.WithTimeout(ctx, askVersion)
 		said, err := n.peers.hello(limited, s.Addr, consensus.Server{ID: n.id, Addr: n.cfg.Advertise})
 		cancel()
-		// Who does not answer, or is too old to say it, is told of elsewhere.
+		// Skip members that do not answer or are too old to send a hash; other checks report those.
 		if hash := said.GetRulesHash(); err == nil && hash != "" && hash != n.policies.Policy().Hash() {
 			all = append(all, fmt.Sprintf("node %s at %s follows other rules for people than node %s", s.ID, s.Addr, n.id))
 		}

@@ -18,13 +18,14 @@ import (
 	"tarn/raftfsm"
 )
 
-// ErrRestart is what Run ends with when the caller has to make the node anew and run that.
+// ErrRestart is returned by Run when the caller must create a new Node and run that.
 var ErrRestart = pair.ErrRestart
 
-// ErrRemoved says that the node was taken out of its cluster.
+// ErrRemoved means that the node was removed from its cluster.
 var ErrRemoved = consensus.ErrRemoved
 
-// quorum says what a node needs of the others. It implements api.Quorum.
+// quorum describes this node's dependence on the other Raft members, including the two-server mode. It
+// implements api.Quorum.
 type quorum struct {
 	*pair.Pair
 	cfg       Config
@@ -41,7 +42,7 @@ func (n *Node) openQuorum() error {
 	return err
 }
 
-// node asks another node what it knows of itself.
+// node calls GetNode on another node. The error wraps pair.ErrSilent if no response arrives.
 func (p *peers) node(ctx context.Context, addr string) (*tarnv1.ControlNode, error) {
 	said, err := p.at(addr).GetNode(ctx, &tarnv1.GetNodeRequest{})
 	if err != nil && !connect.IsWireError(err) {
@@ -61,9 +62,9 @@ func (q *quorum) Node() (*tarnv1.ControlNode, error) {
 	}, nil
 }
 
-// voters are the addresses of the nodes that vote.
+// voters returns the addresses of the voting members.
 func (q *quorum) voters() (all []string) {
-	servers, _ := q.consensus.Servers() // there are none before it runs
+	servers, _ := q.consensus.Servers() // fails only while Raft is not running
 	for _, s := range servers {
 		if s.Voter {
 			all = append(all, s.Addr)
@@ -72,8 +73,9 @@ func (q *quorum) voters() (all []string) {
 	return all
 }
 
-// ThirdVote implements api.Quorum. A single node is a third vote unless it has the address of a
-// storage host. Loopback addresses do not count: all daemons are on one machine then.
+// ThirdVote implements api.Quorum. It reports whether the control plane survives the loss of any
+// storage host: with three or more voters, or with a single one that does not share a storage host's
+// address. A shared loopback address is accepted, since all daemons are on one machine then.
 func (q *quorum) ThirdVote(v *raftfsm.View) bool {
 	voters := q.voters()
 	if len(voters) != 1 || q.Other() != nil {
@@ -88,7 +90,8 @@ func (q *quorum) ThirdVote(v *raftfsm.View) bool {
 	return true
 }
 
-// waitsFor says whom this node waits for, and what to do; "" if it does not wait.
+// waitsFor returns a message that says which nodes this one is waiting for and how to proceed, or ""
+// if it is not waiting.
 func (q *quorum) waitsFor() string {
 	leader, _, _ := q.consensus.Leader()
 	voters, asked := q.voters(), strings.Join(q.cfg.Join, ", ")
@@ -104,8 +107,9 @@ func (q *quorum) waitsFor() string {
 	return fmt.Sprintf("this node has no cluster, and asks [%s] to let it in (join): one of them has to run and have a leader; `tarn doctor` tries them", asked)
 }
 
-// tellWaiting logs what the node has waited for since the last look, and again each minute.
-func (n *Node) tellWaiting(ctx context.Context) error {
+// logWaiting logs a warning when the node has been waiting for others in two consecutive checks, and
+// repeats it every minute.
+func (n *Node) logWaiting(ctx context.Context) error {
 	const every = 5 * time.Second
 	looks := 0
 	for ticker := time.Tick(every); ; {

@@ -8,15 +8,15 @@ import (
 	"tarn/controlplane/consensus"
 )
 
-// Survivor is what is left on a stopped node after the loss of a majority.
+// Survivor describes the Raft state on the disk of a stopped node, after the loss of a majority.
 type Survivor struct {
 	NodeID string
 	consensus.Peeked
 }
 
-// Inspect reads the stopped node of cfg, without a network.
+// Inspect reads the Raft state of the stopped node of cfg, without using the network.
 func Inspect(cfg Config) (Survivor, error) {
-	n, err := offline(cfg)
+	n, err := openOffline(cfg)
 	if err != nil {
 		return Survivor{}, err
 	}
@@ -24,11 +24,11 @@ func Inspect(cfg Config) (Survivor, error) {
 	return Survivor{n.id, peeked}, err
 }
 
-// Recover makes the stopped node of cfg the only member of its cluster, for when a
-// majority is lost for good. It refuses (ErrClusterRuns) while any other member
-// answers: either there is a majority, or a survivor that may know more.
+// Recover makes the stopped node of cfg the only member of its cluster, after the permanent loss of a
+// majority. It returns ErrClusterRuns while any other member answers: there is then either a majority,
+// or a survivor that may have a newer log.
 func Recover(ctx context.Context, cfg Config) (Survivor, error) {
-	n, err := offline(cfg)
+	n, err := openOffline(cfg)
 	if err != nil {
 		return Survivor{}, err
 	}

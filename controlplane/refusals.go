@@ -7,17 +7,17 @@ import (
 	"tarn/controlplane/audit"
 )
 
-// refusals takes the HTTP server's own messages: handshakes that failed are notes for
-// the audit file, because whoever shows a foreign or an expired certificate gets no
-// further and no handler ever hears of it.
+// refusals receives the HTTP server's error log, and writes failed TLS handshakes to the audit file. A
+// client with a foreign or expired certificate never reaches a handler, so this is the only place to
+// record it.
 type refusals struct{ node *Node }
 
-// Write implements io.Writer for one line of the server.
+// Write implements io.Writer. Each call is one line of the server's log.
 func (r refusals) Write(line []byte) (int, error) {
 	text := strings.TrimSpace(string(line))
 	r.node.log.Debug("listener", "message", text)
 	rest, failed := strings.CutPrefix(text, "http: TLS handshake error from ")
-	// A peer that went away, as every port scan does, was not refused.
+	// EOF means that the peer disconnected, as port scans do, and not that it was refused.
 	if failed && !strings.HasSuffix(rest, ": EOF") {
 		remote, why, _ := strings.Cut(rest, ": ")
 		r.node.denied(audit.Entry{Actor: "nobody", Remote: remote, Action: "tls handshake", Details: why})
@@ -27,12 +27,12 @@ func (r refusals) Write(line []byte) (int, error) {
 
 func (n *Node) listenerLog() *log.Logger { return log.New(refusals{n}, "", 0) }
 
-// refusedRaft notes a peer with a certificate of the cluster but no business in the log.
+// refusedRaft audits a peer that has a certificate of the cluster but may not use Raft.
 func (n *Node) refusedRaft(peer, remote string) {
 	n.denied(audit.Entry{Actor: peer, Remote: remote, Action: "raft"})
 }
 
-// revoked tells the port that an identity is not let in any more.
+// revoked reports whether an identity has been revoked.
 func (n *Node) revoked(id string) bool { return n.fsm.View().Revoked(id) }
 
 func (n *Node) denied(e audit.Entry) {

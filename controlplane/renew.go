@@ -32,7 +32,8 @@ func (n *Node) signOwn(_ context.Context, csr []byte) ([]byte, error) {
 	return n.authority.IssueCSR(subject, csr)
 }
 
-// askToSign asks the other control nodes: this one has no ca.key.
+// askToSign has another control-plane node sign the certificate request. It is used when this node has
+// no ca.key.
 func (n *Node) askToSign(ctx context.Context, csr []byte) ([]byte, error) {
 	return client.RenewChain(ctx, client.Config{Addresses: n.addresses(), TLS: n.material.ClientConfig(identity.RoleControl), Logger: n.log}, csr)
 }

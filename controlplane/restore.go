@@ -15,20 +15,20 @@ import (
 	"tarn/raftfsm"
 )
 
-// ErrClusterRuns means that a restore found a control plane of the same cluster that
-// still runs, or that could still run from what is on its disk.
+// ErrClusterRuns means that a restore found a control plane of the same cluster that is still running,
+// or that could be started from its data on disk.
 var ErrClusterRuns = errors.New("a control plane of this cluster exists")
 
-// Restored says what a Restore did.
+// Restored is the result of Restore.
 type Restored struct {
 	backup.Summary
 	NodeID string `json:"restored_node_id"`
-	// Unasked are members of the backup's time that did not answer. They must never
-	// run again with the data that they have.
+	// Unasked lists the members recorded in the backup that did not answer. They must never run again
+	// with their old data.
 	Unasked []backup.Server `json:"unasked"`
 }
 
-// askTime bounds the question to one earlier member.
+// askTime is the timeout for contacting one former member.
 const askTime = 3 * time.Second
 
 // Restore makes the stopped, empty node of cfg the only member of a control plane
@@ -42,7 +42,7 @@ func Restore(ctx context.Context, cfg Config, f io.ReadSeeker) (Restored, error)
 	if err != nil {
 		return Restored{}, err
 	}
-	n, err := offline(cfg)
+	n, err := openOffline(cfg)
 	if err != nil {
 		return Restored{}, err
 	}
@@ -68,8 +68,8 @@ func Restore(ctx context.Context, cfg Config, f io.ReadSeeker) (Restored, error)
 	return out, err
 }
 
-// offline opens a node as far as commands on a stopped one need it.
-func offline(cfg Config) (*Node, error) {
+// openOffline opens only the parts of a node that commands on a stopped node need.
+func openOffline(cfg Config) (*Node, error) {
 	cfg = cfg.Defaults()
 	if err := errors.Join(cfg.Validate()...); err != nil {
 		return nil, fmt.Errorf("configuration: %w", err)
@@ -83,7 +83,7 @@ func offline(cfg Config) (*Node, error) {
 	return n, err
 }
 
-// offlineConsensus is what Seed and Recover need of the configuration.
+// offlineConsensus returns the consensus configuration for Seed, Recover and Peek.
 func (n *Node) offlineConsensus() consensus.Config {
 	return consensus.Config{
 		ID: n.id, Dir: RaftDir(n.cfg.DataDir), Stream: n.stream, Logger: n.log,
@@ -91,8 +91,9 @@ func (n *Node) offlineConsensus() consensus.Config {
 	}
 }
 
-// askEarlier asks everybody who may run a control plane of this cluster, and returns
-// the members that did not answer.
+// askEarlier contacts the former members, the addresses in cfg.Join and this node's own address. It
+// returns ErrClusterRuns if any of them is part of a control plane, and otherwise the members that did
+// not answer.
 func (n *Node) askEarlier(ctx context.Context, members []backup.Server) ([]backup.Server, error) {
 	peers := newPeers(n.material, nil)
 	defer peers.close()
@@ -114,7 +115,7 @@ func (n *Node) askEarlier(ctx context.Context, members []backup.Server) ([]backu
 	return silent, nil
 }
 
-// askOne gives ErrClusterRuns if whoever listens at addr is part of a control plane.
+// askOne returns ErrClusterRuns if the node at addr is part of a control plane.
 func (n *Node) askOne(ctx context.Context, peers *peers, addr string) (answered bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, askTime)
 	defer cancel()
@@ -125,7 +126,7 @@ func (n *Node) askOne(ctx context.Context, peers *peers, addr string) (answered 
 		n.log.Debug("an earlier member does not answer", "addr", addr, "err", err)
 		return false, nil
 	}
-	// A leader that lost its majority answers with an error: it runs, too.
+	// An error response also proves that the node runs: a leader without a majority sends one.
 	if err != nil || answer.Status != consensus.JoinNoCluster {
 		return true, fmt.Errorf("%w: the node at %s runs and has state, which a restore beside it would set back: "+
 			"use it as it is, or stop every node and move their data directories aside first", ErrClusterRuns, addr)

@@ -8,7 +8,7 @@ import (
 	"tarn/raftfsm"
 )
 
-// refuseRevoked says why a node is not called any more, nil for whoever is.
+// refuseRevoked returns an error if the identity is revoked, so that this node does not connect to it.
 func (n *Node) refuseRevoked(id string) error {
 	if n.revoked(id) {
 		return fmt.Errorf("%w: %s", identity.ErrRevoked, id)
@@ -16,9 +16,9 @@ func (n *Node) refuseRevoked(id string) error {
 	return nil
 }
 
-// followRevocations cuts the open connections of whoever is revoked, until ctx ends: new
-// ones and requests are refused anyway, but Raft asks once for each connection, and a poll
-// that waits is asked about when it began. It returns nil.
+// followRevocations closes the open connections of newly revoked identities until ctx ends, and then
+// returns nil. New connections and requests are refused anyway, but a Raft connection or a long poll
+// is authorized only once, when it starts.
 func (n *Node) followRevocations(ctx context.Context, l *listener) error {
 	var (
 		stamp any
@@ -37,8 +37,8 @@ func (n *Node) followRevocations(ctx context.Context, l *listener) error {
 	}
 }
 
-// cutRevoked cuts off whom the view has and known has not, and returns whom the view has.
-// A restored state may have fewer.
+// cutRevoked closes the connections of the identities that are revoked in v but not in known. It
+// returns all identities revoked in v, which can be fewer than known after a restore.
 func (n *Node) cutRevoked(v *raftfsm.View, l *listener, known map[string]struct{}) map[string]struct{} {
 	now := map[string]struct{}{}
 	for u := range v.Users() {

@@ -15,25 +15,25 @@ import (
 	"tarn/internal/config"
 )
 
-// StonithConfig is a command that switches storage hosts off, one [[stonith]] each.
-// Its success is a proof that a host does not write (docs/use/promotion.md). Of several
-// that fit a host the first counts. Commands run on the leader, without a shell; {name},
-// {id} and {address} in their arguments are the host's.
+// StonithConfig is one [[stonith]] entry: commands that power storage hosts off. Their success proves
+// that a host no longer writes (docs/use/promotion.md). The first entry that matches a host is used.
+// The commands run on the leader, without a shell; {name}, {id} and {address} in their arguments are
+// replaced with the host's values.
 type StonithConfig struct {
 	// Hosts are names, or patterns such as "nas-*". Required.
 	Hosts []string `toml:"hosts"`
-	// Off switches a host off: program with its absolute path, then arguments; it exits
-	// with 0. Required.
+	// Off powers a host off: the program's absolute path, then its arguments. It must exit with 0.
+	// Required.
 	Off []string `toml:"off"`
-	// Status asks for a host's state in the same way. Required: that Off went well is no
-	// proof.
+	// Status queries a host's power state, in the same form. Required, because the success of Off
+	// alone is no proof.
 	Status []string `toml:"status"`
-	// OffExit is what Status exits with for a host that is off. Default 2, as with the
-	// fence agents of ClusterLabs.
+	// OffExit is the exit code of Status for a host that is off. Default 2, as with the fence agents
+	// of ClusterLabs.
 	OffExit *int `toml:"off_exit"`
-	// Timeout of both together, 1 s to 10 min. Default 1 min.
+	// Timeout limits Off and Status together, 1 s to 10 min. Default 1 min.
 	Timeout time.Duration `toml:"timeout"`
-	// Always switches a lost host off although its silence would prove enough.
+	// Always powers a lost host off even if the expiry of its lease would be proof enough.
 	Always bool `toml:"always"`
 }
 
@@ -74,16 +74,16 @@ func stonithRules(all []StonithConfig) []reconcile.StonithRule {
 }
 
 const (
-	// stonithLook is how often the leader looks for hosts to switch off: silence grows
-	// without an event.
+	// stonithLook is how often the leader checks for hosts to power off. It polls, because no event
+	// signals that a host has been silent for too long.
 	stonithLook = 500 * time.Millisecond
 	// stonithRetry is the pause after a command that failed.
 	stonithRetry = 15 * time.Second
 )
 
-// switchOff runs the commands that promotions wait for while this node leads. Before
-// each it asks the others whether it still leads: a node that was put to sleep must not
-// act on what it remembers.
+// switchOff runs the stonith commands that promotions are waiting for, while this node leads. Before
+// each command it confirms its leadership with a majority, so that a node that was suspended does not
+// act on stale state.
 func (n *Node) switchOff(ctx context.Context) error {
 	ticker := time.Tick(stonithLook)
 	var running sync.WaitGroup
@@ -104,7 +104,7 @@ func (n *Node) switchOff(ctx context.Context) error {
 	}
 }
 
-// errAlive ends a shot at a host that has come back meanwhile.
+// errAlive aborts powering off a host that has reported again in the meantime.
 var errAlive = errors.New("the host is heard of again")
 
 func (n *Node) shoot(ctx context.Context, shot reconcile.Shot) {
@@ -112,7 +112,7 @@ func (n *Node) shoot(ctx context.Context, shot reconcile.Shot) {
 	result := observe.StonithResult{Proof: proof, At: time.Now()}
 	switch {
 	case ctx.Err() != nil:
-		return // A new leader begins anew.
+		return // The next leader starts over.
 	case err != nil:
 		result.Trouble = err.Error()
 		n.counters.Stonith.WithLabelValues("failed").Inc()

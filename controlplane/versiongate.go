@@ -14,35 +14,36 @@ import (
 )
 
 const (
-	// gateWait is how long a command that needs a higher version waits for the first
-	// answer of the members: a new cluster is raised within moments of its founding.
+	// gateWait is how long a command that needs a higher command version waits for the leader's first
+	// poll of the members. A new cluster's version is raised moments after its bootstrap.
 	gateWait = 5 * time.Second
-	// gatePause between two rounds of asking while somebody is too old or silent.
+	// gatePause is the pause between two polls while a member is too old or does not answer.
 	gatePause  = 5 * time.Second
 	askVersion = 3 * time.Second
 )
 
-// versionGate lets commands through that every member can apply. The leader asks the members
-// and raises the cluster's version when the last of them has been upgraded.
+// versionGate admits only commands that every member can apply. The leader polls the members, and
+// raises the cluster's command version when the last of them has been upgraded.
 type versionGate struct {
 	state   interface{ View() *raftfsm.View }
 	servers func() ([]consensus.Server, error)
-	// ask tells which version the member can apply.
+	// ask returns the highest command version that the member at addr can apply.
 	ask func(ctx context.Context, addr string) (uint32, error)
-	// self is this node's id, and newest what it can apply.
+	// self is this node's id, and newest the highest command version that it can apply.
 	self   string
 	newest uint32
 
 	mu     sync.Mutex
 	asked  chan struct{} // closed after the first round of this leadership
-	behind []string      // who keeps the version down, sentences
+	behind []string      // one sentence for each member that holds the version back
 }
 
 func newVersionGate(state interface{ View() *raftfsm.View }) *versionGate {
 	return &versionGate{state: state, newest: raftfsm.CommandVersion, asked: make(chan struct{})}
 }
 
-// pass returns once the cluster can apply the command, or why it cannot.
+// pass sets the command's version. It returns nil if all members can apply that version, and otherwise
+// an error that names the members to upgrade.
 func (g *versionGate) pass(ctx context.Context, cmd *raftv1.Command) error {
 	needs := raftfsm.VersionOf(cmd)
 	cmd.Version = needs
@@ -73,17 +74,18 @@ func (g *versionGate) awaitRound(ctx context.Context) {
 	}
 }
 
-// Behind says which members keep the version down, as far as the leader knows.
+// Behind describes the members that hold the command version back, as of the leader's last poll.
 func (g *versionGate) Behind() []string {
 	if g.state.View().CommandVersion() >= g.newest {
-		return nil // nobody does, whoever was silent when this was asked last
+		return nil // the version is current, so the last poll's result is obsolete
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return slices.Clone(g.behind)
 }
 
-// run raises the version during one leadership, and ends when nothing is left to do.
+// run polls the members and raises the version during one term. It returns when the cluster has
+// reached this node's version or ctx ends.
 func (g *versionGate) run(ctx context.Context, propose func(context.Context, *raftv1.Command) error) error {
 	g.begin()
 	for {
@@ -112,7 +114,7 @@ func (g *versionGate) begin() {
 	}
 }
 
-// round asks all members once and raises the version to what they all can apply.
+// round polls all members once, and raises the version to the highest that they all can apply.
 func (g *versionGate) round(ctx context.Context, propose func(context.Context, *raftv1.Command) error) error {
 	common, behind, err := g.common(ctx)
 	if err != nil {
@@ -134,8 +136,9 @@ func (g *versionGate) round(ctx context.Context, propose func(context.Context, *
 	return err
 }
 
-// common returns the version that all members can apply, at most this node's own,
-// and who cannot apply that. A member that does not answer could be of any version.
+// common returns the highest version that all members can apply, at most this node's own, and a
+// sentence for each member that is behind this node. A member that does not answer counts as version
+// 0.
 func (g *versionGate) common(ctx context.Context) (uint32, []string, error) {
 	servers, err := g.servers()
 	if err != nil {
