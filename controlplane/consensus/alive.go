@@ -6,21 +6,20 @@ import (
 	"fmt"
 )
 
-// ErrNotAlive says that a part of the node did not go round while it was watched.
+// ErrNotAlive means that Raft's main loop or the state machine did not respond in time.
 var ErrNotAlive = errors.New("no sign of life")
 
-// Alive returns nil once raft's main loop has answered a question that was put after the
-// call, and the state machine holds what was committed when it was put: both are at work.
-// It says nothing about leadership. It errors with ErrNotAlive when ctx ends before that,
-// with ErrNotRunning, or when the log cannot be read.
+// Alive returns nil once raft's main loop has answered a new request, and the state machine has
+// applied all entries that were committed at the call. It says nothing about leadership. It returns
+// ErrNotAlive if ctx ends first, ErrNotRunning outside of Run, or an error from reading the log.
 func (n *Node) Alive(ctx context.Context) error {
 	r, err := n.running()
 	if err != nil {
 		return err
 	}
 	index := r.CommitIndex()
-	// Leaders ask a majority, others refuse: whatever the answer, the main loop gave it. A
-	// leader that reaches nobody steps down, and answers then.
+	// Any answer, even "not the leader", proves that the main loop runs. A leader that reaches no
+	// majority answers once it steps down.
 	err = n.await(ctx, r.VerifyLeader())
 	if errors.Is(err, ErrUnknownOutcome) && ctx.Err() != nil {
 		return fmt.Errorf("%w: raft's main loop does not answer", ErrNotAlive)

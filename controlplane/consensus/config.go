@@ -12,7 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Timeouts are Raft's clocks. Zero fields take the defaults.
+// Timeouts are Raft's timing settings. Zero fields take the defaults.
 //
 // Heartbeats wait for the follower's log to be synced, so
 // these must be generous against the slowest fsync of the Raft volume.
@@ -22,17 +22,16 @@ type Timeouts struct {
 	Heartbeat time.Duration
 	// Election is how long a candidate waits for votes. Default: Heartbeat; never less.
 	Election time.Duration
-	// Lease is how long a leader stays one without contact to a majority.
-	// Default: Heartbeat; never more. No read or grant depends on it.
+	// Lease is how long a leader may be without contact to a majority before it steps down. Default:
+	// Heartbeat; never more. No read and no lease grant depends on it.
 	Lease time.Duration
-	// Store is how long a write to the log may take before the process gives up
-	// its place (raft#503). Default 10 s.
+	// Store is how long a write to the log may take before the node stops with ErrStoreStuck
+	// (raft#503). Default 10 s.
 	Store time.Duration
 	// Promote is how long a joined server must have been caught up without a
 	// break before it gets a vote. Default 10 s.
 	Promote time.Duration
-	// Join is the mean pause between two rounds of asking other nodes to let
-	// this one in. Default 500 ms.
+	// Join is the mean pause between two rounds of join requests. Default 500 ms.
 	Join time.Duration
 }
 
@@ -49,49 +48,49 @@ func (t Timeouts) withDefaults() Timeouts {
 	return t
 }
 
-// Config is all that a node needs. ID, Dir, Stream, FSM and Logger are required.
+// Config configures a Node. ID, Dir, Stream, FSM and Logger are required.
 type Config struct {
-	// ID is this server's identity for ever: what ServerID(Dir) returned, and
-	// the UUID in the node's certificate.
+	// ID is this server's permanent identity: the result of ServerID(Dir), which is also the UUID in
+	// the node's certificate.
 	ID string
-	// Dir holds the log and the snapshots. One process at a time.
+	// Dir holds the log and the snapshots. Only one process may use it at a time.
 	Dir string
 	// Stream carries Raft's connections. Its Addr is the address other nodes
 	// use. Run closes it.
 	Stream raft.StreamLayer
-	// FSM is applied to from one goroutine. raft.BatchingFSM is used if implemented.
+	// FSM is the state machine, which is called from a single goroutine. It may implement
+	// raft.BatchingFSM.
 	FSM raft.FSM
-	// VerifySnapshot reads what the state machine persisted, at start and once an hour.
-	// Its error wraps ErrTorn for damage, which an older snapshot may make good; any
-	// other stops the node. Nil: raft's own checksum is all.
+	// VerifySnapshot checks a snapshot's content, at startup and once an hour. For corruption its
+	// error must wrap ErrTorn, so that an older snapshot can be tried; any other error stops the node.
+	// If it is nil, only raft's checksum is verified.
 	VerifySnapshot func(io.Reader) error
-	// Lead is the leader's work. It is called after each election won, once
-	// everything committed before is applied, with a context that ends when
-	// leadership of term does. The next term is not served before it returned,
-	// so it must obey its context. After an error it is called again a second
-	// later if the term still lasts; nil means its work for the term is done.
+	// Lead runs the leader's tasks. It is called after each election won, once all earlier committed
+	// entries are applied, with a context that ends with the leadership of term. It must return when
+	// that context ends, because the next term is not served before. After an error it is called again
+	// a second later, if the term still lasts; after nil it is not.
 	Lead func(ctx context.Context, term uint64) error
 	// Peers reaches other nodes' HandleJoin. Required with Join or BootstrapExpect above 1.
 	Peers Peers
 	// Join holds addresses of other control-plane nodes; one is enough.
 	Join []string
-	// BootstrapExpect is the number of empty servers that form a new cluster
-	// together: 0 never, 1 this one alone, else 2 to 9. A node that has a log, or
-	// finds a cluster, ignores it.
+	// BootstrapExpect is the number of empty servers, up to 9, that bootstrap a new cluster together.
+	// With 0 this node never bootstraps, and with 1 it does so alone. A node that has a log, or finds
+	// a cluster, ignores it.
 	BootstrapExpect int
 	Timeouts        Timeouts
 	// TrailingLogs is how many entries stay in the log after a snapshot, so that
 	// a follower that was away catches up without one. Default 50,000.
 	TrailingLogs uint64
-	// SnapshotThreshold is how many new entries make a snapshot worth while. Default 16,384.
+	// SnapshotThreshold is how many new entries trigger a snapshot. Default 16,384.
 	SnapshotThreshold uint64
 	Logger            *slog.Logger
-	// Awaited reports a server that is no member and will be let in again, so that it is not told
-	// that it was removed. Nil: there is none.
+	// Awaited reports whether a server that is currently no member will be added again. Such a server
+	// is not told that it was removed. May be nil.
 	Awaited func(id string) bool
-	// Admits may refuse a new server. Nil: it refuses none.
+	// Admits returns an error to refuse a new server. May be nil.
 	Admits func(id string) error
-	// HandOver lets a leader that is stopped pass its office on first.
+	// HandOver makes a leader transfer its leadership before it stops.
 	HandOver bool
 }
 
@@ -128,11 +127,11 @@ func (c Config) raftConfig() *raft.Config {
 	rc.LeaderLeaseTimeout = c.Timeouts.Lease
 	rc.TrailingLogs = c.TrailingLogs
 	rc.SnapshotThreshold = c.SnapshotThreshold
-	// One fsync then covers all proposals that arrived during the one before.
+	// With batching, one fsync covers all proposals that arrived during the previous one.
 	rc.MaxAppendEntries = 512
 	rc.BatchApplyCh = true
-	// runMembership ends a removed server. Raft's own way does not let us wait
-	// for its goroutines before the store is closed.
+	// runMembership stops a removed server. raft's own shutdown on removal gives no way to wait for
+	// its goroutines before the store is closed.
 	rc.ShutdownOnRemove = false
 	rc.NoLegacyTelemetry = true
 	rc.Logger = raftLogger(c.Logger)

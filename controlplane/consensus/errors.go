@@ -19,22 +19,21 @@ var (
 	// ErrRemoved means that this server was removed from the cluster. It can only
 	// come back with an empty directory and a new id.
 	ErrRemoved = errors.New("server was removed from the cluster")
-	// ErrTorn means that the data directory has lost or damaged part of what it
-	// once held. Starting from it could break promises that others rely on.
+	// ErrTorn means that part of the data directory is lost or corrupt. Starting from it could retract
+	// votes or acknowledged entries that other servers rely on.
 	ErrTorn = errors.New("consensus data directory is damaged")
 	// ErrStoreStuck means that a write to the log took longer than
 	// Timeouts.Store. The process must exit at once, without waiting for it.
 	ErrStoreStuck = errors.New("write to the consensus log is stuck")
-	// ErrStoreFailed means that a write to the log, the term or the vote failed. Nothing
-	// is written after it; the process must end and be started again when the disk is
-	// well.
+	// ErrStoreFailed means that a write to the log, the term or the vote failed. Nothing is written
+	// afterwards; the process must exit, and be restarted once the disk works.
 	ErrStoreFailed = errors.New("write to the consensus log failed")
-	// ErrConflict means that a change of membership contradicts the present one.
+	// ErrConflict means that a request contradicts the current membership.
 	ErrConflict = errors.New("membership conflict")
 )
 
-// NotLeaderError says that only the leader can do this, and who it is as far as
-// this node knows.
+// NotLeaderError means that only the leader can perform an operation. It names the leader, if this
+// node knows it.
 type NotLeaderError struct {
 	LeaderID   string // empty if unknown
 	LeaderAddr string // empty if unknown
@@ -54,8 +53,8 @@ func (n *Node) notLeader() error {
 	return &NotLeaderError{LeaderID: id, LeaderAddr: addr, Term: term}
 }
 
-// outcome translates what raft says of a proposal. Only answers that raft gives
-// before the entry reaches its log may say that nothing happened.
+// outcome translates raft's error for a proposal. Only errors that raft returns before the entry
+// reaches its log mean that nothing happened; all others become ErrUnknownOutcome.
 func (n *Node) outcome(err error) error {
 	switch {
 	case err == nil:

@@ -18,16 +18,16 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Peers reaches the HandleJoin of another control-plane node, over mTLS. Calls
-// are not repeated by the implementation: this package does that.
+// Peers calls HandleJoin on another control-plane node, over mTLS. The implementation must not retry;
+// this package does.
 type Peers interface {
 	Join(ctx context.Context, addr string, req JoinRequest) (JoinAnswer, error)
 }
 
-// JoinRequest is what a server without a cluster asks of another.
+// JoinRequest is a server's request to join a cluster, to bootstrap one, or to check its membership.
 type JoinRequest struct {
-	Server Server // who asks; Voter is ignored
-	// Known are the other servers without a cluster that it has heard of.
+	Server Server // the caller; Voter is ignored
+	// Known lists the other servers without a cluster that the caller knows of.
 	Known []Server
 	// Founders, if not empty, asks for consent to found a cluster of exactly these.
 	Founders []Server
@@ -35,7 +35,7 @@ type JoinRequest struct {
 	StillMember bool
 }
 
-// JoinStatus is how far a JoinRequest got.
+// JoinStatus is the outcome of a JoinRequest.
 type JoinStatus int
 
 // The answers to a JoinRequest.
@@ -43,7 +43,7 @@ const (
 	JoinDone      JoinStatus = iota + 1 // the server is a member now
 	JoinElsewhere                       // there is a cluster; ask LeaderAddr if it is not empty
 	JoinNoCluster                       // the answering server has none either
-	JoinRemoved                         // by the leader: the server, which asked if it still is a member, is none
+	JoinRemoved                         // the leader's answer to StillMember: the server is not a member
 )
 
 // JoinAnswer answers a JoinRequest.
@@ -51,13 +51,13 @@ type JoinAnswer struct {
 	Status     JoinStatus
 	LeaderAddr string
 	Known      []Server // servers without a cluster, the answering one included
-	Consent    bool     // to Founders
+	Consent    bool     // agrees to bootstrap with the request's Founders
 }
 
-// joinCall bounds one call to another node.
+// joinCall is the timeout of one call to another node.
 const joinCall = 5 * time.Second
 
-// founding is what a server without a cluster knows of others like it.
+// founding is the set of other servers that this one has learned of while looking for a cluster.
 type founding struct {
 	mu    sync.Mutex
 	known map[string]Server
@@ -73,7 +73,7 @@ func (f *founding) learn(servers ...Server) {
 	}
 }
 
-// list returns what is known, by id.
+// list returns the known servers, sorted by id.
 func (f *founding) list() []Server {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -125,7 +125,8 @@ func (n *Node) HandleJoin(ctx context.Context, req JoinRequest) (JoinAnswer, err
 	return answer, nil
 }
 
-// enter returns once this server is a member under its present address.
+// enter joins or bootstraps a cluster. It returns once this server is a member under its current
+// address, or ctx ends.
 func (n *Node) enter(ctx context.Context, r *raft.Raft) error {
 	n.found.learn(n.self())
 	for ctx.Err() == nil {
@@ -136,7 +137,7 @@ func (n *Node) enter(ctx context.Context, r *raft.Raft) error {
 		if me, ok := find(servers, n.cfg.ID); ok && me.Addr == n.self().Addr {
 			return nil
 		}
-		n.found.learn(append(servers, n.self())...) // after a change of address they are the ones to ask
+		n.found.learn(append(servers, n.self())...) // after a change of address, ask the known members
 		if err := n.joinRound(ctx, r); err != nil {
 			return err
 		}
@@ -146,10 +147,10 @@ func (n *Node) enter(ctx context.Context, r *raft.Raft) error {
 	return nil
 }
 
-// joinRound asks everyone it can think of to be let in, and failing that tries
-// to found a cluster.
+// joinRound sends a join request to every known address. If it finds no cluster, it tries to bootstrap
+// one.
 func (n *Node) joinRound(ctx context.Context, r *raft.Raft) error {
-	if r.State() == raft.Leader { // under its former address
+	if r.State() == raft.Leader { // this node leads, but is listed under its former address
 		if err := n.admit(ctx, n.cfg.ID, n.self().Addr, true); err != nil {
 			n.cfg.Logger.Warn("the new address of this node is not in force yet", "err", err)
 		}
@@ -175,10 +176,10 @@ func (n *Node) joinRound(ctx context.Context, r *raft.Raft) error {
 	if cluster || n.cfg.BootstrapExpect == 0 || r.LastIndex() > 0 {
 		return nil
 	}
-	return n.tryFound(ctx, r)
+	return n.tryBootstrap(ctx, r)
 }
 
-// targets returns the addresses worth asking: those configured and those heard of.
+// targets returns the addresses of the other servers, both configured and learned.
 func (n *Node) targets() []string {
 	me := n.self().Addr
 	var out []string
@@ -202,18 +203,16 @@ func (n *Node) ask(ctx context.Context, addr string, req JoinRequest) (JoinAnswe
 	return n.cfg.Peers.Join(ctx, addr, req)
 }
 
-// tryFound founds a cluster if enough servers are known and each consents to the
-// same set. Only the one with the lowest id tries; each consents to one set in
-// its life, on disk, so no two overlapping clusters can come to be whatever is
-// lost or repeated meanwhile. Consent is asked for in the order of ids and the
-// first refusal ends the attempt: rivals, who know different servers, thus
-// cannot block each other in a circle, and the losers join the winner's cluster.
+// tryBootstrap bootstraps a cluster if enough servers are known and each consents to the same set of
+// founders. Only the server with the lowest id tries. Each server consents to only one set, and
+// records it on disk, so lost or repeated messages cannot create two overlapping clusters. Consent is
+// requested in the order of ids, and the first refusal ends the attempt. Rivals that know different
+// servers thus cannot deadlock, and the losers join the winner's cluster.
 //
-// Two limits: BootstrapExpect must be more than half of the servers first
-// started, or disjoint sets may both succeed; and a founder that is lost for
-// good before the founding leaves the others waiting for it, until their empty
-// data directories are deleted.
-func (n *Node) tryFound(ctx context.Context, r *raft.Raft) error {
+// There are two limits. BootstrapExpect must be more than half of the servers first started, or
+// disjoint sets may both succeed. And if a founder is permanently lost before the bootstrap, the
+// others wait for it until their empty data directories are deleted.
+func (n *Node) tryBootstrap(ctx context.Context, r *raft.Raft) error {
 	founders := n.found.list()
 	if len(founders) < n.cfg.BootstrapExpect {
 		return nil
@@ -245,7 +244,8 @@ func (n *Node) bootstrap(r *raft.Raft, founders []Server) error {
 	return nil
 }
 
-// consent binds this server to one founding set for ever.
+// consent durably commits this server to one set of founders. It returns ErrConflict if the server has
+// consented to another set, has a log, or is not in this set.
 func (n *Node) consent(r *raft.Raft, founders []Server) error {
 	n.change.Lock()
 	defer n.change.Unlock()

@@ -8,27 +8,28 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// trackedFSM knows how far the state machine itself is. raft's AppliedIndex is
-// how far it was told to go.
+// trackedFSM wraps the state machine and tracks the index that it has really applied. raft's
+// AppliedIndex only says which entries were handed to it.
 type trackedFSM struct {
 	inner   raft.FSM
 	applied atomic.Uint64
 	changed signal
 	// members is the newest committed membership; nil while none is known.
 	members atomic.Pointer[membership]
-	// self is this server's id, and wasMember that a committed membership had it.
+	// self is this server's id. wasMember is set once a committed membership has included it.
 	self      string
 	wasMember atomic.Bool
 	// ended is closed when nothing will be applied any more.
 	ended <-chan struct{}
 }
 
-// membership is a committed configuration. raft's own GetConfiguration gives the
-// newest that this server has heard of, committed or not, and no index (v1.8.0).
+// membership is a committed Raft configuration. raft's GetConfiguration is no substitute: it returns
+// the newest configuration, committed or not, and without its index (v1.8.0).
 type membership struct {
 	index   uint64 // of its log entry
 	servers []Server
-	// restored: it is that of a snapshot, which may be of a time when this server was away.
+	// restored means that the membership comes from a snapshot, which may date from a time when this
+	// server was not a member.
 	restored bool
 }
 
@@ -46,8 +47,8 @@ func (f *trackedFSM) Apply(l *raft.Log) any {
 	return f.inner.Apply(l)
 }
 
-// ApplyBatch implements raft.BatchingFSM, so that waiters are woken once a batch. It
-// is also given the configurations, once they are committed.
+// ApplyBatch implements raft.BatchingFSM, so that waiters are woken once per batch. raft also passes
+// committed configuration entries to it.
 func (f *trackedFSM) ApplyBatch(logs []*raft.Log) []any {
 	defer f.advance(logs[len(logs)-1].Index)
 	for _, l := range logs {
@@ -70,8 +71,8 @@ func (f *trackedFSM) ApplyBatch(logs []*raft.Log) []any {
 // Snapshot implements raft.FSM.
 func (f *trackedFSM) Snapshot() (raft.FSMSnapshot, error) { return f.inner.Snapshot() }
 
-// Restore implements raft.FSM. Readers come from indexedSnapshots, inside raft's
-// own wrapping.
+// Restore implements raft.FSM. It takes the snapshot's index and membership from the indexedReader,
+// which raft may have wrapped.
 func (f *trackedFSM) Restore(rc io.ReadCloser) error {
 	if err := f.inner.Restore(rc); err != nil {
 		return err
@@ -109,7 +110,7 @@ func (f *trackedFSM) wait(ctx context.Context, index uint64) error {
 	}
 }
 
-// indexedSnapshots lets a restored state machine know at which index it is.
+// indexedSnapshots attaches each snapshot's metadata to its reader, so that Restore learns the index.
 type indexedSnapshots struct{ raft.SnapshotStore }
 
 // Open implements raft.SnapshotStore.

@@ -10,19 +10,19 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// leadPause is how long the leader's work rests after it failed.
+// leadPause is the delay before the leader's tasks are restarted after a failure.
 const leadPause = time.Second
 
-// leadState says in which term this node has become able to serve reads.
+// leadState records the last term in which this node, as leader, became ready to serve reads.
 type leadState struct {
 	ready   atomic.Uint64
 	changed signal
 	changes atomic.Uint64 // elections won since start
 }
 
-// runLeadership runs the leader's work whenever this node leads, never twice at
-// a time. raft tells the latest state only: "true" twice means lost and won
-// again, and both times the old work is ended first.
+// runLeadership runs the leader's tasks whenever this node leads, never twice at a time. raft's
+// LeaderCh delivers only the latest state, so two "true" in a row mean that leadership was lost and
+// regained. The old tasks are therefore stopped at every notification.
 func (n *Node) runLeadership(ctx context.Context, r *raft.Raft) error {
 	stop := func() {}
 	defer func() { stop() }()
@@ -41,7 +41,8 @@ func (n *Node) runLeadership(ctx context.Context, r *raft.Raft) error {
 	}
 }
 
-// startLead begins the leader's work and returns what ends it and waits.
+// startLead starts the leader's tasks, and returns a function that cancels them and waits for their
+// end.
 func (n *Node) startLead(ctx context.Context, r *raft.Raft) (stop func()) {
 	n.lead.changes.Add(1)
 	ctx, cancel := context.WithCancel(ctx)
@@ -85,9 +86,9 @@ func (n *Node) leadOnce(ctx context.Context, r *raft.Raft) error {
 	return g.Wait()
 }
 
-// LeadTerm returns the term that this node leads: it has won it, and has applied
-// all that came before, which a commit of its own in that term has proved. It
-// waits for that if the election was just now. *NotLeaderError if it does not lead.
+// LeadTerm returns the term that this node leads, once it has committed an entry in that term and so
+// has applied all earlier ones. Right after an election it waits for that. It returns a
+// *NotLeaderError if the node does not lead.
 func (n *Node) LeadTerm(ctx context.Context) (uint64, error) {
 	r, err := n.running()
 	if err != nil {
@@ -96,8 +97,7 @@ func (n *Node) LeadTerm(ctx context.Context) (uint64, error) {
 	return n.awaitReady(ctx, r)
 }
 
-// awaitReady returns the term once this node leads it and has applied all that
-// came before; *NotLeaderError if it does not lead.
+// awaitReady implements LeadTerm for a running raft.
 func (n *Node) awaitReady(ctx context.Context, r *raft.Raft) (uint64, error) {
 	for {
 		changed := n.lead.changed.wait()

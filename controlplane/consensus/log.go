@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 )
 
-// slogSink receives what raft logs through hclog.
+// slogSink forwards raft's hclog messages to slog.
 type slogSink struct{ log *slog.Logger }
 
 // Accept implements hclog.SinkAdapter.
@@ -16,8 +16,8 @@ func (s slogSink) Accept(name string, level hclog.Level, msg string, args ...any
 	s.log.Log(context.Background(), slogLevel(level), msg, append(args, "component", name)...)
 }
 
-// slogLevel lowers raft's chatter by one step: elections and snapshots, which
-// it calls info, are normal life for an operator of tarn.
+// slogLevel maps raft's log levels to slog's. It lowers info to debug, because elections and snapshots
+// are routine for an operator of tarn.
 func slogLevel(level hclog.Level) slog.Level {
 	switch level {
 	case hclog.Error:

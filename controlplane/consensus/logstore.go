@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// failOnce makes the first failed write the last one: after a failed fsync nobody
-// knows what is on the disk, and a later one that succeeds proves nothing.
+// failOnce refuses all writes after the first failed one. After a failed fsync the content of the disk
+// is unknown, and a later successful one proves nothing.
 type failOnce struct {
 	limit  time.Duration
 	report func(error)
@@ -23,8 +23,8 @@ type failOnce struct {
 	err error
 }
 
-// do runs one write. One that hangs is reported too: raft's leader would go on sending
-// heartbeats, and nobody would be elected in its place (raft#503).
+// do runs one write, and reports a failure. It also reports a write that hangs: raft's leader would
+// keep sending heartbeats, so that no other server would be elected (raft#503).
 func (f *failOnce) do(write func() error) error {
 	f.mu.Lock()
 	err := f.err
@@ -49,8 +49,8 @@ func (f *failOnce) fail(err error) error {
 	return err
 }
 
-// guardedLog ends the node when a write to the log fails or hangs: raft's own follower
-// would go on without a log, and its leader step down and come back.
+// guardedLog stops the node when a write to the log fails or hangs. Left to raft, a follower would
+// continue without a log, and a leader would step down and be elected again.
 type guardedLog struct {
 	raft.LogStore
 	once *failOnce
@@ -69,13 +69,13 @@ func (g guardedLog) DeleteRange(first, last uint64) error {
 	return g.once.do(func() error { return g.LogStore.DeleteRange(first, last) })
 }
 
-// guardedStable does the same for term and vote. raft panics when it cannot save its
-// term, which would end the process before anybody said why: while raft runs, its
-// goroutine ends there instead.
+// guardedStable is like guardedLog, for the term and the vote. raft panics when it cannot save its
+// term, which would kill the process before the cause is logged. So while raft runs, SetUint64 ends
+// the calling goroutine instead of returning that error.
 type guardedStable struct {
 	raft.StableStore
 	once *failOnce
-	// runs is set once raft has goroutines of its own.
+	// runs is set once raft has started its goroutines.
 	runs *atomic.Bool
 }
 
@@ -93,11 +93,11 @@ func (g guardedStable) SetUint64(key []byte, val uint64) error {
 	return err
 }
 
-// sealedLog adds a checksum to each entry on disk. The pages of the database have none,
-// and the inner ones of a long entry not even a header: zeroed, they would be a command.
+// sealedLog adds a checksum to each entry on disk. bbolt's pages have none, and the overflow pages of
+// a long entry do not even have a header, so zeroed pages would pass for a command.
 type sealedLog struct{ raft.LogStore }
 
-// sealMark begins a checksum in Log.Extensions, which nobody else uses here.
+// sealMark is the first byte of a checksum in Log.Extensions, which tarn uses for nothing else.
 const sealMark = 0x7a
 
 const sealSize = 1 + crc32.Size
@@ -105,7 +105,8 @@ const sealSize = 1 + crc32.Size
 // StoreLog implements raft.LogStore.
 func (s sealedLog) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs implements raft.LogStore. The entries are raft's and stay as they are.
+// StoreLogs implements raft.LogStore. It adds the checksums to copies, since the entries belong to
+// raft.
 func (s sealedLog) StoreLogs(logs []*raft.Log) error {
 	sealed := make([]raft.Log, len(logs))
 	pointers := make([]*raft.Log, len(logs))
@@ -117,7 +118,7 @@ func (s sealedLog) StoreLogs(logs []*raft.Log) error {
 	return s.LogStore.StoreLogs(pointers)
 }
 
-// GetLog implements raft.LogStore. Entries of before there were checksums have none.
+// GetLog implements raft.LogStore. It verifies the checksum, except of old entries that have none.
 func (s sealedLog) GetLog(index uint64, l *raft.Log) error {
 	if err := s.LogStore.GetLog(index, l); err != nil {
 		return err
@@ -154,7 +155,7 @@ func seal(l *raft.Log) []byte {
 	return out
 }
 
-// checkLog reads every entry; each has to be there and whole.
+// checkLog reads every entry, and returns an error if one is missing or corrupt.
 func checkLog(logs raft.LogStore) error {
 	first, err := logs.FirstIndex()
 	if err != nil {

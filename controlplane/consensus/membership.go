@@ -18,7 +18,7 @@ type Server struct {
 	Voter bool   // false until the leader found it caught up and stable
 }
 
-// ServersOf reads servers from messages.
+// ServersOf converts protobuf messages to servers.
 func ServersOf(in []*tarnv1.RaftServer) []Server {
 	var out []Server
 	for _, s := range in {
@@ -27,7 +27,7 @@ func ServersOf(in []*tarnv1.RaftServer) []Server {
 	return out
 }
 
-// Messages returns servers as they travel.
+// Messages converts servers to protobuf messages.
 func Messages(in []Server) []*tarnv1.RaftServer {
 	var out []*tarnv1.RaftServer
 	for _, s := range in {
@@ -75,16 +75,17 @@ func find(servers []Server, id string) (Server, bool) {
 	return Server{}, false
 }
 
-// AddServer lets a server in without a vote, which it gets by itself once it is
-// caught up and stable. Adding a member again changes nothing. Leader only. An address
-// that another member has gives ErrConflict: remove that member first. So does another
-// address of a member: only the server itself can change it, see HandleJoin, for raft
-// would silently send everything to the new one.
+// AddServer adds a server as a non-voter. It becomes a voter automatically once it is caught up and
+// stable. Adding a member again changes nothing. Leader only. It returns ErrConflict if another member
+// has the address (remove that member first), or if the member exists under another address. Only the
+// server itself can change its address, through HandleJoin, because raft would silently send
+// everything to the new one.
 func (n *Node) AddServer(ctx context.Context, id, addr string) error {
 	return n.admit(ctx, id, addr, false)
 }
 
-// admit is AddServer; proven says that whoever asks holds the certificate of id.
+// admit implements AddServer. proven means that the caller holds the certificate of id, and so may
+// change its address.
 func (n *Node) admit(ctx context.Context, id, addr string, proven bool) error {
 	if n.cfg.Admits != nil && id != n.cfg.ID {
 		if err := n.cfg.Admits(id); err != nil {
@@ -103,14 +104,14 @@ func (n *Node) admit(ctx context.Context, id, addr string, proven bool) error {
 				return nil, fmt.Errorf("%w: server %s is at %s; only the server itself changes that, by starting with another advertise address", ErrConflict, id, s.Addr)
 			}
 		}
-		return r.AddNonvoter(raft.ServerID(id), raft.ServerAddress(addr), index, patience(ctx)), nil
+		return r.AddNonvoter(raft.ServerID(id), raft.ServerAddress(addr), index, enqueueTimeout(ctx)), nil
 	})
 }
 
-// RemoveServer takes a server out of the cluster for ever. Leader only; the
-// leader may remove itself and then ends with ErrRemoved. The last voter and an
-// unknown id give ErrConflict, and so does a voter without whom those that answer
-// would be no majority of the rest: add a replacement first.
+// RemoveServer permanently removes a server from the cluster. Leader only; the leader may remove
+// itself, and its Run then returns ErrRemoved. It returns ErrConflict for an unknown id, for the last
+// voter, and for a voter without which the reachable voters would be no majority (add a replacement
+// first).
 func (n *Node) RemoveServer(ctx context.Context, id string) error {
 	return n.reconfigure(ctx, func(r *raft.Raft, servers []Server, index uint64) (raft.Future, error) {
 		target, ok := find(servers, id)
@@ -123,7 +124,7 @@ func (n *Node) RemoveServer(ctx context.Context, id string) error {
 		if err := n.checkQuorumWithout(servers, id, r.CurrentTerm()); err != nil {
 			return nil, err
 		}
-		return r.RemoveServer(raft.ServerID(id), index, patience(ctx)), nil
+		return r.RemoveServer(raft.ServerID(id), index, enqueueTimeout(ctx)), nil
 	})
 }
 
@@ -158,9 +159,9 @@ func voters(servers []Server) int {
 
 type changeFunc func(r *raft.Raft, servers []Server, index uint64) (raft.Future, error)
 
-// reconfigure makes one change on top of exactly the membership it looked at, which
-// is committed. A change that another leader left unfinished gives ErrConflict until
-// it is committed or gone.
+// reconfigure calls change with the committed membership and its index, so that the change applies
+// only on top of that membership. It returns ErrConflict while an earlier change, perhaps another
+// leader's, is still uncommitted.
 func (n *Node) reconfigure(ctx context.Context, change changeFunc) error {
 	r, err := n.running()
 	if err != nil {
@@ -186,8 +187,8 @@ func (n *Node) reconfigure(ctx context.Context, change changeFunc) error {
 	return n.await(ctx, future)
 }
 
-// runPromotions gives votes to servers that have been caught up, in contact,
-// without a break for Timeouts.Promote.
+// runPromotions makes voters of the non-voters that have been reachable and caught up for
+// Timeouts.Promote without a break.
 func (n *Node) runPromotions(ctx context.Context, r *raft.Raft, term uint64) error {
 	since := map[string]time.Time{}
 	ticker := time.Tick(max(n.cfg.Timeouts.Promote/10, 10*time.Millisecond))
@@ -230,8 +231,8 @@ func (n *Node) promote(ctx context.Context, s Server) error {
 	n.cfg.Logger.Info("server is caught up and gets a vote", "server", s.ID, "addr", s.Addr)
 	return n.reconfigure(ctx, func(r *raft.Raft, servers []Server, index uint64) (raft.Future, error) {
 		if now, ok := find(servers, s.ID); !ok || now != s {
-			return nil, nil // changed meanwhile: the next round looks again
+			return nil, nil // changed meanwhile; the next round checks again
 		}
-		return r.AddVoter(raft.ServerID(s.ID), raft.ServerAddress(s.Addr), index, patience(ctx)), nil
+		return r.AddVoter(raft.ServerID(s.ID), raft.ServerAddress(s.Addr), index, enqueueTimeout(ctx)), nil
 	})
 }

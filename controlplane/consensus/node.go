@@ -21,9 +21,9 @@ type Node struct {
 	fsm    *trackedFSM
 	acks   *ackTable
 	raft   atomic.Pointer[raft.Raft]
-	logs   raft.LogStore         // set before raft is
-	disk   *raftboltdb.BoltStore // likewise
-	trans  transport             // set before raft is
+	logs   raft.LogStore         // set before the field raft
+	disk   *raftboltdb.BoltStore // set before the field raft
+	trans  transport             // set before the field raft
 	fatal  chan error            // holds at most one
 	lead   leadState
 	verify verifier
@@ -81,7 +81,8 @@ func (n *Node) Run(ctx context.Context) error {
 	return errors.Join(err, n.stop(r, store))
 }
 
-// handOver spares the others the wait for an election, which can outlast a lease.
+// handOver transfers leadership to another voter before this node stops, if there are at least three.
+// That spares the others an election timeout, which can outlast a lease.
 func (n *Node) handOver(r *raft.Raft) {
 	if servers, _ := members(r); r.State() != raft.Leader || voters(servers) < 3 {
 		return
@@ -93,7 +94,7 @@ func (n *Node) handOver(r *raft.Raft) {
 	}
 }
 
-// abandonWait bounds the end of a node whose disk fails.
+// abandonWait limits the wait for raft to shut down after a disk failure.
 const abandonWait = 5 * time.Second
 
 func (n *Node) abandon(r *raft.Raft, store *storage) error {
@@ -107,8 +108,8 @@ func (n *Node) abandon(r *raft.Raft, store *storage) error {
 	}
 }
 
-// Fail makes Run end with err: for a state machine that must not go on. It
-// never blocks; the first error counts.
+// Fail makes Run return err, for example when the state machine must not continue. It never blocks,
+// and only the first error is kept.
 func (n *Node) Fail(err error) {
 	select {
 	case n.fatal <- err:
@@ -134,8 +135,8 @@ func (n *Node) start(store *storage) (*raft.Raft, error) {
 	return r, nil
 }
 
-// newRaft gives an error where raft panics: a term or an entry that the disk does not
-// take or give back.
+// newRaft calls raft.NewRaft, and converts its panics to ErrStoreFailed. raft panics when it cannot
+// read or write the term or an entry.
 func newRaft(rc *raft.Config, fsm raft.FSM, store *storage, trans raft.Transport) (r *raft.Raft, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -184,8 +185,8 @@ func (n *Node) running() (*raft.Raft, error) {
 // ID returns this server's identity.
 func (n *Node) ID() string { return n.cfg.ID }
 
-// Leader returns the leader as far as this node knows (empty if unknown) and the
-// current term. A hint: only VerifyLeader and ReadIndex prove anything.
+// Leader returns the leader as far as this node knows (empty if unknown) and the current term. This
+// may be stale; only VerifyLeader and ReadIndex prove leadership.
 func (n *Node) Leader() (id, addr string, term uint64) {
 	r, err := n.running()
 	if err != nil {
@@ -195,8 +196,8 @@ func (n *Node) Leader() (id, addr string, term uint64) {
 	return string(i), string(a), r.CurrentTerm()
 }
 
-// IsLeader tells whether this node believes it leads and is ready to serve
-// reads. A hint, as with Leader.
+// IsLeader reports whether this node believes that it leads and is ready to serve reads. Like Leader,
+// it may be stale.
 func (n *Node) IsLeader() bool {
 	r, err := n.running()
 	return err == nil && r.State() == raft.Leader && n.lead.ready.Load() == r.CurrentTerm()
@@ -205,8 +206,8 @@ func (n *Node) IsLeader() bool {
 // AppliedIndex returns the index up to which the state machine has applied.
 func (n *Node) AppliedIndex() uint64 { return n.fsm.applied.Load() }
 
-// Propose appends data to the log and waits until it is committed and applied
-// here. It returns what the state machine's Apply returned, and the index.
+// Propose appends data to the log and waits until it is committed and applied on this node. It returns
+// the result of the state machine's Apply, and the entry's index.
 //
 // Errors: *NotLeaderError and ErrBusy mean that nothing happened,
 // ErrUnknownOutcome (also when ctx ends while waiting) that it may have.
@@ -218,7 +219,7 @@ func (n *Node) Propose(ctx context.Context, data []byte) (any, uint64, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, 0, fmt.Errorf("%w: %w", ErrBusy, err)
 	}
-	future := r.Apply(data, patience(ctx))
+	future := r.Apply(data, enqueueTimeout(ctx))
 	if err := n.await(ctx, future); err != nil {
 		return nil, 0, err
 	}
@@ -232,14 +233,14 @@ func (n *Node) Barrier(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return n.await(ctx, r.Barrier(patience(ctx)))
+	return n.await(ctx, r.Barrier(enqueueTimeout(ctx)))
 }
 
 // enqueueWait bounds the wait for room in raft's queue when the caller has no
 // deadline.
 const enqueueWait = 5 * time.Second
 
-func patience(ctx context.Context) time.Duration {
+func enqueueTimeout(ctx context.Context) time.Duration {
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		return enqueueWait
@@ -247,9 +248,8 @@ func patience(ctx context.Context) time.Duration {
 	return max(time.Millisecond, min(enqueueWait, time.Until(deadline)))
 }
 
-// await waits for a future, for ctx, or for the end of the node: what raft has not
-// answered when it shuts down, it never answers. The goroutine left behind by that lasts
-// as long as the process.
+// await waits until the future completes, ctx ends or the node stops. raft never completes futures
+// that are pending at its shutdown; the goroutine that waits for such a future leaks.
 func (n *Node) await(ctx context.Context, future raft.Future) error {
 	done := make(chan error, 1)
 	go func() { done <- future.Error() }()

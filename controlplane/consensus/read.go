@@ -9,14 +9,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// verifier lets all who ask at about the same time share one quorum round.
+// verifier batches concurrent leadership checks, so that they share one round trip to a majority.
 type verifier struct {
-	wake chan struct{} // holds one: there is a next round
+	wake chan struct{} // buffer of one; signals that next is set
 	mu   sync.Mutex
 	next *round
 }
 
-// round is one exchange with a majority. It serves those who asked before it began.
+// round is one leadership check with a majority. Its result is valid for the callers that joined
+// before it began.
 type round struct {
 	done chan struct{}
 	term uint64
@@ -68,9 +69,9 @@ func (n *Node) finish(r *round, term uint64, err error) {
 	}
 }
 
-// verifyOnce proves that this node led when it was called: a majority, asked
-// after the call, was still in its term. raft's own VerifyLeader starts the
-// heartbeats and says no early, but its yes may rest on older answers.
+// verifyOnce proves that this node was the leader when it was called: a majority has acknowledged its
+// term in requests sent after the call. raft's VerifyLeader serves only to trigger heartbeats and to
+// fail early, because its success may rest on older responses.
 func (n *Node) verifyOnce(ctx context.Context, r *raft.Raft) (uint64, error) {
 	start := n.acks.begin()
 	if r.State() != raft.Leader {
@@ -140,7 +141,7 @@ func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 	if err != nil {
 		return 0, err
 	}
-	// The commit index is taken before the proof that nobody else led by then.
+	// Read the commit index first, and then prove that no other node was leader at that time.
 	index := r.CommitIndex()
 	term, err := n.VerifyLeader(ctx)
 	if err != nil {
@@ -156,8 +157,8 @@ func (n *Node) ReadIndex(ctx context.Context) (uint64, error) {
 	return index, n.fsm.wait(ctx, command)
 }
 
-// lastCommand returns the index of the last command at or before index. Other
-// entries never reach the state machine, so nobody can wait for them.
+// lastCommand returns the index of the last command at or before index. Other kinds of entries may
+// never reach the state machine, so waiting for them could block forever.
 func (n *Node) lastCommand(index uint64) (uint64, error) {
 	var entry raft.Log
 	for applied := n.fsm.applied.Load(); index > applied; index-- {

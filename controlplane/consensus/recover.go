@@ -11,15 +11,14 @@ import (
 	"tarn/internal/durable"
 )
 
-// Recover makes the stopped server whose data cfg names the origin of a cluster
-// of exactly servers, all voters. It is for the loss of a majority for good, and
-// a human's decision: what only the lost servers held is lost, proposals of
-// unknown outcome in the survivor's log become committed, and a lost server that comes back after all must not be started with its old
-// directory. Run it on one survivor, the one with the highest LastIndex; the
-// others come back with empty directories.
+// Recover rewrites the membership of the stopped server in cfg.Dir to exactly servers, all voters. It
+// is an operator's last resort after the permanent loss of a majority. Entries that only the lost
+// servers held are lost, and uncommitted entries in the survivor's log become committed. A lost server
+// that reappears must not be started with its old directory. Run Recover on one survivor, the one with
+// the newest log (see Peek); the others rejoin with empty directories.
 //
-// Of cfg, ID, Dir, FSM, Stream (for its address; it is not listened on) and
-// Logger count. The FSM is used up: a node needs another.
+// It uses ID, Dir, FSM, Logger and the address of Stream from cfg, and does not listen. The FSM cannot
+// be reused afterwards.
 func Recover(cfg Config, servers []Server) error {
 	cfg = cfg.withDefaults()
 	if err := cfg.check(); err != nil {
@@ -43,8 +42,9 @@ func Recover(cfg Config, servers []Server) error {
 	return errors.Join(err, trans.Close(), store.db.Close())
 }
 
-// Reset moves the data of a stopped server to aside. The server keeps its id, and can join a
-// cluster but not found one. It must have no vote in that cluster: it forgets those that it gave.
+// Reset moves the data directory of a stopped server to the path aside, and leaves an empty one with
+// the same id. The server can then join a cluster, but not bootstrap one. It must not be a voter in
+// that cluster, because it forgets the votes that it has cast.
 func Reset(dir, aside string) error {
 	id, err := ServerID(dir)
 	if err != nil {
@@ -64,16 +64,16 @@ func Reset(dir, aside string) error {
 	return durable.SyncDir(filepath.Dir(dir))
 }
 
-// Peeked is what a stopped server has on disk.
+// Peeked summarizes the Raft state on a stopped server's disk.
 type Peeked struct {
 	LastIndex uint64 // newest entry of its log or snapshot
 	LastTerm  uint64
 	Servers   []Server
 }
 
-// Peek reads a stopped server's directory, so that the survivors of a lost majority can
-// be compared: the one with the higher LastTerm, then LastIndex, knows more. Of cfg the
-// same counts as for Recover.
+// Peek reads a stopped server's directory, so that the survivors of a lost majority can be compared:
+// the higher LastTerm, and then the higher LastIndex, marks the newer log. It uses the same fields of
+// cfg as Recover.
 func Peek(cfg Config) (out Peeked, err error) {
 	cfg = cfg.withDefaults()
 	if err := cfg.check(); err != nil {
@@ -97,7 +97,7 @@ func Peek(cfg Config) (out Peeked, err error) {
 	return out, err
 }
 
-// last returns the newest entry that log and snapshots know of.
+// last returns the index and term of the newest entry in the log or the snapshots.
 func (s *storage) last() (index, term uint64, err error) {
 	metas, err := s.snaps.List()
 	if err != nil {

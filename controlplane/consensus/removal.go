@@ -10,14 +10,13 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// askAfter is how many heartbeat timeouts without any leader make a server ask
-// whether it is a member still. Elections are over by then, if there can be one.
+// askAfter is the number of heartbeat timeouts without a leader after which a server asks whether it
+// is still a member. Any election that can succeed has finished by then.
 const askAfter = 5
 
-// runMembership brings this server into the cluster, and later notices if it is
-// taken out. The leader stops sending to a server as soon as its removal is
-// committed, so that the server may never hear of it: one that is without a leader
-// for long asks.
+// runMembership joins this server to the cluster, and returns ErrRemoved if it is later removed. The
+// leader stops replicating to a server as soon as its removal is committed, so the server may never
+// receive that entry. A server that has had no leader for a long time therefore asks.
 func (n *Node) runMembership(ctx context.Context, r *raft.Raft) error {
 	if err := n.enter(ctx, r); err != nil || ctx.Err() != nil {
 		return err
@@ -48,8 +47,9 @@ func (n *Node) runMembership(ctx context.Context, r *raft.Raft) error {
 	}
 }
 
-// seesRemoval tells whether a committed membership is without this server, after one
-// that had it: a new server applies the memberships of times before it came.
+// seesRemoval reports whether this server was once a member and is missing from the committed
+// membership. The first condition matters because a new server replays memberships from before it
+// joined.
 func (n *Node) seesRemoval() (bool, error) {
 	was, err := n.noteMembership()
 	now := n.fsm.members.Load()
@@ -60,7 +60,7 @@ func (n *Node) seesRemoval() (bool, error) {
 	return !ok, nil
 }
 
-// noteMembership tells whether this server was a member ever, which it writes down.
+// noteMembership reports whether this server has ever been a member, and records that on disk.
 func (n *Node) noteMembership() (bool, error) {
 	if exists(filepath.Join(n.cfg.Dir, memberFile)) {
 		return true, nil
@@ -71,11 +71,10 @@ func (n *Node) noteMembership() (bool, error) {
 	return true, durable.Replace(filepath.Join(n.cfg.Dir, memberFile), nil)
 }
 
-// askIfRemoved asks everyone it can think of, until the leader has answered. A
-// server whose addition was never committed is no member either: it asks to be
-// let in again.
+// askIfRemoved asks the leader, through any known server, whether this server was removed. If it is no
+// member only because its addition was never committed, it tries to join again.
 func (n *Node) askIfRemoved(ctx context.Context, r *raft.Raft) (bool, error) {
-	if n.cfg.Peers == nil || n.leaderSays(ctx, r) != JoinRemoved {
+	if n.cfg.Peers == nil || n.askLeader(ctx, r) != JoinRemoved {
 		return false, nil
 	}
 	if was, err := n.noteMembership(); was || err != nil {
@@ -84,9 +83,9 @@ func (n *Node) askIfRemoved(ctx context.Context, r *raft.Raft) (bool, error) {
 	return false, n.joinRound(ctx, r)
 }
 
-// leaderSays returns the leader's answer to whether this server is a member, or
-// JoinElsewhere if no leader was reached.
-func (n *Node) leaderSays(ctx context.Context, r *raft.Raft) JoinStatus {
+// askLeader returns the leader's answer to whether this server is a member, or JoinElsewhere if no
+// leader was reached.
+func (n *Node) askLeader(ctx context.Context, r *raft.Raft) JoinStatus {
 	if servers, err := members(r); err == nil {
 		n.found.learn(servers...)
 	}
@@ -106,8 +105,8 @@ func (n *Node) leaderSays(ctx context.Context, r *raft.Raft) JoinStatus {
 	return JoinElsewhere
 }
 
-// handleStillMember answers on the leader. It proves first that it leads, and
-// looks at a committed configuration only: the answer may end a server for good.
+// handleStillMember answers a StillMember request on the leader. It first confirms its leadership, and
+// uses only the committed membership, because JoinRemoved stops the caller permanently.
 func (n *Node) handleStillMember(ctx context.Context, id string) (JoinAnswer, error) {
 	if _, err := n.ReadIndex(ctx); err != nil {
 		return JoinAnswer{}, err

@@ -8,16 +8,15 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// stableTerm is where raft keeps its term.
+// stableTerm is raft's key for the current term in the stable store.
 const stableTerm = "CurrentTerm"
 
-// Seed makes the stopped, still empty server whose data cfg names the first and only
-// member of a cluster whose state is what write writes, as of the given index and
-// term of an earlier log. A directory that holds entries or a snapshot gives
-// ErrConflict: nothing is ever overwritten.
+// Seed initializes the stopped, empty server in cfg.Dir as the only member of a cluster. Its state is
+// a snapshot produced by write, at the given index and term of an earlier log. If the directory holds
+// entries or a snapshot, Seed returns ErrConflict and overwrites nothing.
 //
-// If it is interrupted the directory is no cluster and cannot found one; it may be
-// seeded again. Of cfg the same counts as for Recover.
+// After an interruption the directory holds no cluster and cannot bootstrap one, but may be seeded
+// again. Seed uses the same fields of cfg as Recover.
 func Seed(cfg Config, index, term uint64, write func(io.Writer) error) error {
 	cfg = cfg.withDefaults()
 	if err := cfg.check(); err != nil {
@@ -47,7 +46,7 @@ func checkBlank(store *storage) error {
 	if err != nil {
 		return fmt.Errorf("read log: %w", err)
 	}
-	id, err := newest(store.snaps)
+	id, err := newestSnapshotID(store.snaps)
 	if err != nil {
 		return err
 	}
@@ -57,8 +56,8 @@ func checkBlank(store *storage) error {
 	return nil
 }
 
-// seed writes the term first: a directory with a term and nothing else can neither
-// be taken for a new one nor for a whole one.
+// seed writes the term and then the snapshot. In that order, an interrupted seed can be mistaken
+// neither for a new directory nor for a complete one.
 func (s *storage) seed(cfg Config, index, term uint64, write func(io.Writer) error) (err error) {
 	if err := s.stable.SetUint64([]byte(stableTerm), term); err != nil {
 		return fmt.Errorf("write term: %w", err)

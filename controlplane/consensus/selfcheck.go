@@ -13,8 +13,8 @@ import (
 // selfCheckEvery is how often a node reads its newest snapshot back.
 const selfCheckEvery = time.Hour
 
-// runSelfCheck ends a node that could not hand its state to another: a leader
-// that cannot read its snapshots never steps down by itself (raft#522).
+// runSelfCheck periodically verifies the newest snapshot, and stops the node if that fails. Such a
+// node could not send its state to a follower, and raft would never make it step down (raft#522).
 func (n *Node) runSelfCheck(ctx context.Context, snaps raft.SnapshotStore) error {
 	ticker := time.Tick(selfCheckEvery)
 	for {
@@ -29,9 +29,9 @@ func (n *Node) runSelfCheck(ctx context.Context, snaps raft.SnapshotStore) error
 	}
 }
 
-// checkSnapshot reads the newest snapshot whole.
+// checkSnapshot reads and verifies the newest snapshot, if there is one.
 func checkSnapshot(snaps raft.SnapshotStore, verify func(io.Reader) error) error {
-	id, err := newest(snaps)
+	id, err := newestSnapshotID(snaps)
 	if err != nil || id == "" {
 		return err
 	}
@@ -39,14 +39,14 @@ func checkSnapshot(snaps raft.SnapshotStore, verify func(io.Reader) error) error
 	if err == nil {
 		return nil
 	}
-	if now, listErr := newest(snaps); listErr == nil && now != id {
+	if now, listErr := newestSnapshotID(snaps); listErr == nil && now != id {
 		return nil // replaced meanwhile: the next check reads the new one
 	}
 	return err
 }
 
-// verifySnapshot reads a snapshot; opening it compares raft's checksum. Damage gives
-// ErrTorn, whatever else verify says is its own.
+// verifySnapshot opens a snapshot, which checks raft's checksum, and passes it to verify. A failure to
+// open it gives ErrTorn; errors of verify are passed on.
 func verifySnapshot(snaps raft.SnapshotStore, id string, verify func(io.Reader) error) error {
 	_, rc, err := snaps.Open(id)
 	if err != nil {
@@ -61,7 +61,7 @@ func verifySnapshot(snaps raft.SnapshotStore, id string, verify func(io.Reader) 
 	return nil
 }
 
-func newest(snaps raft.SnapshotStore) (string, error) {
+func newestSnapshotID(snaps raft.SnapshotStore) (string, error) {
 	metas, err := snaps.List()
 	if err != nil {
 		return "", fmt.Errorf("list snapshots: %w", err)

@@ -2,14 +2,14 @@ package consensus
 
 import "sync"
 
-// signal wakes everyone who waits for something to change. The zero value works.
+// signal broadcasts a change to all waiting goroutines. The zero value is ready to use.
 type signal struct {
 	mu sync.Mutex
 	ch chan struct{}
 }
 
-// wait returns a channel that the next fire closes. Take it before looking at
-// the condition, or a change in between is missed.
+// wait returns a channel that the next fire closes. Call it before checking the condition, or a change
+// in between is missed.
 func (s *signal) wait() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()

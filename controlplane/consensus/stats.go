@@ -21,7 +21,7 @@ type Stats struct {
 	FollowersSeen []Follower    // on the leader, in no order
 }
 
-// Follower is what the leader last heard of another member.
+// Follower is the replication status of another member, as the leader sees it.
 type Follower struct {
 	ID      string
 	Behind  uint64        // entries
@@ -81,16 +81,17 @@ func since(t time.Time) time.Duration {
 	return time.Since(t)
 }
 
-// LogStats is how the log lies on disk.
+// LogStats describes the log on disk.
 type LogStats struct {
-	// OldestAge of the entries that are kept, by the wall clock of the leader that made
-	// them, not negative: a follower that is further behind needs a snapshot. -1 if unknown.
+	// OldestAge is the age of the oldest retained entry, by the wall clock of the leader that appended
+	// it. A follower that is further behind needs a snapshot. It is -1 if unknown, and otherwise not
+	// negative.
 	OldestAge time.Duration
-	// FreePages of the file, which never shrinks; -1 if unknown.
+	// FreePages is the number of unused pages in the file, which never shrinks; -1 if unknown.
 	FreePages int
 }
 
-// LogStats reads the oldest entry. It may be called at every scrape.
+// LogStats returns statistics of the log on disk. It is cheap enough for every scrape.
 func (n *Node) LogStats() LogStats {
 	out := LogStats{OldestAge: -1, FreePages: -1}
 	if _, err := n.running(); err != nil {
@@ -102,7 +103,7 @@ func (n *Node) LogStats() LogStats {
 	if err != nil || first == 0 {
 		return out // no log yet, or none any more
 	}
-	// The entry that founded the cluster has no time.
+	// The bootstrap entry has no timestamp, so try the next one too.
 	for index := first; index < first+2; index++ {
 		var oldest raft.Log
 		if n.logs.GetLog(index, &oldest) == nil && !oldest.AppendedAt.IsZero() {

@@ -19,7 +19,7 @@ import (
 	bbolterrors "go.etcd.io/bbolt/errors"
 )
 
-// What a data directory holds.
+// Names of the files in a data directory.
 const (
 	idFile      = "server-id" // this server's id, written before anything else
 	dbFile      = "raft.db"   // log, term and vote
@@ -30,17 +30,16 @@ const (
 	snapshotDir = "snapshots" // kept by raft
 )
 
-// lockWait bounds the wait for another process's hold on the log.
+// lockWait limits the wait for another process's lock on the log file.
 const lockWait = 2 * time.Second
 
 // logCache is how many recent entries are served from memory: to followers, and
 // to readers that look for the last command.
 const logCache = 2048
 
-// ServerID returns the identity of the server whose data is in dir, minting a
-// new one (UUID version 7) if dir is empty or absent. A directory that was lost
-// thus never comes back under an id that has already voted.
-// A directory with data but no id gives ErrTorn.
+// ServerID returns the id of the server whose data is in dir, and generates a new one (UUID version 7)
+// if dir is empty or absent. A server that lost its directory thus never returns under an id that has
+// already voted. A directory with data but no id gives ErrTorn.
 func ServerID(dir string) (string, error) {
 	if !exists(dir) && exists(dir+".next") { // Reset was interrupted
 		if err := os.Rename(dir+".next", dir); err != nil {
@@ -82,14 +81,14 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// spaceFile takes startSpace bytes for a moment.
+// checkSpace temporarily writes startSpace bytes to spaceFile.
 const (
 	spaceFile  = "space"
 	startSpace = 1 << 20
 )
 
-// checkSpace refuses to start on a full disk: what is written in place would still work,
-// and the node vote and follow until the first entry that needs a new page.
+// checkSpace returns an error if the disk is full. Without it, in-place writes would still succeed,
+// and the node would vote and follow until the first entry that needs a new page.
 func checkSpace(dir string) error {
 	path := filepath.Join(dir, spaceFile)
 	f, err := os.Create(path)
@@ -103,7 +102,7 @@ func checkSpace(dir string) error {
 	return nil
 }
 
-// checkDir refuses a directory that must not be started from.
+// checkDir returns an error if the directory is damaged, or belongs to another or a removed server.
 func checkDir(dir, id string) error {
 	if !exists(filepath.Join(dir, idFile)) {
 		return fmt.Errorf("%w: %s has no server id; a lost directory rejoins under a new one", ErrTorn, dir)
@@ -128,9 +127,8 @@ func checkDir(dir, id string) error {
 	return nil
 }
 
-// checkDB reads the whole file once before anything relies on it: bbolt maps it
-// into memory, where a missing page is a fault that no program can handle, and
-// makes an empty file into a new database.
+// checkDB verifies the whole log file before raft uses it. bbolt maps the file into memory, where a
+// missing page is a fatal fault, and would silently turn an empty file into a new database.
 func checkDB(path string) error {
 	info, err := os.Stat(path)
 	if err != nil {
@@ -164,9 +162,8 @@ func checkEmpty(path string) error {
 	return nil
 }
 
-// checkPages visits every page in use. bbolt answers damage with a panic, and in
-// its own checker with one in a goroutine that nobody can recover: hence the
-// walk by hand.
+// checkPages visits every page in use. bbolt panics on corruption, and its own checker does so in a
+// goroutine where the panic cannot be recovered, so this function walks the buckets itself.
 func checkPages(tx *bbolt.Tx, size int64) (err error) {
 	if tx.Size() > size {
 		return fmt.Errorf("file has %d bytes, %d are in use", size, tx.Size())
@@ -190,13 +187,13 @@ func checkKeys(name []byte, b *bbolt.Bucket) error {
 	})
 }
 
-// storage is everything on disk, open.
+// storage holds the open log, stable store and snapshot store.
 type storage struct {
 	db     *raftboltdb.BoltStore
 	logs   raft.LogStore
 	stable raft.StableStore
 	snaps  raft.SnapshotStore
-	runs   atomic.Bool // raft runs on it
+	runs   atomic.Bool // set once raft has started
 }
 
 // openStorage opens dir for writing. fail is called, from any goroutine, when a write
@@ -206,8 +203,8 @@ func openStorage(cfg Config, fail func(error)) (*storage, error) {
 		Path: filepath.Join(cfg.Dir, dbFile),
 		BoltOptions: &bbolt.Options{
 			Timeout: lockWait,
-			// Writing the list of free pages with every commit is what makes bbolt
-			// slow after a while; it is rebuilt at start instead.
+			// Syncing the freelist with every commit makes bbolt slow over time. It is rebuilt at
+			// startup instead.
 			NoFreelistSync: true,
 			FreelistType:   bbolt.FreelistMapType,
 		},

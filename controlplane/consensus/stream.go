@@ -16,22 +16,22 @@ import (
 	"tarn/controlplane/identity"
 )
 
-// ALPN is the protocol by which a TLS listener tells Raft's connections apart.
+// ALPN is the TLS application protocol that identifies Raft's connections.
 const ALPN = "tarn-raft/1"
 
-// StreamLayer is a raft.StreamLayer that shares the API's TLS port. Both ends of
-// every connection are control-plane nodes of this cluster, by certificate:
-// whoever reaches Raft can corrupt the log (Nomad CVE-2020-7956, CVE-2021-37218).
+// StreamLayer is a raft.StreamLayer that shares the API's TLS port. Both ends of every connection must
+// have the certificate of a control-plane node of this cluster, because any peer that reaches Raft can
+// corrupt the log (Nomad CVE-2020-7956, CVE-2021-37218).
 //
-// That the peer is in Raft's present configuration is not demanded: a server
-// that was away for long knows only an old one, and must let its new leader in.
+// The peer need not be in Raft's current configuration: a server that was offline for long knows only
+// an old one, and must still accept its new leader.
 type StreamLayer struct {
-	// Refused is told of every peer that may not speak Raft, before Handle is first
-	// called; nil for none.
+	// Refused, if not nil, is called for each peer that may not use Raft. Set it before the first
+	// connection.
 	Refused func(peer, remote string)
-	// Revoked tells whether a node's identity is neither let in nor called any more; nil
-	// for none. Set before the first connection. Of one that is revoked later, Drop ends
-	// the connections that were dialled; the listener's are its server's to end.
+	// Revoked, if not nil, reports whether connections from and to an identity must be refused. Set it
+	// before the first connection. When an identity is revoked later, Drop closes the outgoing
+	// connections, and the HTTP server's owner must close the incoming ones.
 	Revoked func(id string) bool
 
 	addr     raft.ServerAddress
@@ -89,7 +89,7 @@ func (s *StreamLayer) Handle(_ *http.Server, conn *tls.Conn, _ http.Handler) {
 	case <-s.closed:
 		return
 	}
-	// Nobody speaks Raft longer than its certificate lasts; it dials again with the next.
+	// End the connection when the peer's certificate expires. The peer redials with its renewed one.
 	select {
 	case <-held.done:
 	case <-s.closed:
@@ -130,7 +130,7 @@ func (s *StreamLayer) Dial(address raft.ServerAddress, timeout time.Duration) (n
 	return conn, nil
 }
 
-// Drop closes all connections that were dialled to a node, and returns how many that were.
+// Drop closes all outgoing connections to a node, and returns their number.
 func (s *StreamLayer) Drop(id string) int { return s.dialer.Drop(id) }
 
 func (s *StreamLayer) refuse(id string) error {
@@ -148,14 +148,15 @@ func (streamAddr) Network() string { return "tcp" }
 // String implements net.Addr.
 func (a streamAddr) String() string { return string(a) }
 
-// heldConn tells Handle when Raft has closed it.
+// heldConn signals Handle when Raft has closed the connection.
 type heldConn struct {
 	net.Conn
 	done chan struct{}
 	once sync.Once
 }
 
-// Close implements net.Conn. It lets go last: net/http closes the connection too.
+// Close implements net.Conn. It releases Handle only after closing, since net/http then closes the
+// connection too.
 func (c *heldConn) Close() error {
 	defer c.once.Do(func() { close(c.done) })
 	return c.Conn.Close()

@@ -7,25 +7,25 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// transport changes two things about raft's own.
+// transport wraps raft's NetworkTransport with two changes.
 //
-// It keeps heartbeats off the connection's goroutine: there, a newer term makes
-// raft 1.8.0 change term and state under the leader's feet, which can store an
-// entry under a term that this node never won (raft#695).
+// It disables the heartbeat fast path. On that path, a newer term makes raft 1.8.0 change term and
+// state concurrently with the leader loop, which can store an entry under a term that this node never
+// won (raft#695).
 //
-// It notes when each acknowledged request began. raft's VerifyLeader counts any
-// answer that arrives after the question, also to a heartbeat or to entries
-// sent long before it, when the follower may since have voted for another.
+// It records when each acknowledged request was sent. raft's VerifyLeader counts any response that
+// arrives after the call, even to a request sent long before, although that follower may since have
+// voted for another server.
 type transport struct {
 	*raft.NetworkTransport
 	acks *ackTable
 }
 
-// SetHeartbeatHandler ignores the fast path: heartbeats go the way of all RPCs.
+// SetHeartbeatHandler ignores the handler, so that heartbeats are queued like all other RPCs.
 func (t transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// AppendEntries implements raft.Transport. Heartbeats come through here;
-// pipelined entries do not, and need not.
+// AppendEntries implements raft.Transport, and records the acknowledgement. Heartbeats pass through
+// here, which is enough; pipelined entries do not.
 func (t transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	began := t.acks.begin()
 	err := t.NetworkTransport.AppendEntries(id, target, req, resp)
@@ -38,7 +38,7 @@ func (t transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, re
 // ack is the newest proof that a follower was in a term.
 type ack struct {
 	term    uint64
-	began   uint64 // position of the request's start in the order of ackTable.begin
+	began   uint64 // when the request was sent, by ackTable.begin
 	lastLog uint64 // follower's last log index at that time
 	at      time.Time
 }
@@ -54,7 +54,7 @@ type ackTable struct {
 
 func newAckTable() *ackTable { return &ackTable{peers: map[raft.ServerID]ack{}} }
 
-// begin returns the next position in the order of events.
+// begin advances the table's logical clock and returns its new value.
 func (t *ackTable) begin() uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -77,8 +77,8 @@ func (t *ackTable) last(id raft.ServerID) ack {
 	return t.peers[id]
 }
 
-// quorum tells whether a majority of the voters, self included, was in term at
-// some moment after position start.
+// quorum reports whether a majority of the voters, including self, has acknowledged term in requests
+// sent after the logical time start.
 func (t *ackTable) quorum(servers []raft.Server, self raft.ServerID, term, start uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

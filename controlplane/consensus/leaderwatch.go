@@ -9,9 +9,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// watchLeader makes a follower ask for votes as soon as its leader has been silent for the
-// heartbeat timeout. raft itself looks every one to two timeouts, so it needs up to three, and
-// nobody renews leases meanwhile. A random tenth keeps followers from asking at the same moment.
+// watchLeader makes a follower start an election as soon as its leader has been silent for the
+// heartbeat timeout. raft itself checks only every one to two timeouts, so it can take three, during
+// which no leases are renewed. Jitter of a tenth of the timeout keeps followers from starting at the
+// same moment.
 func (n *Node) watchLeader(ctx context.Context, r *raft.Raft) error {
 	timeout := n.cfg.Timeouts.Heartbeat
 	for ctx.Err() == nil {
@@ -19,16 +20,16 @@ func (n *Node) watchLeader(ctx context.Context, r *raft.Raft) error {
 		if leader, _ := r.LeaderWithID(); leader == "" || r.State() != raft.Follower || time.Since(r.LastContact()) < timeout {
 			continue
 		}
-		if err := lookNow(r); err != nil {
+		if err := forceHeartbeatCheck(r); err != nil {
 			return fmt.Errorf("end the wait for the leader: %w", err)
 		}
 	}
 	return nil
 }
 
-// lookNow makes a follower compare its last contact with the heartbeat timeout. raft does that
-// when the timeout is shortened.
-func lookNow(r *raft.Raft) error {
+// forceHeartbeatCheck makes a follower compare its last contact with the heartbeat timeout now. raft
+// does that when the timeout is shortened, so it lengthens the timeout and restores it.
+func forceHeartbeatCheck(r *raft.Raft) error {
 	usual := r.ReloadableConfig()
 	longer := usual
 	longer.HeartbeatTimeout++

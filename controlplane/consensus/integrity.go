@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/bbolt"
 )
 
-// checkEntries reads the log of a file whose pages are whole.
+// checkEntries reads and verifies every log entry in the file. Its pages must have passed checkPages.
 func checkEntries(path string) (err error) {
 	db, err := raftboltdb.New(raftboltdb.Options{
 		Path: path, BoltOptions: &bbolt.Options{ReadOnly: true, Timeout: lockWait}, MsgpackUseNewTimeFormat: true,
@@ -39,9 +39,9 @@ const (
 	metaPageSize = 8
 )
 
-// checkMetas refuses a file one of whose two meta pages is damaged. bbolt would take
-// the other one, which may be older by one transaction: an entry that others count on,
-// or a vote. No crash leaves one behind, as the record fits into a sector.
+// checkMetas returns an error if either of the file's two meta pages is corrupt. bbolt would silently
+// use the other one, which may be one transaction older and so lack an acknowledged entry or a vote. A
+// crash cannot corrupt a meta page, because the record fits into one sector.
 func checkMetas(path string, size int64) error {
 	f, err := os.Open(path)
 	if err != nil {
@@ -52,7 +52,7 @@ func checkMetas(path string, size int64) error {
 	if _, err := f.ReadAt(first, 0); err != nil {
 		return fmt.Errorf("read meta page 0: %w", err)
 	}
-	if !metaWhole(first) {
+	if !metaIntact(first) {
 		return errors.New("meta page 0 is damaged: the last entries or a vote may be lost")
 	}
 	page := int64(binary.LittleEndian.Uint32(first[metaAt+metaPageSize:]))
@@ -63,22 +63,22 @@ func checkMetas(path string, size int64) error {
 	if _, err := f.ReadAt(second, page); err != nil {
 		return fmt.Errorf("read meta page 1: %w", err)
 	}
-	if !metaWhole(second) {
+	if !metaIntact(second) {
 		return errors.New("meta page 1 is damaged: the last entries or a vote may be lost")
 	}
 	return nil
 }
 
-func metaWhole(page []byte) bool {
+func metaIntact(page []byte) bool {
 	meta := page[metaAt : metaAt+metaSize]
 	sum := fnv.New64a()
 	sum.Write(meta[:metaSumAt])
 	return binary.LittleEndian.Uint32(meta) == metaMagic && binary.LittleEndian.Uint64(meta[metaSumAt:]) == sum.Sum64()
 }
 
-// checkHistory refuses a directory from which the state cannot be built up: no usable
-// snapshot and no log from the beginning, or a gap between the newest usable snapshot
-// and the log. raft would start, and nobody would notice what is missing.
+// checkHistory returns ErrTorn if the state cannot be rebuilt from the directory: there is neither a
+// usable snapshot nor a log from the first entry, or there is a gap between the newest usable snapshot
+// and the log. raft would start anyway, and silently lack those entries.
 func checkHistory(logs raft.LogStore, snaps raft.SnapshotStore, cfg Config) error {
 	upTo, err := usableSnapshot(snaps, cfg)
 	if err != nil {
@@ -92,22 +92,23 @@ func checkHistory(logs raft.LogStore, snaps raft.SnapshotStore, cfg Config) erro
 	case first > upTo+1:
 		return fmt.Errorf("%w: the log begins at entry %d and the newest whole snapshot ends at %d", ErrTorn, first, upTo)
 	case first == 0 && upTo == 0:
-		return checkBegun(snaps)
+		return checkNoSnapshots(snaps)
 	}
 	return nil
 }
 
-// checkBegun refuses a directory without an entry that has snapshots, none of them whole.
-func checkBegun(snaps raft.SnapshotStore) error {
-	id, err := newest(snaps)
+// checkNoSnapshots is for a directory without log entries or usable snapshots. It returns ErrTorn if
+// there are corrupt snapshots, since the directory is then not a new one.
+func checkNoSnapshots(snaps raft.SnapshotStore) error {
+	id, err := newestSnapshotID(snaps)
 	if err == nil && id != "" {
 		err = fmt.Errorf("%w: no snapshot is whole and there is no log", ErrTorn)
 	}
 	return err
 }
 
-// usableSnapshot returns where the newest whole snapshot ends; 0 if there is none. A
-// damaged one is passed over, as raft does. One that this program cannot use stops it.
+// usableSnapshot returns the last index of the newest intact snapshot, or 0 if there is none. Like
+// raft, it skips corrupt snapshots. Any other failure, such as an unsupported format, is returned.
 func usableSnapshot(snaps raft.SnapshotStore, cfg Config) (uint64, error) {
 	metas, err := snaps.List()
 	if err != nil {
