@@ -6,18 +6,18 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Contact is what the leader last heard of one replica and of its host. It costs the same in a
-// cluster of any size, unlike a Snapshot.
+// Contact holds the last reports on one replica and its host. Unlike a Snapshot, its cost does not
+// grow with the cluster.
 type Contact struct {
 	// Since is when this leadership began.
 	Since               time.Time
 	TTL, ReportInterval time.Duration
-	// Host and Replica are nil while nothing was heard of them.
+	// Host and Replica are nil until a report on them has arrived.
 	Host    *HostSeen
 	Replica *ReplicaSeen
 }
 
-// Contact returns what was last heard of r and of the host that r is on.
+// Contact returns the last reports on r and on its host.
 func (s *State) Contact(r *tarnv1.Replica) Contact {
 	s.mu.Lock()
 	defer s.mu.Unlock()

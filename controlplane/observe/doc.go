@@ -1,13 +1,12 @@
-// Package observe is the leader's soft state: what agents last reported, when
-// hosts were last heard of, when a lease could last have been granted, and how
-// long a promotion may wait. None of it is in the Raft log; a new leader starts
-// with nothing, asks for full reports and gives every host a grace.
+// Package observe holds the leader's soft state: the agents' latest reports, when each host was last
+// heard from, when a lease could last have been granted, and the timers of promotions. None of it is
+// in the Raft log; a new leader starts empty, asks for full reports and gives every host a grace
+// period.
 //
-// Of tarn it imports proto/tarn/v1 only. It reads no clock: every method takes now,
-// which must carry Go's monotonic reading (time.Now) and never be used on
-// another machine. A machine that was frozen for a while has counted less time than went
-// by. For the end of leases that is the safe side; everything else is forgotten then,
-// if the boot clock or the wall clock tells (pause.go).
+// Of tarn it imports proto/tarn/v1 only. It reads no clock: every method takes now, which must carry
+// Go's monotonic reading (time.Now) and never be used on another machine. The monotonic clock misses
+// time while a machine is frozen. That errs on the safe side for lease expiry; all other state is
+// discarded when the boot clock or the wall clock reveals such a pause (pause.go).
 //
-// It promises to be safe for concurrent use, and that a Snapshot never changes.
+// It is safe for concurrent use, and a Snapshot never changes.
 package observe

@@ -8,9 +8,9 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Following returns the observation of a replica that copies the replica ownerID. Its lag
-// includes what was written to the owner and is in no snapshot yet; only the owner's host reports
-// that. It returns nil if nothing is known.
+// Following returns the observation of a replica, measured against the active replica ownerID. Its lag
+// includes writes to the owner that are in no snapshot yet, which only the owner's host reports. It
+// returns nil if nothing is known.
 func (s *State) Following(rep *tarnv1.Replica, ownerID string, now time.Time) *tarnv1.ReplicaObservation {
 	s.mu.Lock()
 	r, owner, since := s.replicas.get(rep.GetId()), s.replicas.get(ownerID), s.since
@@ -24,7 +24,7 @@ func (s *State) Following(rep *tarnv1.Replica, ownerID string, now time.Time) *t
 		return orNil(o, r)
 	}
 	if o.GetLag() == nil {
-		minimalLag(o, rep, r, since, now)
+		setMinimumLag(o, rep, r, since, now)
 	}
 	if o.LagBytes = -1; owner != nil {
 		s.compare(o, r, owner, now)
@@ -32,7 +32,7 @@ func (s *State) Following(rep *tarnv1.Replica, ownerID string, now time.Time) *t
 	return orNil(o, r)
 }
 
-// orNil returns nil for an observation without anything in it.
+// orNil returns o, or nil if there is neither a report nor a known lag.
 func orNil(o *tarnv1.ReplicaObservation, r *ReplicaSeen) *tarnv1.ReplicaObservation {
 	if r == nil && o.GetLag() == nil && o.GetLagBytes() < 0 {
 		return nil
@@ -40,20 +40,22 @@ func orNil(o *tarnv1.ReplicaObservation, r *ReplicaSeen) *tarnv1.ReplicaObservat
 	return o
 }
 
-// minimalLag sets the lag of a copy that reports none. A replica that was never complete has no lag.
-func minimalLag(o *tarnv1.ReplicaObservation, rep *tarnv1.Replica, r *ReplicaSeen, led, now time.Time) {
+// setMinimumLag sets a lower bound as the lag of a secondary that reports none. A replica that has
+// never been complete gets no lag.
+func setMinimumLag(o *tarnv1.ReplicaObservation, rep *tarnv1.Replica, r *ReplicaSeen, led, now time.Time) {
 	if since := behindSince(rep, r, led); rep.GetLaunchedAt() != nil && !since.IsZero() {
 		o.Lag, o.LagIsMinimum = durationpb.New(max(0, now.Sub(since))), true
 	}
 }
 
-// behindSince is the latest moment at which a copy can have been equal to the share. It moves only
-// with a transfer. A new leader has it from the log, or else takes its own beginning, led.
+// behindSince returns the latest time at which a secondary can have matched the active replica. Only a
+// transfer advances it. A new leader takes it from the log, or else uses led, the start of its
+// leadership.
 func behindSince(rep *tarnv1.Replica, r *ReplicaSeen, led time.Time) time.Time {
 	switch state := rep.GetReplicaState(); {
 	case state < tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC:
 		return time.Time{}
-	// A former owner that is out of sync may have taken writes after the share went on elsewhere.
+	// A former owner that is out of sync may have taken writes after the new owner took over.
 	case r != nil && !r.equalAt.IsZero() && (!r.asOwner || state == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC):
 		return r.equalAt
 	case state == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC:
@@ -64,12 +66,13 @@ func behindSince(rep *tarnv1.Replica, r *ReplicaSeen, led time.Time) time.Time {
 	return later(rep.GetBehindSince().AsTime(), rep.GetHeadCreatedAt().AsTime())
 }
 
-// BehindFor returns for how long a copy has been behind, at the least.
+// BehindFor returns a lower bound of how long a secondary has been behind.
 func (s *Snapshot) BehindFor(rep *tarnv1.Replica) time.Duration {
 	return max(0, s.Now.Sub(behindSince(rep, s.Replica(rep), s.Since)))
 }
 
-// compare says what a copy lacks of what its owner's host told last.
+// compare sets in o the bytes and snapshots by which the secondary r trails the owner's last report.
+// It sets the lag to 0 if r has everything and the owner is idle.
 func (s *State) compare(o *tarnv1.ReplicaObservation, r, owner *ReplicaSeen, now time.Time) {
 	copied := &tarnv1.ReplicaReport{}
 	if r != nil {
@@ -77,7 +80,7 @@ func (s *State) compare(o *tarnv1.ReplicaObservation, r, owner *ReplicaSeen, now
 	}
 	bytes, snapshots := owner.aheadOf(copied)
 	if bytes == 0 && !s.fresh(owner, now) {
-		bytes = -1 // it had everything; nobody knows what was written since
+		bytes = -1 // it had everything, but later writes are unknown
 	}
 	o.LagBytes = bytes
 	if bytes == 0 && owner.Report.GetIdle() && o.GetLag() != nil && s.fresh(r, now) {
@@ -88,13 +91,13 @@ func (s *State) compare(o *tarnv1.ReplicaObservation, r, owner *ReplicaSeen, now
 	}
 }
 
-// fresh reports that what was heard of a replica is of now.
+// fresh reports whether a replica's report is within the TTL and from the agent's current session.
 func (s *State) fresh(r *ReplicaSeen, now time.Time) bool {
 	return r != nil && !r.Stale && now.Sub(r.At) <= s.cfg.TTL
 }
 
-// Silent reports that a host has been silent for longer than the TTL. A host that has not
-// reported since this node began to lead has twice the TTL.
+// Silent reports whether a host has not reported for longer than the TTL. A host that has not reported
+// to this leader yet is allowed twice the TTL.
 func (s *State) Silent(hostID string, now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

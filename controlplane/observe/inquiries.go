@@ -11,7 +11,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Bounds of what is asked at one time.
+// Limits on open inquiries, in total and per host.
 const (
 	maxInquiries     = 1024
 	maxHostInquiries = 64
@@ -27,14 +27,14 @@ var (
 type asked struct {
 	inquiry *tarnv1.Inquiry
 	host    string
-	answer  chan *tarnv1.InquiryAnswer // buffered; closed when this node leads anew
+	answer  chan *tarnv1.InquiryAnswer // buffered; closed when the state is reset
 }
 
 // Ask sends a question to a host, and waits until the host has answered or ctx ends. The question
 // goes out with the answer to the host's next report. Ask sets its id.
 //
-// Questions are in the leader's memory only: ErrLedAnew says that leadership changed meanwhile.
-// An error in the answer is the host's own.
+// Questions exist only in the leader's memory, so Ask returns ErrLedAnew if leadership changes
+// meanwhile. A failure on the host is returned in the answer's Error field.
 func (s *State) Ask(ctx context.Context, hostID string, question *tarnv1.Inquiry) (*tarnv1.InquiryAnswer, error) {
 	q := &asked{inquiry: proto.CloneOf(question), host: hostID, answer: make(chan *tarnv1.InquiryAnswer, 1)}
 	q.inquiry.Id = uuid.NewString()
@@ -71,8 +71,8 @@ func (s *State) drop(q *asked) {
 	}
 }
 
-// Inquiries returns the open questions to a host, which the answer to its report carries. Treat
-// them as immutable.
+// Inquiries returns the open questions to a host, for the response to its report. The caller must not
+// modify them.
 func (s *State) Inquiries(hostID string) []*tarnv1.Inquiry {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,9 +90,9 @@ func (s *State) inquiries(hostID string) []*tarnv1.Inquiry {
 	return list
 }
 
-// answered passes answers on to who asked. One that nobody waits for, or that comes
-// from another host, is dropped. The caller has the lock.
-func (s *State) answered(hostID string, answers []*tarnv1.InquiryAnswer) {
+// deliverAnswers passes answers to the waiting calls of Ask. It drops answers that are no longer
+// awaited or that come from the wrong host. The caller holds s.mu.
+func (s *State) deliverAnswers(hostID string, answers []*tarnv1.InquiryAnswer) {
 	for _, a := range answers {
 		if q := s.asked[a.GetId()]; q != nil && q.host == hostID {
 			delete(s.asked, a.GetId())
@@ -101,7 +101,7 @@ func (s *State) answered(hostID string, answers []*tarnv1.InquiryAnswer) {
 	}
 }
 
-// endInquiries ends all questions, because this node leads anew. The caller has the lock.
+// endInquiries fails all open questions with ErrLedAnew. The caller holds s.mu.
 func (s *State) endInquiries() {
 	for _, q := range s.asked {
 		close(q.answer)

@@ -13,7 +13,7 @@ type Leases struct {
 	mu    sync.Mutex
 	since time.Time
 	last  map[string]time.Time
-	// passing are the hosts whose identity another machine is about to take over.
+	// passing holds the hosts whose identity is being handed over to another machine; see Pass.
 	passing map[string]*pass
 }
 
@@ -31,13 +31,13 @@ func (l *Leases) Lead(now time.Time) {
 	l.passing = make(map[string]*pass)
 }
 
-// Grant records that a lease may be granted to the host at now. It returns false while the host
-// passes to another machine: nothing may be granted then.
+// Grant records that a lease may be granted to the host at now. It returns false while the host's
+// identity is being handed over to another machine: nothing may be granted then.
 //
-// Call it BEFORE reading the view that decides what is granted. A leader that sees the share in
-// phase FENCING and then reads this table either finds the grant, or the handler will read a view
-// with FENCING in it and grant nothing. For the same reason the host's session has to be current
-// in that view.
+// Call it BEFORE reading the view that decides which leases to grant. Then a leader that sees a share
+// in phase FENCING and afterwards reads this table either finds the grant, or knows that the renewal's
+// handler will also see FENCING and grant nothing. For the same reason the host's session has to be
+// current in that view.
 func (l *Leases) Grant(hostID string, now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

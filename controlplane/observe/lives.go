@@ -10,32 +10,32 @@ import (
 	"time"
 )
 
-// Lives tells copies of a running agent apart, which share session, lease and every counter.
-// docs/internals/design/0004-lives.md has the reasons.
+// Lives detects copies of a running agent, such as a cloned virtual machine, which share its session,
+// lease and every counter. docs/internals/design/0004-lives.md has the reasons.
 //
 // Each answer to a renewal carries a token, and the next request repeats the token of the last
 // answer that arrived. A request has to repeat the same token as the one before, or one that was
 // issued in answer to it. Any other request comes from another copy.
 //
-// An agent that has one request outstanding at a time, and takes tokens only from the answer to
-// that request, is never taken for a copy while it waits for the answer. Lost, late and repeated
-// messages do not change that. A request that nobody waits for any more may be taken for a
-// copy's. So the alarm is raised by the agent that receives the verdict, not here.
+// An agent that has one request outstanding at a time, and takes tokens only from the answer to that
+// request, is never mistaken for a copy while it waits for the answer. Lost, late and repeated
+// messages do not change that. A request that the agent has abandoned may be mistaken for a copy's. So
+// the alarm is raised by the agent that receives the verdict, not here.
 //
 // Lives keeps everything in memory. It is safe for concurrent use.
 type Lives struct {
 	mu     sync.Mutex
 	secret []byte
-	issued uint64 // tokens
+	issued uint64 // number of tokens issued
 	chains map[string]*chain
 }
 
-// chain is one session's under one leadership.
+// chain is the token state of one session in one term.
 type chain struct {
 	term    uint64
 	session string
-	// confirmed is the last token of this leadership that came back; nil before the first
-	// has: then every echo is accepted, as this leadership cannot know any.
+	// confirmed is the last token of this term that the agent has echoed. While it is nil, every echo
+	// is accepted, because this leader cannot verify the tokens of earlier ones.
 	confirmed []byte
 }
 
@@ -49,20 +49,19 @@ func NewLives(secret []byte) *Lives {
 type Verdict int
 
 const (
-	// Same copy as before: the renewal may be answered, with the new token.
+	// Same means the same copy as before. The renewal may be answered, with the new token.
 	Same Verdict = iota
-	// Another copy: nothing may be granted.
+	// Another means another copy. Nothing may be granted.
 	Another
-	// Outdated: this node leads under a newer term, or the host has a newer session. The renewal
-	// says nothing about copies.
+	// Outdated means that this node leads a newer term, or that the host has a newer session. The
+	// renewal says nothing about copies.
 	Outdated
 )
 
-// Judge decides which copy of an agent a renewal comes from, and returns the token for its
-// answer. echo is the token that the renewal repeats. term is that of a leadership that was
-// proved after the renewal had arrived. current reports whether the session is the one that the
-// host registered. Judge calls it under the lock, so that a late renewal cannot reset what is
-// known of a newer session.
+// Judge decides which copy of an agent a renewal comes from, and returns the token for its answer.
+// echo is the token that the renewal repeats. term is a term whose leadership was verified after the
+// renewal arrived. current reports whether the session is the host's registered one. Judge calls it
+// under the lock, so that a late renewal cannot reset the state of a newer session.
 //
 // Call Judge before Leases.Grant: a renewal of another copy must not count as a grant. Agents
 // that know no tokens always repeat the empty one, and are never refused.
@@ -78,7 +77,7 @@ func (l *Lives) Judge(term uint64, hostID, session string, echo []byte, current 
 		l.chains[hostID] = c
 	}
 	switch {
-	case l.answers(c, hostID, echo):
+	case l.isSuccessor(c, hostID, echo):
 		c.confirmed = bytes.Clone(echo)
 	case c.confirmed != nil && !bytes.Equal(echo, c.confirmed):
 		return Another, nil
@@ -92,14 +91,15 @@ const (
 	sealSize   = 16
 )
 
-// answers reports that a token was drawn for an answer to what the chain has confirmed.
-// None is remembered: however many answers were lost, the one that arrived counts.
-func (l *Lives) answers(c *chain, hostID string, token []byte) bool {
+// isSuccessor reports whether token was issued in answer to a request that echoed c.confirmed. It
+// verifies the HMAC and stores no tokens, so any number of answers may be lost.
+func (l *Lives) isSuccessor(c *chain, hostID string, token []byte) bool {
 	return len(token) == numberSize+sealSize &&
 		hmac.Equal(token, l.token(c, hostID, binary.BigEndian.Uint64(token)))
 }
 
-// token is the number of an answer and a seal over it and everything that it answers.
+// token builds a token: its serial number, and an HMAC over that number, the term, the host, the
+// session and the confirmed token.
 func (l *Lives) token(c *chain, hostID string, number uint64) []byte {
 	token := binary.BigEndian.AppendUint64(nil, number)
 	seal := hmac.New(sha256.New, l.secret)

@@ -2,21 +2,21 @@ package observe
 
 import "time"
 
-// slack is how much time may pass beside the monotonic clock: clocks are read one
-// after the other, and adjusted by little all the time.
+// slack is the tolerated difference between the monotonic clock and the others. The clocks are read
+// one after the other, and are slightly adjusted all the time.
 const slack = time.Second
 
-// pauses finds out that time went by which the monotonic clock does not know of: it stands
-// still while a machine is suspended, and with most hypervisors while a machine is frozen.
-// The first shows in the system's own account, the second when the wall clock is put right.
+// pauses detects time that the monotonic clock has missed. That clock stops while a machine is
+// suspended and, with most hypervisors, while a virtual machine is frozen. A suspension shows in the
+// boot clock, and a freeze when the wall clock is corrected.
 type pauses struct {
 	looked time.Time
 	asleep time.Duration
 }
 
-// look returns how much time that was since the last look, or, negative, by how much the
-// wall clock was put back; 0 if it is not worth a word. asleep is how long the system has
-// been suspended since it was started.
+// look returns the time that the monotonic clock has missed since the last call, or a negative value
+// if the wall clock was set back. It returns 0 within slack. asleep is how long the system has been
+// suspended since boot.
 func (p *pauses) look(now time.Time, asleep time.Duration) time.Duration {
 	counted, wall := now.Sub(p.looked), now.Round(0).Sub(p.looked.Round(0))
 	first := p.looked.IsZero()
@@ -25,7 +25,8 @@ func (p *pauses) look(now time.Time, asleep time.Duration) time.Duration {
 	return judgePause(first, counted, wall, lost)
 }
 
-// judgePause: counted and wall are the same time by the monotonic and by the wall clock.
+// judgePause computes the result of look. counted and wall are the same interval, measured by the
+// monotonic and by the wall clock; asleep is the suspended time within it.
 func judgePause(first bool, counted, wall, asleep time.Duration) time.Duration {
 	switch step := wall - counted; {
 	case first:
@@ -38,10 +39,9 @@ func judgePause(first bool, counted, wall, asleep time.Duration) time.Duration {
 	return 0
 }
 
-// forgetAfterPause forgets what was heard, as at the beginning of a leadership, if time passed
-// that the monotonic clock did not count. Reports would otherwise seem younger than they are, and
-// the loss of a failover smaller. Grants are kept: at worst the wait for a lease is longer than
-// needed. The caller has the lock.
+// forgetAfterPause discards all reports, as at the start of a leadership, if the monotonic clock has
+// missed time. Reports would otherwise seem younger than they are, and the loss of a failover smaller.
+// Grants are kept: at worst the wait for a lease is longer than needed. The caller holds s.mu.
 func (s *State) forgetAfterPause(now time.Time) {
 	lost := s.pausedFor(now)
 	if lost == 0 || s.since.IsZero() {

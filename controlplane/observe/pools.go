@@ -8,7 +8,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// lostPools returns the pools whose data cannot be used, and since when; nil for none.
+// lostPools maps each unusable pool to the time when it was first reported so. It returns nil if there
+// is none.
 func lostPools(pools map[string]*tarnv1.PoolReport, old *HostSeen, now time.Time) map[string]time.Time {
 	var lost map[string]time.Time
 	for name, p := range pools {
@@ -32,8 +33,9 @@ func (h *HostSeen) PoolLost(pool string) (since time.Time, lost bool) {
 	return since, lost
 }
 
-// fencedMoment is the key in State.began of the time at which a promotion's share was seen fenced. It has
-// the start, since callers choose the ids of promotions and may repeat them.
+// fencedMoment returns the key in State.began for the time at which a promotion's share was first seen
+// in phase FENCING. The key includes the promotion's start time, since callers choose promotion ids
+// and may reuse them. The time is negated so as not to collide with the keys of Began.
 func fencedMoment(f *tarnv1.Fencing) moment {
 	return moment{f.GetOpId(), -f.GetStartedAt().AsTime().UnixNano()}
 }

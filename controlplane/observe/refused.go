@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// refusalLife is how long a refusal is told of: an agent asks again every few seconds.
+	// refusalLife is how long a refused registration is listed. A refused agent retries every few
+	// seconds.
 	refusalLife = time.Minute
 	// maxRefused bounds the agents whose refusals are kept.
 	maxRefused = 1000

@@ -2,7 +2,8 @@ package observe
 
 import "github.com/google/btree"
 
-// replicaTable has the last report on each replica. A copy costs the same for any number of them.
+// replicaTable holds the last report on each replica, in a copy-on-write B-tree that is cloned in
+// constant time.
 type replicaTable struct{ tree *btree.BTreeG[replicaRow] }
 
 type replicaRow struct {
@@ -14,7 +15,7 @@ func newReplicaTable() replicaTable {
 	return replicaTable{btree.NewG(16, func(a, b replicaRow) bool { return a.id < b.id })}
 }
 
-// get returns nil for a replica that nothing is known of.
+// get returns the last report on a replica, or nil.
 func (t replicaTable) get(id string) *ReplicaSeen {
 	row, _ := t.tree.Get(replicaRow{id: id})
 	return row.seen
@@ -41,8 +42,8 @@ func (s *State) note(id string, seen *ReplicaSeen) {
 	s.news[id] = struct{}{}
 }
 
-// TakeNews returns the replicas that were reported on since the call before. It is for one
-// caller, which takes its Snapshot afterwards.
+// TakeNews returns the ids of the replicas with a new report since the previous call. Only one
+// goroutine may use it, and must take its Snapshot afterwards.
 func (s *State) TakeNews() map[string]struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()

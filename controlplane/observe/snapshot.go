@@ -17,10 +17,10 @@ type Snapshot struct {
 	TTL            time.Duration
 	ReportInterval time.Duration
 	Hosts          map[string]*HostSeen
-	// Stonith maps a promotion's op_id to how switching off its owner's host went.
+	// Stonith maps a promotion's op_id to the outcome of powering off its former owner's host.
 	Stonith map[string]StonithResult
-	// NoThirdVote says that the loss of a storage host can end the control plane. The caller of
-	// State.Snapshot sets it.
+	// NoThirdVote means that the loss of one storage host can cost the control plane its majority. The
+	// caller of State.Snapshot sets it.
 	NoThirdVote bool
 
 	replicas  replicaTable
@@ -28,15 +28,15 @@ type Snapshot struct {
 	lastGrant func(hostID string) time.Time
 }
 
-// moment is a time that the log has of a promotion.
+// moment identifies one of a promotion's timestamps in the log.
 type moment struct {
 	op    string
 	since int64
 }
 
-// Elapsed returns how long ago the log's time since of a promotion was. now is the present time
-// of the wall clock. The answer is exact where Began was called for since. If an earlier leader's
-// clock was more than the TTL ahead, the time of this leadership counts.
+// Elapsed returns the time since a promotion's logged timestamp since; now is the current wall-clock
+// time. The result is exact if Began was called for since. If since lies more than the TTL in the
+// future, because an earlier leader's clock was ahead, it returns the duration of this leadership.
 func (s *Snapshot) Elapsed(opID string, since, now time.Time) time.Duration {
 	if at, ok := s.began[moment{opID, since.UnixNano()}]; ok {
 		return s.Now.Sub(at)
@@ -47,9 +47,9 @@ func (s *Snapshot) Elapsed(opID string, since, now time.Time) time.Duration {
 	return now.Sub(since)
 }
 
-// Running returns for how long, at the least, the owner of a promotion has known that it has to
-// stop. startedAt is the time in the log, and now the present time of the same wall clock. They
-// count only for a promotion that an earlier leader began, and for no longer than this
+// Running returns a lower bound of how long a promotion's former owner has been asked to stop.
+// startedAt is the timestamp in the log, and now the current wall-clock time. These two are used only
+// for a promotion that an earlier leader began, and the result is then capped at the duration of this
 // leadership.
 func (s *Snapshot) Running(opID string, startedAt, now time.Time) time.Duration {
 	if at, ok := s.began[moment{opID, startedAt.UnixNano()}]; ok {
@@ -70,8 +70,8 @@ func (s *Snapshot) Replica(r *tarnv1.Replica) *ReplicaSeen {
 	return seen
 }
 
-// Missed reports that a host has been silent for longer than the TTL. A host that has not
-// reported since this node began to lead has twice the TTL.
+// Missed reports whether a host has not reported for longer than the TTL. A host that has not reported
+// to this leader yet is allowed twice the TTL.
 func (s *Snapshot) Missed(hostID string) bool {
 	h := s.Hosts[hostID]
 	if h == nil {
@@ -80,7 +80,7 @@ func (s *Snapshot) Missed(hostID string) bool {
 	return s.Now.Sub(h.At) > s.TTL
 }
 
-// Heard reports that a host has reported within its TTL, in this leadership.
+// Heard reports whether a host has reported to this leader within the TTL.
 func (s *Snapshot) Heard(hostID string) bool {
 	h := s.Hosts[hostID]
 	return h != nil && s.Now.Sub(h.At) <= s.TTL
@@ -124,9 +124,9 @@ func (s *Snapshot) Lag(r *ReplicaSeen) (lag time.Duration, known bool) {
 	return r.lag + max(0, s.Now.Sub(r.lagAt)-s.ReportInterval), true
 }
 
-// Behind returns the most that a replica can be behind now: the last lag that it reported, plus
-// the time since then, plus a report interval, which is how old a report can be when it arrives.
-// So the loss of a failover is never reported too small. known is that of Lag.
+// Behind returns an upper bound of a replica's lag now: the last lag that it reported, plus the time
+// since then, plus a report interval, which is how old a report can be when it arrives. So the loss of
+// a failover is never underestimated. known has the same meaning as in Lag.
 func (s *Snapshot) Behind(r *ReplicaSeen) (lag time.Duration, known bool) {
 	if !r.current() {
 		return 0, false
@@ -143,7 +143,7 @@ func (s *Snapshot) BehindSince(r *ReplicaSeen, epoch uint64) (lag time.Duration,
 	return r.lag + max(0, s.Now.Sub(r.lagAt)) + s.ReportInterval, true
 }
 
-// current reports that the last known lag is of the epoch that the replica is under.
+// current reports whether the last known lag was measured in the replica's current epoch.
 func (r *ReplicaSeen) current() bool {
 	if r == nil || r.lagAt.IsZero() {
 		return false
@@ -152,7 +152,7 @@ func (r *ReplicaSeen) current() bool {
 	return epoch == 0 || epoch == r.lagEpoch
 }
 
-// Observation returns what the API shows of a report at now.
+// Observation converts the report to the form that the API shows, with its lag extrapolated to now.
 func (r *ReplicaSeen) Observation(now time.Time) *tarnv1.ReplicaObservation {
 	o := &tarnv1.ReplicaObservation{
 		ReportedAt:    timestamppb.New(r.At),

@@ -18,13 +18,12 @@ const (
 	DefaultReportInterval = 5 * time.Second
 )
 
-// Config of a State. The zero value means the defaults.
+// Config configures a State. The zero value selects the defaults.
 type Config struct {
 	// TTL is the silence after which a host counts as missed. Default 10 s.
 	TTL time.Duration
-	// ReportInterval is how far apart the reports of a healthy agent are at most.
-	// A replica's own word is trusted until the next one is due. Default 5 s,
-	// less than TTL.
+	// ReportInterval is the longest time between two reports of a healthy agent. A replica's reported
+	// lag is trusted until the next report is due. Default 5 s, less than TTL.
 	ReportInterval time.Duration
 	// Asleep returns for how long this system has been suspended since it started. Nil if that is
 	// not known.
@@ -35,8 +34,8 @@ type Config struct {
 	Wakened func(lost time.Duration)
 }
 
-// State holds what hosts last reported, and what the leader remembers of promotions. It is safe
-// for concurrent use.
+// State holds the hosts' latest reports and the leader's timers for promotions. It is safe for
+// concurrent use.
 type State struct {
 	cfg Config
 
@@ -83,8 +82,8 @@ type HostSeen struct {
 	Gossip *tarnv1.GossipState
 	// Unreachable is when the host failed to answer the leader after this report; zero if it did not.
 	Unreachable time.Time
-	// SentAt is the time of the report by the host's clock. It and CertificateEnds are nil if the
-	// host does not say.
+	// SentAt is the time of the report by the host's clock. It and CertificateEnds are nil if the host
+	// does not report them.
 	SentAt, CertificateEnds *timestamppb.Timestamp
 
 	sequence uint64
@@ -100,16 +99,16 @@ type ReplicaSeen struct {
 	// the lag still counts then.
 	Stale bool
 
-	// Moved is when a report last had another newest snapshot or another count of received bytes.
+	// Moved is when the newest snapshot or the count of received bytes last changed.
 	Moved time.Time
 
-	// lag is the last one reported, at lagAt under lagEpoch, which may be past; lagAt is
-	// zero when there was none.
+	// lag is the last reported lag. It arrived at lagAt in epoch lagEpoch, which may have ended since.
+	// lagAt is zero if no lag was reported.
 	lag      time.Duration
 	lagAt    time.Time
 	lagEpoch uint64
-	// equalAt is when the replica was last known to have the share's live data; zero if that is unknown.
-	// asOwner says that it took writes then, and so has measured no lag.
+	// equalAt is when the replica was last known to have the share's live data, or zero if that is
+	// unknown. asOwner means that it was the writable replica then, and so measured no lag.
 	equalAt time.Time
 	asOwner bool
 
@@ -121,8 +120,8 @@ type ReplicaSeen struct {
 	marks []mark
 }
 
-// New returns an empty state. Call Lead before anything is concluded from it. It is an error if
-// the report interval is not below the TTL.
+// New returns an empty State. Call Lead before relying on it. New fails if the report interval is not
+// below the TTL.
 func New(cfg Config) (*State, error) {
 	cfg.TTL = cmp.Or(cfg.TTL, DefaultTTL)
 	cfg.ReportInterval = cmp.Or(cfg.ReportInterval, min(DefaultReportInterval, cfg.TTL/2))
@@ -164,24 +163,24 @@ func (s *State) Report(req *tarnv1.ReportRequest, now time.Time) (wantFull bool)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.forgetAfterPause(now)
-	// An answer is one, in whatever order reports arrive.
-	s.answered(req.GetHostId(), req.GetAnswers())
+	// Answers are valid even in a report that arrives out of order.
+	s.deliverAnswers(req.GetHostId(), req.GetAnswers())
 	old := s.hosts[req.GetHostId()]
 	if old != nil && old.SessionID != req.GetSessionId() {
-		s.outdate(req.GetHostId())
+		s.markStale(req.GetHostId())
 		old = nil
 	}
 	if old != nil && req.GetSequence() <= old.sequence {
 		return !old.Full
 	}
-	host := heard(old, req, now)
+	host := newHostSeen(old, req, now)
 	s.hosts[host.HostID] = host
-	s.take(host.HostID, req, now)
+	s.storeReplicas(host.HostID, req, now)
 	s.notify()
 	return !host.Full
 }
 
-func heard(old *HostSeen, req *tarnv1.ReportRequest, now time.Time) *HostSeen {
+func newHostSeen(old *HostSeen, req *tarnv1.ReportRequest, now time.Time) *HostSeen {
 	h := &HostSeen{
 		HostID: req.GetHostId(), SessionID: req.GetSessionId(), At: now, Full: req.GetFull(),
 		FenceClass: req.GetFenceClass(), FenceTrouble: req.GetFenceTrouble(), AssignmentsRevision: req.GetAssignmentsRevision(), sequence: req.GetSequence(),
@@ -207,8 +206,9 @@ func heard(old *HostSeen, req *tarnv1.ReportRequest, now time.Time) *HostSeen {
 	return h
 }
 
-// take stores what a report says of replicas. A full one is all there is.
-func (s *State) take(hostID string, req *tarnv1.ReportRequest, now time.Time) {
+// storeReplicas stores the replica reports in req. After a full report it forgets the host's other
+// replicas.
+func (s *State) storeReplicas(hostID string, req *tarnv1.ReportRequest, now time.Time) {
 	named := make(map[string]bool, len(req.GetReplicas()))
 	for _, r := range req.GetReplicas() {
 		id := r.GetReplicaId()
@@ -225,10 +225,10 @@ func (s *State) take(hostID string, req *tarnv1.ReportRequest, now time.Time) {
 	}
 }
 
-// newSeen keeps the lag that was known: a copy that was equal to its source at
-// some moment has been so, whether or not its agent has since started anew. That
-// ends when the copy itself is gone, or when it follows another source: under another
-// epoch that may be, so that such a lag counts only for whoever knows better (BehindSince).
+// newSeen builds the record for a new report. If the report has no lag, it carries the previous lag
+// over, which stays valid across a restart of the agent. It drops that lag when the replica's data is
+// gone or its newest snapshot has changed under another epoch. In a new epoch the source may be
+// another one, so only BehindSince uses a lag from an earlier epoch.
 func newSeen(hostID string, r *tarnv1.ReplicaReport, old *ReplicaSeen, now time.Time) *ReplicaSeen {
 	seen := &ReplicaSeen{HostID: hostID, At: now, Report: r, Moved: now}
 	if old != nil && old.HostID == hostID && old.Report.GetHeadGuid() == r.GetHeadGuid() &&
@@ -259,8 +259,8 @@ func newSeen(hostID string, r *tarnv1.ReplicaReport, old *ReplicaSeen, now time.
 	return seen
 }
 
-// outdate marks what a former session of a host said.
-func (s *State) outdate(hostID string) {
+// markStale marks the replica reports from a host's previous session as stale.
+func (s *State) markStale(hostID string) {
 	for _, row := range s.replicas.on(hostID) {
 		old := *row.seen
 		old.Stale = true
@@ -280,9 +280,10 @@ func (s *State) Changed() <-chan struct{} {
 	return s.changed
 }
 
-// Began records that a promotion is being prepared, or that its owner was told to stop. since is
-// the log's time of that, which the caller has seen committed at now. Only the first call for a
-// since counts. The log cannot tell this, because its times are those of wall clocks.
+// Began records that a promotion is being prepared, or that its owner was told to stop. since is the
+// log's timestamp of that step, which the caller has seen committed at now. Only the first call for
+// each since counts. This gives the step a monotonic time, which the log's wall-clock timestamps
+// cannot.
 func (s *State) Began(opID string, since, now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -292,7 +293,7 @@ func (s *State) Began(opID string, since, now time.Time) {
 	}
 }
 
-// Forget drops what is kept for a promotion. Call it when the promotion has ended.
+// Forget drops the timers and the stonith result of a promotion. Call it when the promotion has ended.
 func (s *State) Forget(opID string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -323,7 +324,7 @@ func (s *State) Unreachable(hostID string, asked time.Time) bool {
 	return true
 }
 
-// Punctual reports that the host's next report is not overdue. It costs less than a Snapshot.
+// Punctual reports whether the host's next report is not yet overdue. It is cheaper than a Snapshot.
 func (s *State) Punctual(hostID string, now time.Time) bool {
 	h, ok := s.Host(hostID)
 	return ok && now.Sub(h.At) <= s.cfg.ReportInterval
@@ -339,8 +340,8 @@ func (s *State) Pool(hostID, pool string) (*tarnv1.PoolReport, bool) {
 	return p, ok
 }
 
-// Observation returns what the API shows of a replica; nil if nothing was heard of it. Its lag
-// grows while the agent is silent.
+// Observation returns a replica's last report in the form that the API shows, or nil if there is none.
+// The lag grows while the agent is silent.
 func (s *State) Observation(replicaID string, now time.Time) *tarnv1.ReplicaObservation {
 	s.mu.Lock()
 	r := s.replicas.get(replicaID)

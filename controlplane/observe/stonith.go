@@ -7,8 +7,8 @@ import (
 
 // StonithResult is the outcome of switching off the host of a promotion's former owner.
 type StonithResult struct {
-	// Proof says how the host was verified to be off. Trouble says what went wrong. Both are
-	// empty while it is being tried.
+	// Proof says how the host was verified to be off, and Trouble is the error of a failed attempt.
+	// Both are empty while an attempt is running.
 	Proof, Trouble string
 	// At is when the outcome was known.
 	At time.Time
@@ -25,7 +25,7 @@ func (s *State) SetStonith(result StonithResult, opIDs ...string) {
 	s.notify()
 }
 
-// ForgetStonith drops the failures from before until, so that the host is switched off again.
+// ForgetStonith drops the failures from before until, so that those attempts are retried.
 func (s *State) ForgetStonith(until time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -2,10 +2,10 @@ package observe
 
 import "time"
 
-// pass is a host on its way to another machine.
+// pass tracks the handover of a host's identity to another machine.
 type pass struct {
-	// sessions have been proposed. awaited: the outcome of one of them is on its way. unclear:
-	// the outcome of one of them is not known.
+	// sessions holds the proposed sessions. awaited means that a proposal is in flight, and unclear
+	// that one has ended with an unknown outcome.
 	sessions         map[string]bool
 	awaited, unclear bool
 }
@@ -15,9 +15,9 @@ type pass struct {
 // (lease.wait) has passed at now since the last possible grant, or while the outcome of another
 // session is awaited.
 //
-// Call settle with the outcome of the proposal. done: the session was registered. known: the
-// outcome is certain. After an unknown outcome nothing is granted until Registered is called or
-// this leadership ends. The next leader finds the outcome in its log.
+// Call settle with the outcome of the proposal: done if the session was registered, and known if the
+// outcome is certain. After an unknown outcome nothing is granted until Registered is called or this
+// leadership ends. The next leader finds the outcome in its log.
 func (l *Leases) Pass(hostID, session string, wait time.Duration, now time.Time) (settle func(done, known bool), ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -40,8 +40,8 @@ func (l *Leases) Pass(hostID, session string, wait time.Duration, now time.Time)
 	}, true
 }
 
-// Registered says that the log has the session as the host's, which can end the host's handover.
-// proposed is true if it was committed just now: then every earlier proposal is decided, too.
+// Registered records that the log has session as the host's, which can end the host's handover.
+// proposed is true if it was committed just now, so that every earlier proposal is decided too.
 // Otherwise only a session that was given to Pass ends the handover.
 func (l *Leases) Registered(hostID, session string, proposed bool) {
 	l.mu.Lock()
