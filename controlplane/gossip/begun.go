@@ -11,21 +11,21 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Begun says who began a rotation, and when. It travels with the keys, so that every
-// leader can tell, and is for people only: key rings do not differ by it. The zero value
-// is what nobody has written down.
+// Begun records who started a key rotation, and when. It is sent with the keys, so that any leader can
+// show it. It is informational, and ignored when key rings are compared. The zero value means unknown.
 type Begun struct {
 	By string    // as in audit records: one line of at most 255 bytes
 	At time.Time // UTC, whole seconds
 }
 
-// begunHeader begins the line of a key file with a Begun. To a tarn that does not know it,
-// it is a comment.
+// begunHeader starts the line of a key file that holds a Begun. Older versions of tarn read it as a
+// comment.
 const begunHeader = "# tarn rotation begun "
 
 const maxBegunBy = 255
 
-// BegunBy is a Begun of this moment. What does not fit into a line is left out of by.
+// BegunBy returns a Begun for the given user and time. It reduces by to one line of at most maxBegunBy
+// printable bytes, and returns the zero value if by is empty or at is invalid.
 func BegunBy(by string, at time.Time) Begun {
 	line := strings.Join(strings.FieldsFunc(strings.ToValidUTF8(by, ""), func(r rune) bool { return !unicode.IsPrint(r) || r == ' ' }), " ")
 	for len(line) > maxBegunBy {
@@ -39,7 +39,8 @@ func BegunBy(by string, at time.Time) Begun {
 	return Begun{By: line, At: at}
 }
 
-// parseBegun reads what text wrote. Anything else is a comment.
+// parseBegun parses the part of a line after begunHeader. It returns the zero value for malformed
+// text.
 func parseBegun(text string) Begun {
 	when, by, _ := strings.Cut(text, " ")
 	at, err := time.Parse(time.RFC3339, when)
@@ -56,7 +57,7 @@ func (b Begun) text() string {
 	return begunHeader + b.At.Format(time.RFC3339) + " " + b.By + "\n"
 }
 
-// Message returns both fields as they travel; the time is nil if nobody is known.
+// Message returns both fields for a protobuf message. The time is nil for the zero Begun.
 func (b Begun) Message() (by string, at *timestamppb.Timestamp) {
 	if b.By == "" {
 		return "", nil

@@ -25,34 +25,34 @@ const (
 // keySize makes the ring's encryption AES-256.
 const keySize = 32
 
-// Config is all that a Ring needs. Bind, Key, Label, Meta and Logger are required.
+// Config configures a Ring. Bind, Key, Label, Meta and Logger are required.
 type Config struct {
 	Bind      string   // IP:port to listen on, UDP and TCP; port 0 picks one
 	Advertise string   // IP:port that others use; empty: as bound
 	Key       []byte   // 32 bytes, the same in the whole cluster
 	OtherKeys [][]byte // accepted too, while keys are rotated; see Keyring
-	Label     string   // cluster id: members of other clusters are not heard
+	Label     string   // cluster id; packets of other clusters are ignored
 	Profile   Profile
 	Meta      Meta // Meta.HostID is the member's name, and never changes
-	// Peers returns the addresses (host:port) of members that should be in the
-	// ring. It is asked at start, then every Rejoin, so that halves of a ring find
-	// each other after a long partition (M5). It must not block. May be nil.
+	// Peers returns the addresses (host:port) of members that should be in the ring. It is called at
+	// startup and then every Rejoin, so that the halves of a ring find each other after a long
+	// partition. It must not block. May be nil.
 	Peers func() []string
-	// Rejoin is the pause between rounds over Peers. Default 30 s. While nobody
-	// else is in the ring it is one second.
+	// Rejoin is the pause between attempts to join Peers. Default 30 s, but one second while this host
+	// is alone in the ring.
 	Rejoin time.Duration
 	// Accept refuses a member by returning an error: an unregistered host, or one
-	// at an address that is not its own (M4). It runs under memberlist's locks and
+	// at an address that is not its own. It runs under memberlist's locks and
 	// must neither block nor call the Ring. May be nil.
 	Accept func(Member) error
-	// Refused is told of each announcement that is kept out, with Accept's error or
-	// ErrMeta, under the same conditions. May be nil.
+	// Refused is called for each rejected announcement, with Accept's error or ErrMeta. The
+	// restrictions of Accept apply to it too. May be nil.
 	Refused func(Member, error)
-	// Notify gets what changed, at most one event per member and call, newest
-	// state only, on a goroutine of Run. It may call the Ring. May be nil.
+	// Notify receives membership changes on a goroutine of Run. Each call has at most one event per
+	// member, with its newest state. It may call the Ring. May be nil.
 	Notify func([]Event)
-	// Admit is asked about each incoming TCP connection: it returns the one to use, which
-	// knows its end, or false to close it unread. Nil lets all in.
+	// Admit is called for each incoming TCP connection. It returns the connection to use, which may be
+	// a wrapper that tracks Close, or false to have it closed unread. If nil, all are admitted.
 	Admit func(net.Conn) (net.Conn, bool)
 	// Transport replaces the network in tests. Nil: UDP and TCP.
 	Transport memberlist.Transport
@@ -77,7 +77,7 @@ func (c Config) check() error {
 	return err
 }
 
-// memberlist translates c, without delegates.
+// memberlist converts c to memberlist's configuration, without the delegates.
 func (c Config) memberlist() (*memberlist.Config, error) {
 	mc, err := c.Profile.memberlist()
 	if err != nil {
@@ -95,10 +95,9 @@ func (c Config) memberlist() (*memberlist.Config, error) {
 	mc.Name = c.Meta.HostID
 	mc.Label = c.Label
 	mc.Transport = c.Transport
-	// A host that comes back under another address is itself again after 30 s;
-	// by default never (M3).
+	// Let a host that failed rejoin under another address after 30 s. By default it never could.
 	mc.DeadNodeReclaimTime = 30 * time.Second
-	mc.EnableCompression = false // saves nothing here and was a way in (M12)
+	mc.EnableCompression = false // saves nothing here, and has been an attack vector
 	mc.TCPTimeout = min(mc.TCPTimeout, 5*time.Second)
 	return mc, nil
 }
@@ -109,11 +108,11 @@ func (p Profile) memberlist() (*memberlist.Config, error) {
 		return memberlist.DefaultLocalConfig(), nil
 	case ProfileLAN, "":
 		mc := memberlist.DefaultLANConfig()
-		mc.SuspicionMult = 5 // a pause must not make the whole ring suspect (M11)
+		mc.SuspicionMult = 5 // a pause must not make the whole ring suspect
 		return mc, nil
 	case ProfileWAN:
 		mc := memberlist.DefaultWANConfig()
-		mc.UDPBufferSize = 1200 // fits tunnels, encryption included (M8)
+		mc.UDPBufferSize = 1200 // fits tunnels, encryption included
 		return mc, nil
 	}
 	return nil, fmt.Errorf("gossip config: unknown profile %q, want local, lan or wan", p)

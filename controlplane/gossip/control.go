@@ -1,8 +1,8 @@
 package gossip
 
-// ControlNodes returns the API addresses of the control-plane nodes that the ring sees, and
-// the leader's, "" if none says that it leads. It is a hint of whom to ask: the answer's
-// certificate is what counts.
+// ControlNodes returns the API addresses of the live control-plane nodes in the ring, and that of the
+// node with the highest announced term ("" if none has led). This is only a hint of where to connect;
+// the server's certificate authenticates it.
 func (r *Ring) ControlNodes() (addresses []string, leader string) {
 	term := uint64(0)
 	for _, m := range r.Members() {

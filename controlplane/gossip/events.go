@@ -10,14 +10,14 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// State is what the ring believes of a member.
+// State is a member's liveness, as the ring sees it.
 type State uint8
 
 // The states of a member.
 const (
 	StateAlive  State = 1 + iota
 	StateFailed       // unreachable, as far as gossip can tell
-	StateLeft         // said so itself
+	StateLeft         // announced its departure
 )
 
 // String returns the state's name for tables and labels.
@@ -33,7 +33,7 @@ func (s State) String() string {
 	return "unknown"
 }
 
-// Member is a copy of what the ring knows of one host.
+// Member is a copy of the ring's information on one host.
 type Member struct {
 	Name  string // host id
 	Addr  string // gossip address, IP:port
@@ -45,30 +45,30 @@ type Member struct {
 type Event struct {
 	Member Member // newest state
 	// ConflictAddr is not empty if another host at this address claims the
-	// member's name: an alarm, both are to be quarantined (M3).
+	// member's name: an alarm, both are to be quarantined.
 	ConflictAddr string
-	// Refused is why the member is kept out. It tells one refusal of several: each name
-	// and address once, until something else is heard of the name.
+	// Refused is the reason why the member was rejected. Repeated refusals of the same name and
+	// address give only one event, until that member's state changes.
 	Refused error
 }
 
-// table is the ring's own member list and its mailbox. memberlist calls its
-// methods with locks held: they copy, and return at once.
+// table is the ring's own member list, with the queue of undelivered events. memberlist calls its
+// methods with locks held, so they only copy data and return at once.
 type table struct {
 	self    string
 	accept  func(Member) error
 	refused func(Member, error)
-	wake    chan struct{} // holds one: pending is not empty
+	wake    chan struct{} // buffer of one; signals that pending is not empty
 
 	mu        sync.Mutex
 	members   map[string]Member
 	pending   map[string]Event
-	told      map[string]string // addresses of refused members, by name
+	told      map[string]string // address of each refused member that was reported already, by name
 	conflicts uint64
 	rejected  uint64
 }
 
-// maxTold bounds what is remembered of strangers, who choose their names.
+// maxTold limits the size of table.told, since rejected peers can invent any number of names.
 const maxTold = 1024
 
 func newTable(cfg Config) *table {
@@ -104,7 +104,7 @@ func (t *table) update(n *memberlist.Node, state State) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if err != nil {
-		// NotifyAlive let in nobody like this; keep what was known before.
+		// NotifyAlive rejects invalid metadata, so this is unexpected. Keep the previous metadata.
 		m.Meta = t.members[m.Name].Meta
 	}
 	if state == StateFailed && m.Meta.Leaving {
@@ -115,7 +115,7 @@ func (t *table) update(n *memberlist.Node, state State) {
 	t.post(Event{Member: m})
 }
 
-// post replaces what is pending for the member, but never loses a conflict or a refusal.
+// post queues an event in place of the member's pending one, but keeps a pending conflict or refusal.
 func (t *table) post(e Event) {
 	e.ConflictAddr = cmp.Or(e.ConflictAddr, t.pending[e.Member.Name].ConflictAddr)
 	if e.Refused == nil {
@@ -159,7 +159,8 @@ func (t *table) NotifyAlive(n *memberlist.Node) error {
 	return err
 }
 
-// postRefusal never takes the place of news of a member that is in the ring.
+// postRefusal queues a refusal. If a member of that name is in the ring or has a pending event, the
+// event keeps that member's state instead of the refused one's.
 func (t *table) postRefusal(m Member, err error) {
 	e, waits := t.pending[m.Name]
 	if !waits {
@@ -180,14 +181,14 @@ func (t *table) admit(n *memberlist.Node) (Member, error) {
 	if m.Name != m.Meta.HostID {
 		return m, fmt.Errorf("%w: member %q calls itself host %q", ErrMeta, m.Name, m.Meta.HostID)
 	}
-	// Of two that have this host's own name, memberlist itself finds out.
+	// memberlist itself detects another member that uses this host's name.
 	if t.accept != nil && m.Name != t.self {
 		return m, t.accept(m)
 	}
 	return m, nil
 }
 
-// take empties the mailbox, by name.
+// take removes and returns the pending events, sorted by member name.
 func (t *table) take() []Event {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -198,8 +199,8 @@ func (t *table) take() []Event {
 	return events
 }
 
-// list returns all members, by name, but for those that would not be let in any more:
-// memberlist throws nobody out.
+// list returns all members, sorted by name. It omits those that accept now rejects, because memberlist
+// never evicts a member.
 func (t *table) list() []Member {
 	t.mu.Lock()
 	all := slices.SortedFunc(maps.Values(t.members), func(a, b Member) int {

@@ -10,18 +10,17 @@ import (
 	"tarn/internal/durable"
 )
 
-// KeyFile is a member's key ring on its disk, and in its Ring once attached. Safe for
-// concurrent use.
+// KeyFile keeps a member's key ring on disk and, after Attach, in its Ring. Safe for concurrent use.
 type KeyFile struct {
 	path string
 
 	mu      sync.Mutex
 	keyring Keyring
 	ring    *Ring
-	problem error // of the last Take
+	problem error // error of the last Take
 }
 
-// OpenKeyFile reads the file. One that is not there has no keys, which is no error.
+// OpenKeyFile reads the file. A missing file is no error, and gives an empty key ring.
 func OpenKeyFile(path string) (*KeyFile, error) {
 	f := &KeyFile{path: path}
 	text, err := os.ReadFile(path)
@@ -37,29 +36,29 @@ func OpenKeyFile(path string) (*KeyFile, error) {
 	return f, nil
 }
 
-// Attach makes ring follow the file. To be called before anything is taken.
+// Attach makes later calls of Take update ring too. Call it before the first Take.
 func (f *KeyFile) Attach(ring *Ring) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.ring = ring
 }
 
-// Keyring returns what is on disk and in use; no keys if there is no file.
+// Keyring returns the current key ring, which is empty if there is no file.
 func (f *KeyFile) Keyring() Keyring {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.keyring
 }
 
-// Problem is why the last Take failed; nil after one that did not.
+// Problem returns the error of the last attempt to install a newer key ring, or nil.
 func (f *KeyFile) Problem() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.problem
 }
 
-// Take puts a newer key ring in place, on disk first: what is confirmed to others
-// outlives a crash. One that is not newer changes nothing.
+// Take installs k if it is newer than the current key ring, and reports whether it did. It writes the
+// file first, so that keys confirmed to the leader survive a crash.
 func (f *KeyFile) Take(k Keyring) (taken bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -12,26 +12,27 @@ import (
 	"strings"
 )
 
-// maxKeys bounds a key file: rotation needs one more than there are.
+// maxKeys limits the keys in a key file. A rotation temporarily adds one.
 const maxKeys = 4
 
 // ErrKeyring is wrapped by every refusal of a key ring.
 var ErrKeyring = errors.New("unacceptable gossip keys")
 
-// Phase is how far a rotation is.
+// Phase is the stage of a key rotation.
 type Phase string
 
 // The phases, in the order in which a rotation goes through them.
 const (
 	PhaseSettled  Phase = ""         // one generation of keys
-	PhaseAdding   Phase = "adding"   // the last key is new: understood, not used
-	PhaseRetiring Phase = "retiring" // the first key is new and used, the others are still understood
+	PhaseAdding   Phase = "adding"   // the last key is new; it only decrypts
+	PhaseRetiring Phase = "retiring" // the first key is new and encrypts; the others still decrypt
 )
 
 // Keyring is the content of a key file: the first key encrypts, all decrypt. Members
 // whose key rings are at most one step apart understand each other.
 type Keyring struct {
-	// Number rises with each step. 0: written by hand, and nobody else's business.
+	// Number rises with each step of a rotation. 0 marks a hand-written file, which is never
+	// distributed to other members.
 	Number uint64
 	Phase  Phase
 	Keys   [][]byte // 32 bytes each
@@ -39,11 +40,11 @@ type Keyring struct {
 	Begun Begun
 }
 
-// header begins the line of a key file that tells number and phase.
+// header starts the line of a key file that holds the number and the phase.
 const header = "# tarn ring "
 
-// ParseKeyring reads a key file: 32 raw bytes, or lines of hex or base64. Lines that
-// begin with # are comments; Text writes one that tells the number and the phase.
+// ParseKeyring parses a key file: 32 raw bytes, or one key per line in hex or base64. Lines that start
+// with # are comments, except those in which Text stores the number, the phase and Begun.
 func ParseKeyring(text []byte) (Keyring, error) {
 	if len(text) == keySize {
 		return Keyring{Keys: [][]byte{text}}, nil
@@ -92,7 +93,7 @@ func parseKey(line string) ([]byte, bool) {
 	return nil, false
 }
 
-// Check says what is wrong with k.
+// Check validates k. Its errors wrap ErrKeyring.
 func (k Keyring) Check() error {
 	if len(k.Keys) == 0 || len(k.Keys) > maxKeys {
 		return fmt.Errorf("%w: a key file has 1 to %d keys, this one has %d", ErrKeyring, maxKeys, len(k.Keys))
@@ -115,7 +116,7 @@ func (k Keyring) Check() error {
 	return nil
 }
 
-// Text is k as a key file, which ParseKeyring reads back.
+// Text formats k as a key file for ParseKeyring.
 func (k Keyring) Text() []byte {
 	text := k.plainText()
 	if k.Number == 0 {
@@ -124,7 +125,7 @@ func (k Keyring) Text() []byte {
 	return append([]byte(k.Begun.text()), text...)
 }
 
-// plainText is Text without who began it.
+// plainText is Text without the line for Begun.
 func (k Keyring) plainText() []byte {
 	var b bytes.Buffer
 	if k.Number > 0 {
@@ -136,13 +137,13 @@ func (k Keyring) plainText() []byte {
 	return b.Bytes()
 }
 
-// Digest tells k from others without its keys.
+// Digest returns a hash that identifies k without revealing its keys.
 func (k Keyring) Digest() []byte {
 	sum := sha256.Sum256(k.plainText())
 	return sum[:]
 }
 
-// Fingerprints name the keys to people.
+// Fingerprints returns a short hash of each key, for display.
 func (k Keyring) Fingerprints() []string {
 	var out []string
 	for _, key := range k.Keys {
@@ -152,8 +153,8 @@ func (k Keyring) Fingerprints() []string {
 	return out
 }
 
-// NewerThan says that members with other have to take k. Two leaders that both began a
-// rotation from the same key ring made two of one number: one of them is taken by all.
+// NewerThan reports whether k supersedes other. If two leaders began a rotation from the same key
+// ring, the numbers are equal, and the digest breaks the tie so that all members choose the same.
 func (k Keyring) NewerThan(other Keyring) bool {
 	if k.Number != other.Number {
 		return k.Number > other.Number
@@ -161,7 +162,8 @@ func (k Keyring) NewerThan(other Keyring) bool {
 	return k.Number > 0 && bytes.Compare(k.Digest(), other.Digest()) > 0
 }
 
-// Begin adds a new key, which nobody uses yet: the first step. Begun is the caller's to set.
+// Begin returns the first step of a rotation: k with a new key that decrypts but does not yet encrypt.
+// The caller sets Begun.
 func (k Keyring) Begin(key []byte) (Keyring, error) {
 	if k.Phase != PhaseSettled {
 		return Keyring{}, fmt.Errorf("%w: a rotation is under way", ErrKeyring)
@@ -170,8 +172,8 @@ func (k Keyring) Begin(key []byte) (Keyring, error) {
 	return next, next.Check()
 }
 
-// Next is the step after k: use the new key, then forget the others. To be taken when
-// every member has k. A settled key ring stays as it is.
+// Next returns the next step of a rotation: first encrypt with the new key, then drop the others.
+// Install it only when every member has k. A settled key ring is returned unchanged.
 func (k Keyring) Next() Keyring {
 	last := len(k.Keys) - 1
 	switch k.Phase {

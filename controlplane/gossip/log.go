@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-// logWriter turns memberlist's lines, "[WARN] memberlist: text", into records.
+// logWriter turns memberlist's log lines, "[WARN] memberlist: text", into slog records.
 type logWriter struct{ log *slog.Logger }
 
 func newLog(l *slog.Logger) *log.Logger { return log.New(logWriter{l}, "", 0) }
@@ -20,8 +20,8 @@ func (w logWriter) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// parseLine lowers memberlist's levels by one step: a peer that cannot be
-// reached is an error to it and daily life to us, and info is chatter.
+// parseLine splits a log line into level and text. It lowers memberlist's levels by one step, because
+// memberlist logs routine events, such as an unreachable peer, as errors.
 func parseLine(line string) (slog.Level, string) {
 	level := slog.LevelDebug
 	if rest, ok := strings.CutPrefix(line, "["); ok {

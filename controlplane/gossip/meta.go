@@ -12,7 +12,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Role says what a member is.
+// Role distinguishes agents from control-plane nodes.
 type Role uint8
 
 // The roles in the ring.
@@ -21,22 +21,22 @@ const (
 	RoleControl Role = 2
 )
 
-// Bounds of Meta's texts, in bytes, chosen so that the longest fits memberlist's
-// 512. It panics above that.
+// Limits of Meta's strings, in bytes. They keep the encoded Meta within 512 bytes, above which
+// memberlist panics.
 const (
 	MaxZone    = 255 // as long as Manila's availability zones get
 	MaxAddress = 90  // host:port
 )
 
-// metaVersion is the newest schema this program writes. Fields may be added
-// under the same version: readers skip what they do not know.
+// metaVersion is the schema version that this program writes. Fields may be added under the same
+// version, since readers skip unknown fields.
 const metaVersion = 1
 
 // ErrMeta is wrapped by every refusal of a Meta.
 var ErrMeta = errors.New("unacceptable member metadata")
 
-// Meta is what a member tells all others about itself. What does not fit goes to
-// the control plane over RPC, at registration.
+// Meta is the metadata that a member gossips about itself. Larger data goes to the control plane by
+// RPC, at registration.
 type Meta struct {
 	Role          Role
 	HostID        string // canonical UUID, equal to the member's name
@@ -44,9 +44,9 @@ type Meta struct {
 	APIAddress    string // control plane: host:port of the API, up to MaxAddress bytes
 	Leads         uint64 // control plane: the term in which this node led last, 0 for none
 	StreamAddress string // agent: host:port of the stream listener, up to MaxAddress bytes
-	Capabilities  uint64 // hash of the capability document; a change means: ask again
+	Capabilities  uint64 // hash of the host's capabilities, to signal a change
 	Pools         uint32 // storage pools of an agent
-	Leaving       bool   // before it stops for good: memberlist does not tell listeners a departure from a failure
+	Leaving       bool   // set before a permanent departure, which memberlist's events do not distinguish from a failure
 }
 
 func (m Meta) check() error {
@@ -64,7 +64,7 @@ func (m Meta) check() error {
 	return nil
 }
 
-// encode returns at most memberlist.MetaMaxSize bytes.
+// encode validates m and encodes it in at most memberlist.MetaMaxSize bytes.
 func (m Meta) encode() ([]byte, error) {
 	if err := m.check(); err != nil {
 		return nil, err
@@ -83,7 +83,7 @@ func (m Meta) encode() ([]byte, error) {
 	return b, nil
 }
 
-// decodeMeta reads what encode wrote, of this or a later version.
+// decodeMeta parses and validates the output of encode, of this or a later version.
 func decodeMeta(b []byte) (Meta, error) {
 	if len(b) > memberlist.MetaMaxSize {
 		return Meta{}, fmt.Errorf("%w: %d bytes, at most %d", ErrMeta, len(b), memberlist.MetaMaxSize)

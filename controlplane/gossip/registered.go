@@ -6,25 +6,25 @@ import (
 	"net/netip"
 )
 
-// Why a member is kept out of the ring.
+// Reasons for keeping a member out of the ring.
 var (
-	// ErrStranger: no host and no control node of the cluster has that name.
+	// ErrStranger means that the cluster has no host or control-plane node with that name and role.
 	ErrStranger = errors.New("nobody of this cluster has that name")
-	// ErrAddress: the name's owner is registered elsewhere.
+	// ErrAddress means that the name is registered under another address.
 	ErrAddress = errors.New("not where the owner of that name is registered")
 )
 
-// Registered is what a member has told the control plane of itself, with its
-// certificate. The ring's key proves less: all members have it.
+// Registered is the role and address that a member has registered with the control plane,
+// authenticated by its certificate. The ring's key proves less, since all members share it.
 type Registered struct {
 	Role Role
-	// Addr is IP:port in the ring. With port 0 any port of that IP is good, empty means
-	// that no address is known: then the name alone is confirmed.
+	// Addr is the member's gossip IP:port. Port 0 matches any port of that IP, and an empty Addr
+	// matches any address.
 	Addr string
 }
 
-// Confirm returns nil if m is where its name's owner is registered; else an error that
-// is ErrStranger or ErrAddress.
+// Confirm returns nil if m has the registered role and address. Otherwise the error wraps ErrStranger
+// or ErrAddress.
 func (r Registered) Confirm(m Member) error {
 	if r.Role != m.Meta.Role {
 		return fmt.Errorf("%w: %s calls itself %s, and is registered as %s", ErrStranger, m.Name, m.Meta.Role, r.Role)
@@ -40,13 +40,13 @@ func (r Registered) Confirm(m Member) error {
 	return fmt.Errorf("%w: %s is at %s, registered is %s", ErrAddress, m.Name, m.Addr, r.Addr)
 }
 
-// Reachable says that Addr can be joined.
+// Reachable reports whether Addr is a complete IP:port that can be joined.
 func (r Registered) Reachable() bool {
 	at, err := netip.ParseAddrPort(r.Addr)
 	return err == nil && at.Port() != 0
 }
 
-// Reason names why a member was refused, for metrics.
+// Reason returns the metric label for the error with which a member was refused.
 func Reason(err error) string {
 	switch {
 	case errors.Is(err, ErrStranger):

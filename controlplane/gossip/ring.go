@@ -21,22 +21,22 @@ import (
 var ErrNotRunning = errors.New("gossip is not running")
 
 const (
-	alonePause    = time.Second            // between attempts to find anybody
+	alonePause    = time.Second            // between join attempts while this host is alone
 	defaultRejoin = 30 * time.Second       // between rounds over Config.Peers
 	selfChecks    = 3                      // attempts to reach itself over UDP
-	connectTime   = 750 * time.Millisecond // for the connection of Answers
+	connectTime   = 750 * time.Millisecond // timeout of the TCP probe in Answers
 )
 
-// Ring is this host's part in the gossip. Its methods may be called at any time
-// from any goroutine.
+// Ring is this host's membership in the gossip ring. Its methods may be called at any time from any
+// goroutine.
 type Ring struct {
 	cfg   Config
 	keys  *memberlist.Keyring
 	table *table
 	meta  atomic.Pointer[[]byte]
 	ready chan struct{}
-	again chan struct{} // holds one: join all peers anew
-	// addr is this host's; memberlist's own copy is shared and changes.
+	again chan struct{} // buffer of one; signals to rejoin all peers
+	// addr is a copy of this host's gossip address, because memberlist's own is shared and mutable.
 	addr atomic.Pointer[string]
 
 	mu   sync.Mutex // held over calls that must not overlap Shutdown
@@ -116,8 +116,8 @@ func (r *Ring) shutdown(list *memberlist.Memberlist) {
 	}
 }
 
-// selfCheck refuses a host whose UDP is blocked: TCP alone would make it join
-// and fail in turns of half a minute (M2).
+// selfCheck pings this host's own address, and returns an error if UDP is blocked. With only TCP, the
+// host would alternate between joining and failing every half minute.
 func (r *Ring) selfCheck(list *memberlist.Memberlist) error {
 	target, err := net.ResolveUDPAddr("udp", r.Addr())
 	if err != nil {
@@ -140,7 +140,7 @@ func (r *Ring) deliver(ctx context.Context) error {
 		case <-r.table.wake:
 			events := r.table.take()
 			for _, e := range events {
-				r.tell(e)
+				r.logEvent(e)
 			}
 			if r.cfg.Notify != nil && len(events) > 0 {
 				r.cfg.Notify(events)
@@ -149,8 +149,8 @@ func (r *Ring) deliver(ctx context.Context) error {
 	}
 }
 
-// tell logs what somebody should know of.
-func (r *Ring) tell(e Event) {
+// logEvent logs name conflicts and refused members.
+func (r *Ring) logEvent(e Event) {
 	if e.ConflictAddr != "" {
 		r.cfg.Logger.Error("two hosts claim one id", "host", e.Member.Name,
 			"addr", e.Member.Addr, "other_addr", e.ConflictAddr)
@@ -160,7 +160,7 @@ func (r *Ring) tell(e Event) {
 	}
 }
 
-// rejoin keeps joining those that should be in the ring and are not.
+// rejoin periodically joins the peers that are missing from the ring, until ctx ends.
 func (r *Ring) rejoin(ctx context.Context) error {
 	for all := false; ctx.Err() == nil; {
 		for _, addr := range r.missing(all) {
@@ -180,8 +180,8 @@ func (r *Ring) rejoin(ctx context.Context) error {
 	return nil
 }
 
-// Again makes the ring join all its peers anew, soon: they may accept this host by now,
-// or it accepts them.
+// Again asks the ring to rejoin all its peers soon. Call it when they may have begun to accept this
+// host, or this host them.
 func (r *Ring) Again() {
 	select {
 	case r.again <- struct{}{}:
@@ -189,7 +189,8 @@ func (r *Ring) Again() {
 	}
 }
 
-// missing returns the peers that are not alive under the address they should have, or all.
+// missing returns the peers' addresses at which no live member is known. If all is set, it returns all
+// peers but this host.
 func (r *Ring) missing(all bool) []string {
 	if r.cfg.Peers == nil {
 		return nil
@@ -213,7 +214,7 @@ func (r *Ring) alone() bool {
 	return !slices.ContainsFunc(r.Members(), func(m Member) bool { return m.State == StateAlive && m.Name != r.cfg.Meta.HostID })
 }
 
-// pause waits, and says if it was cut short by Again.
+// pause sleeps for d or until ctx ends, and reports whether Again has cut it short.
 func (r *Ring) pause(ctx context.Context, d time.Duration) (again bool) {
 	select {
 	case <-time.After(d):
@@ -258,8 +259,8 @@ func (r *Ring) Join(addrs []string) error {
 	return nil
 }
 
-// Answers probes a member now: with a ping, and if that is not answered with a TCP connection.
-// The kernel accepts the connection, so a member that is merely busy counts as answering.
+// Answers reports whether a member responds now to a ping or, failing that, accepts a TCP connection.
+// The kernel accepts the connection, so a member that is merely busy counts as responding.
 func (r *Ring) Answers(ctx context.Context, m Member) bool {
 	if list, err := r.running(); err == nil {
 		if addr, err := net.ResolveUDPAddr("udp", m.Addr); err == nil {
@@ -279,8 +280,8 @@ func (r *Ring) Answers(ctx context.Context, m Member) bool {
 // by name. Those that failed or left stay listed; those that Accept refuses by now do not.
 func (r *Ring) Members() []Member { return r.table.list() }
 
-// SetMeta changes what this host tells of itself. HostID cannot change. It waits
-// up to a second for others to hear of it; they do later if that fails.
+// SetMeta changes this host's metadata; HostID cannot change. It waits up to a second for the update
+// to be broadcast. If that times out, the others still receive it later.
 func (r *Ring) SetMeta(m Meta) error {
 	if m.HostID != r.cfg.Meta.HostID {
 		return fmt.Errorf("%w: host id cannot change", ErrMeta)
@@ -290,7 +291,7 @@ func (r *Ring) SetMeta(m Meta) error {
 	}
 	list, err := r.running()
 	if err != nil {
-		return nil // Run starts with it
+		return nil // Run will start with the stored metadata
 	}
 	if err := list.UpdateNode(time.Second); err != nil {
 		return fmt.Errorf("spread metadata: %w", err)
@@ -306,8 +307,8 @@ func (r *Ring) storeMeta(m Meta) error {
 	return err
 }
 
-// SetKeys makes keys the ring's: the first encrypts, all decrypt, what is not among them is
-// forgotten. See Keyring for the steps in which that is safe.
+// SetKeys replaces the ring's keys: the first encrypts, and all decrypt. See Keyring for the steps in
+// which that is safe.
 func (r *Ring) SetKeys(keys [][]byte) error {
 	if err := (Keyring{Keys: keys}).Check(); err != nil {
 		return err
@@ -336,7 +337,7 @@ func (r *Ring) SetKeys(keys [][]byte) error {
 // Stats are counts for metrics.
 type Stats struct {
 	Alive, Failed, Left int
-	Health              int    // 0 is best; how late this host is with its own duties
+	Health              int    // memberlist's health score: 0 is best, higher means that this host is slow
 	Conflicts, Rejected uint64 // since start
 }
 
@@ -362,11 +363,10 @@ func (r *Ring) Stats() Stats {
 	return s
 }
 
-// metaDelegate serves this host's metadata and nothing else: no state travels by
-// gossip (M6).
+// metaDelegate gives memberlist this host's metadata and nothing else: tarn sends no state by gossip.
 type metaDelegate struct{ meta *atomic.Pointer[[]byte] }
 
-// NodeMeta implements memberlist.Delegate. What is stored fits any limit.
+// NodeMeta implements memberlist.Delegate. It ignores the limit, which encode has enforced.
 func (d metaDelegate) NodeMeta(int) []byte { return *d.meta.Load() }
 
 // NotifyMsg implements memberlist.Delegate.

@@ -10,12 +10,12 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// bindAttempts for a port that the kernel picks: it is free for TCP then, and may be taken for UDP.
+// bindAttempts limits the retries with port 0. The kernel picks a port that is free for TCP, but it
+// may be in use for UDP.
 const bindAttempts = 10
 
-// limitedTransport is memberlist's own, whose incoming connections have to be admitted.
-// memberlist gives each a deadline, and starts a goroutine for each, of which there would
-// be as many as anybody likes.
+// limitedTransport wraps memberlist's transport with admission control for incoming connections.
+// memberlist gives each connection a deadline, but starts a goroutine for each without any limit.
 type limitedTransport struct {
 	*memberlist.NetTransport
 	admit   func(net.Conn) (net.Conn, bool)
@@ -24,7 +24,7 @@ type limitedTransport struct {
 	end     sync.Once
 }
 
-// listen opens the ports of mc and notes which they are.
+// listen opens the TCP and UDP ports of mc. If the kernel picks the port, it stores that in mc.
 func listen(mc *memberlist.Config, admit func(net.Conn) (net.Conn, bool), logger *log.Logger) (*limitedTransport, error) {
 	conf := &memberlist.NetTransportConfig{BindAddrs: []string{mc.BindAddr}, BindPort: mc.BindPort, Logger: logger}
 	transport, err := memberlist.NewNetTransport(conf)
@@ -43,7 +43,7 @@ func listen(mc *memberlist.Config, admit func(net.Conn) (net.Conn, bool), logger
 	return t, nil
 }
 
-// pump hands on what is admitted and closes the rest unread, until Shutdown.
+// pump forwards admitted connections to memberlist and closes the others unread, until Shutdown.
 func (t *limitedTransport) pump() {
 	for {
 		select {
@@ -52,13 +52,13 @@ func (t *limitedTransport) pump() {
 		case conn := <-t.NetTransport.StreamCh():
 			admitted, ok := t.admit(conn)
 			if !ok {
-				_ = conn.Close() // the peer sees the end; there is nobody else to tell
+				_ = conn.Close() // a close error is of no use here
 				continue
 			}
 			select {
 			case t.streams <- admitted:
 			case <-t.ended:
-				_ = admitted.Close() // nobody will read it
+				_ = admitted.Close() // memberlist has stopped reading
 			}
 		}
 	}
@@ -67,8 +67,8 @@ func (t *limitedTransport) pump() {
 // StreamCh implements memberlist.Transport.
 func (t *limitedTransport) StreamCh() <-chan net.Conn { return t.streams }
 
-// Shutdown implements memberlist.Transport. What has been accepted by then is still
-// handed on: memberlist stops reading only afterwards.
+// Shutdown implements memberlist.Transport. It stops pump last, so that connections accepted until
+// then are still forwarded; memberlist stops reading only afterwards.
 func (t *limitedTransport) Shutdown() error {
 	err := t.NetTransport.Shutdown()
 	t.end.Do(func() { close(t.ended) })

@@ -6,16 +6,16 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Message returns k as it travels over mTLS.
+// Message converts k to a protobuf message, which must only be sent over mTLS.
 func (k Keyring) Message() *tarnv1.GossipKeyring {
 	m := &tarnv1.GossipKeyring{Number: k.Number, Phase: k.Phase.message(), Keys: k.Keys}
 	m.BegunBy, m.BegunAt = k.Begun.Message()
 	return m
 }
 
-// KeyringOf reads a message and checks it.
+// KeyringOf converts a protobuf message to a Keyring and validates it.
 func KeyringOf(m *tarnv1.GossipKeyring) (Keyring, error) {
-	k := Keyring{Number: m.GetNumber(), Phase: Phase(m.GetPhase().String()), Begun: begunOf(m)} // a phase that Check refuses
+	k := Keyring{Number: m.GetNumber(), Phase: Phase(m.GetPhase().String()), Begun: begunOf(m)} // an invalid phase, unless the loop finds a match
 	for _, phase := range []Phase{PhaseSettled, PhaseAdding, PhaseRetiring} {
 		if phase.message() == m.GetPhase() {
 			k.Phase = phase
@@ -39,7 +39,8 @@ func (p Phase) message() tarnv1.GossipPhase {
 	return tarnv1.GossipPhase_GOSSIP_PHASE_UNSPECIFIED
 }
 
-// State is what a member says of its own part: ring is nil if it takes none.
+// State returns the gossip state that a member reports to the leader. ring is nil if the member does
+// not gossip.
 func (f *KeyFile) State(ring *Ring) *tarnv1.GossipState {
 	k := f.Keyring()
 	out := &tarnv1.GossipState{Running: ring != nil, Number: k.Number, Digest: k.Digest()}
@@ -52,12 +53,13 @@ func (f *KeyFile) State(ring *Ring) *tarnv1.GossipState {
 	return out
 }
 
-// Has says that a member's state is of k.
+// Has reports whether a member's reported state shows that it has installed k.
 func (k Keyring) Has(state *tarnv1.GossipState) bool {
 	return state.GetNumber() == k.Number && bytes.Equal(state.GetDigest(), k.Digest())
 }
 
-// Offer returns k for a member that has to take it, or nil.
+// Offer returns k as a message if it is newer than the key ring in a member's state, and nil
+// otherwise.
 func (k Keyring) Offer(state *tarnv1.GossipState) *tarnv1.GossipKeyring {
 	if len(k.Keys) == 0 || k.Number == 0 || k.Has(state) {
 		return nil
