@@ -16,7 +16,7 @@ func (n *Node) Keys() *tarnv1.GossipKeys {
 	out.BegunBy, out.BegunAt = have.Begun.Message()
 	out.Members = append(n.controlMembers(have), n.hostMembers(have)...)
 	if have.Number == 0 {
-		return out // Written by hand: nobody is given it.
+		return out // A hand-written key ring is not distributed.
 	}
 	for _, m := range out.GetMembers() {
 		if m.GetRequired() && !m.GetConfirmed() {
@@ -26,11 +26,12 @@ func (n *Node) Keys() *tarnv1.GossipKeys {
 	return out
 }
 
-// controlMembers says how far the control-plane nodes are. All are required, up or not.
+// controlMembers returns each control-plane node's progress in installing the key ring have. All of
+// them must confirm, even those that are down.
 func (n *Node) controlMembers(have gossip.Keyring) []*tarnv1.GossipMember {
 	servers, err := n.cfg.Servers()
 	if err != nil {
-		// Who has to confirm is unknown: no step is taken.
+		// The members are unknown, so return an unconfirmed one, which blocks the rotation.
 		return []*tarnv1.GossipMember{{Id: n.cfg.Self.ID, Role: gossip.RoleControl.String(), Required: true, Error: err.Error()}}
 	}
 	n.mu.Lock()
@@ -41,21 +42,22 @@ func (n *Node) controlMembers(have gossip.Keyring) []*tarnv1.GossipMember {
 		a, asked := n.answers[s.ID]
 		switch {
 		case s.ID == n.cfg.Self.ID:
-			confirms(m, have, n.file.State(n.ring))
+			setConfirmation(m, have, n.file.State(n.ring))
 		case !asked:
 			m.Error = "was not asked yet"
 		case a.err != nil:
 			m.Error = fmt.Sprintf("%s does not answer: %v", s.Addr, a.err)
 		default:
-			confirms(m, have, a.state)
+			setConfirmation(m, have, a.state)
 		}
 		out = append(out, m)
 	}
 	return out
 }
 
-// hostMembers says how far the storage hosts are by their reports. Those that are up are
-// required; others are given the keys when they come back. Revoked ones never are.
+// hostMembers returns each storage host's progress in installing the key ring have, from its reports.
+// Only hosts that are up must confirm; the others get the keys when they return. Revoked hosts are
+// omitted.
 func (n *Node) hostMembers(have gossip.Keyring) []*tarnv1.GossipMember {
 	var out []*tarnv1.GossipMember
 	v := n.cfg.View()
@@ -73,8 +75,8 @@ func (n *Node) hostMembers(have gossip.Keyring) []*tarnv1.GossipMember {
 		case seen.Gossip == nil:
 			m.Error = "runs a tarn that does not know of this: upgrade it"
 		default:
-			confirms(m, have, seen.Gossip)
-			// Who has no part in the ring has nothing to confirm.
+			setConfirmation(m, have, seen.Gossip)
+			// A host that does not gossip has nothing to confirm.
 			m.Confirmed = m.GetConfirmed() || !m.GetRunning()
 		}
 		out = append(out, m)
@@ -83,7 +85,7 @@ func (n *Node) hostMembers(have gossip.Keyring) []*tarnv1.GossipMember {
 	return out
 }
 
-func confirms(m *tarnv1.GossipMember, have gossip.Keyring, state *tarnv1.GossipState) {
+func setConfirmation(m *tarnv1.GossipMember, have gossip.Keyring, state *tarnv1.GossipState) {
 	m.Running, m.Address, m.Number = state.GetRunning(), state.GetAddress(), state.GetNumber()
 	m.Confirmed, m.Error = have.Has(state) && state.GetError() == "", state.GetError()
 	if !m.GetConfirmed() && m.GetError() == "" && have.Number > 0 {

@@ -1,7 +1,6 @@
-// Package control is a control-plane node's part in the gossip ring. It tells the members
-// over mTLS which keys they are to use and who else may be in the ring. On the leader it
-// takes a rotation of the key from step to step. A node that is not in the ring does all
-// this too. A leader in the ring also probes the hosts.
+// Package control manages the gossip ring from a control-plane node. It sends the members their keys
+// and the list of allowed members over mTLS. On the leader it advances key rotations step by step. It
+// does all this even on a node that does not gossip itself. A leader that does also probes the hosts.
 package control
 
 import (
@@ -18,35 +17,35 @@ import (
 	"tarn/raftfsm"
 )
 
-// Config is all that a Node needs. Every field is required.
+// Config configures a Node. Every field is required.
 type Config struct {
 	Self    consensus.Server
 	KeyFile string
-	// Ring is this node's place in the ring; without Bind it has none. New sets the keys,
+	// Ring configures this node's own membership; without Bind it does not gossip. New sets the keys,
 	// Meta, Peers and Accept.
 	Ring gossip.Config
-	// Join are addresses of members by configuration.
+	// Join lists the configured addresses of ring members.
 	Join []string
 	View func() *raftfsm.View
-	// Reports are what hosts told this node while it leads.
+	// Reports holds the hosts' reports while this node leads.
 	Reports *observe.State
 	Servers func() ([]consensus.Server, error)
 	// Exchange calls another control-plane node.
 	Exchange func(ctx context.Context, addr string, req *tarnv1.ExchangeGossipRequest) (*tarnv1.ExchangeGossipResponse, error)
-	// Confirm that this node still leads.
+	// Confirm returns nil if a majority confirms that this node still leads.
 	Confirm func(context.Context) error
 }
 
-// Node is what this package is about. Where a rotation is stands in the key files alone, so
-// that any leader goes on with it.
+// Node is a control-plane node's manager of the gossip ring. The progress of a rotation is stored only
+// in the key files, so that any leader can continue it.
 type Node struct {
 	cfg    Config
 	file   *gossip.KeyFile
-	ring   *gossip.Ring // nil: this node takes no part
+	ring   *gossip.Ring // nil if this node does not gossip
 	roster *roster
-	kick   chan struct{} // holds one: look at the members now
+	kick   chan struct{} // buffer of one; makes rotate check the members now
 
-	begin   sync.Mutex // one beginning at a time
+	begin   sync.Mutex // serializes Rotate
 	mu      sync.Mutex
 	answers map[string]answer // of the other control-plane nodes, by id
 }
@@ -76,10 +75,10 @@ func New(cfg Config) (*Node, error) {
 	return n, nil
 }
 
-// Ring is this node's part in the ring; nil if it takes none.
+// Ring returns this node's ring, or nil if it does not gossip.
 func (n *Node) Ring() *gossip.Ring { return n.ring }
 
-// Keyring is what this node has on its disk and in use.
+// Keyring returns this node's current key ring.
 func (n *Node) Keyring() gossip.Keyring { return n.file.Keyring() }
 
 // Run takes part in the ring until ctx ends.
@@ -90,18 +89,19 @@ func (n *Node) Run(ctx context.Context) error {
 	return n.ring.Run(ctx)
 }
 
-// Lead is the leader's work of one term.
+// Lead announces the leadership of term, and then probes hosts and advances key rotations until ctx
+// ends.
 func (n *Node) Lead(ctx context.Context, term uint64) error {
-	n.tellRing(term)
+	n.announceLeadership(term)
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return n.probe(ctx) })
 	group.Go(func() error { return n.rotate(ctx) })
 	return group.Wait()
 }
 
-// tellRing says that this node leads. Agents ask it first then. Nobody takes it back: the
-// highest term is the leader's.
-func (n *Node) tellRing(term uint64) {
+// announceLeadership gossips that this node leads term, so that agents try it first. The announcement
+// is never withdrawn: the node with the highest term counts as the leader.
+func (n *Node) announceLeadership(term uint64) {
 	if n.ring == nil {
 		return
 	}
@@ -110,7 +110,7 @@ func (n *Node) tellRing(term uint64) {
 	}
 }
 
-// meta is what others see of this node in the ring. The term is 0 until it has led.
+// meta returns this node's gossip metadata. term is the last term that it has led, or 0.
 func (n *Node) meta(term uint64) gossip.Meta {
 	return gossip.Meta{Role: gossip.RoleControl, HostID: n.cfg.Self.ID, APIAddress: n.cfg.Self.Addr, Leads: term}
 }

@@ -15,8 +15,9 @@ const (
 	maxProbes = 64
 )
 
-// probe finds hosts that do not answer, until ctx ends. The ring needs five seconds or more to
-// miss a member, so the leader also asks hosts that the ring has not missed.
+// probe periodically probes hosts, and marks those that do not respond as unreachable, until ctx ends.
+// The ring needs five seconds or more to detect a failure, so the leader also probes hosts that the
+// ring considers alive.
 func (n *Node) probe(ctx context.Context) error {
 	if n.ring == nil {
 		return nil
@@ -35,8 +36,8 @@ func (n *Node) probe(ctx context.Context) error {
 	}
 }
 
-// toProbe chooses among the hosts that have reported: first those that the ring misses, then
-// others at random.
+// toProbe selects up to maxProbes hosts that have reported and are not yet marked unreachable: first
+// those that the ring does not consider alive, then others at random.
 func (n *Node) toProbe() []gossip.Member {
 	var missed, others []gossip.Member
 	for _, m := range n.ring.Members() {

@@ -15,18 +15,19 @@ import (
 	"tarn/raftfsm"
 )
 
-// roster is who may be in the ring, and where: storage hosts by what they registered in
-// the replicated state, control-plane nodes by Raft's configuration and by what they told
-// the leader. All of it was said over mTLS by whom it is about. Safe for concurrent use.
+// roster lists the members allowed in the ring, with their addresses. Storage hosts come from their
+// registrations in the replicated state. Control-plane nodes come from Raft's configuration, with the
+// addresses that they reported to the leader. Each entry thus originates from the member itself, over
+// mTLS. Safe for concurrent use.
 type roster struct {
 	view func() *raftfsm.View
 
 	mu      sync.Mutex
-	control map[string]string // addresses in the ring, empty if unknown, by id
+	control map[string]string // gossip address of each control-plane node by id; empty if unknown
 }
 
-// members sets who the control-plane nodes are; what is known of their addresses stays.
-func (r *roster) members(servers []consensus.Server) {
+// setMembers replaces the set of control-plane nodes, and keeps their known addresses.
+func (r *roster) setMembers(servers []consensus.Server) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	next := map[string]string{}
@@ -36,8 +37,8 @@ func (r *roster) members(servers []consensus.Server) {
 	r.control = next
 }
 
-// found notes where a control-plane node is in the ring.
-func (r *roster) found(id, addr string) {
+// setAddress records the gossip address of a control-plane node, if it is a member.
+func (r *roster) setAddress(id, addr string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if _, member := r.control[id]; member {
@@ -45,7 +46,7 @@ func (r *roster) found(id, addr string) {
 	}
 }
 
-// follow takes the control-plane nodes from what the leader says.
+// follow replaces the control-plane nodes with those in the leader's roster, unless that has none.
 func (r *roster) follow(said *tarnv1.GossipRoster) {
 	next := map[string]string{}
 	for _, p := range said.GetPeers() {
@@ -61,7 +62,8 @@ func (r *roster) follow(said *tarnv1.GossipRoster) {
 	r.control = next
 }
 
-// accept is gossip.Config.Accept.
+// accept implements gossip.Config.Accept. It rejects members that are revoked or do not match the
+// roster.
 func (r *roster) accept(m gossip.Member) error {
 	if r.view().Revoked(m.Name) {
 		return fmt.Errorf("%w: %s %s at %s was revoked", gossip.ErrStranger, m.Meta.Role, m.Name, m.Addr)
@@ -74,14 +76,14 @@ func (r *roster) accept(m gossip.Member) error {
 	none := len(r.control) == 0
 	r.mu.Unlock()
 	if ok || none && m.Meta.Role == gossip.RoleControl {
-		// Before this node has heard of any member, the key is all that another can show.
+		// Until this node knows any control-plane node, it accepts each one that has the ring's key.
 		return gossip.Registered{Role: gossip.RoleControl, Addr: addr}.Confirm(m)
 	}
 	return fmt.Errorf("%w: %s %s at %s", gossip.ErrStranger, m.Meta.Role, m.Name, m.Addr)
 }
 
-// hostAddress is where a host is in the ring; if it did not say, on the machine of its
-// other port.
+// hostAddress returns a host's registered gossip address. Without one it returns the IP of the host's
+// stream address with port 0, which matches any port.
 func hostAddress(h *tarnv1.Host) string {
 	if addr := h.GetGossipAddress(); addr != "" {
 		return addr
@@ -92,7 +94,7 @@ func hostAddress(h *tarnv1.Host) string {
 	return ""
 }
 
-// list is the roster for members.
+// list returns the roster as a message for the members, with its digest.
 func (r *roster) list() *tarnv1.GossipRoster {
 	out, v := &tarnv1.GossipRoster{}, r.view()
 	for h := range v.Hosts() {
@@ -103,7 +105,7 @@ func (r *roster) list() *tarnv1.GossipRoster {
 		out.Peers = append(out.Peers, &tarnv1.GossipPeer{Id: id, Role: gossip.RoleControl.String(), Address: addr})
 	}
 	r.mu.Unlock()
-	// Who was revoked has no place in the ring, whatever else is known of it.
+	// Revoked identities are excluded even if they are still registered.
 	out.Peers = slices.DeleteFunc(out.Peers, func(p *tarnv1.GossipPeer) bool { return v.Revoked(p.GetId()) })
 	slices.SortFunc(out.Peers, func(a, b *tarnv1.GossipPeer) int { return cmp.Compare(a.GetId(), b.GetId()) })
 	hash := sha256.New()
@@ -115,15 +117,16 @@ func (r *roster) list() *tarnv1.GossipRoster {
 	return out
 }
 
-// unless returns the roster, or nil if digest is of it.
-func (r *roster) unless(digest []byte) *tarnv1.GossipRoster {
+// listIfChanged returns the roster, or nil if its digest equals the given one.
+func (r *roster) listIfChanged(digest []byte) *tarnv1.GossipRoster {
 	if said := r.list(); !bytes.Equal(said.GetDigest(), digest) {
 		return said
 	}
 	return nil
 }
 
-// peers are the addresses that the ring should know.
+// peers returns the addresses to join: the configured ones, and those of the roster's reachable
+// members.
 func (r *roster) peers(configured []string) []string {
 	out := slices.Clone(configured)
 	for _, p := range r.list().GetPeers() {

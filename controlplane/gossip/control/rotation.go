@@ -14,14 +14,14 @@ import (
 )
 
 const (
-	// rotationPause between looks at the members while a rotation is under way, and
-	// ringPause when none is: late comers and new addresses are passed on.
+	// rotationPause is the interval between checks of the members during a rotation. ringPause is the
+	// interval otherwise, when the checks only update late members and spread new addresses.
 	rotationPause = 500 * time.Millisecond
 	ringPause     = 10 * time.Second
 	exchangeTime  = 3 * time.Second
 )
 
-// answer is what a control-plane node last said, or why it did not.
+// answer is a control-plane node's last gossip state, or the error of asking for it.
 type answer struct {
 	state *tarnv1.GossipState
 	err   error
@@ -38,7 +38,7 @@ func (n *Node) KeyFile() (first, file []byte) {
 
 // Orders implements api.Gossip.
 func (n *Node) Orders(state *tarnv1.GossipState) *tarnv1.GossipOrders {
-	orders := &tarnv1.GossipOrders{Keyring: n.Keyring().Offer(state), Roster: n.roster.unless(state.GetRosterDigest())}
+	orders := &tarnv1.GossipOrders{Keyring: n.Keyring().Offer(state), Roster: n.roster.listIfChanged(state.GetRosterDigest())}
 	if orders.Keyring == nil && orders.Roster == nil {
 		return nil
 	}
@@ -47,23 +47,23 @@ func (n *Node) Orders(state *tarnv1.GossipState) *tarnv1.GossipOrders {
 
 // Exchange implements api.Gossip.
 func (n *Node) Exchange(req *tarnv1.ExchangeGossipRequest) (*tarnv1.ExchangeGossipResponse, error) {
-	if err := n.hear(req.GetKeyring()); err != nil {
+	if err := n.receiveKeyring(req.GetKeyring()); err != nil {
 		return nil, err
 	}
 	n.roster.follow(req.GetRoster())
-	return &tarnv1.ExchangeGossipResponse{State: n.file.State(n.ring), Keyring: n.say()}, nil
+	return &tarnv1.ExchangeGossipResponse{State: n.file.State(n.ring), Keyring: n.keyringMessage()}, nil
 }
 
-// say is this node's key ring for other control-plane nodes; nil if it has no keys.
-func (n *Node) say() *tarnv1.GossipKeyring {
+// keyringMessage returns this node's key ring for other control-plane nodes, or nil if it has no keys.
+func (n *Node) keyringMessage() *tarnv1.GossipKeyring {
 	if have := n.Keyring(); len(have.Keys) > 0 {
 		return have.Message()
 	}
 	return nil
 }
 
-// hear takes what another control-plane node said, if it has keys and they are newer.
-func (n *Node) hear(said *tarnv1.GossipKeyring) error {
+// receiveKeyring validates another control-plane node's key ring, and installs it if it is newer.
+func (n *Node) receiveKeyring(said *tarnv1.GossipKeyring) error {
 	if len(said.GetKeys()) == 0 {
 		return nil
 	}
@@ -74,7 +74,8 @@ func (n *Node) hear(said *tarnv1.GossipKeyring) error {
 	return err
 }
 
-// take takes a newer key ring. What fails is told to whoever asks for this node's state.
+// take installs keyring if it is newer. A failure is logged, and also appears in this node's gossip
+// state.
 func (n *Node) take(keyring gossip.Keyring) {
 	if _, err := n.file.Take(keyring); err != nil {
 		n.cfg.Ring.Logger.Warn("newer keys of the gossip ring could not be taken", "number", keyring.Number, "err", err)
@@ -91,14 +92,14 @@ func (n *Node) Rotate(ctx context.Context, by string) error {
 		return refusedRotation("this cluster has no gossip key: write one into gossip.key_file of every member and restart it")
 	case have.Phase != gossip.PhaseSettled:
 		n.wake()
-		return nil // It goes on.
+		return nil // A rotation is in progress already.
 	}
 	if err := n.cfg.Confirm(ctx); err != nil {
 		return err
 	}
 	n.ask(ctx)
 	if n.Keyring().NewerThan(have) {
-		return nil // An earlier leader began one.
+		return nil // An earlier leader has begun a rotation.
 	}
 	// Every control-plane node has to confirm each step, since any may lead the next.
 	for _, m := range n.controlMembers(have) {
@@ -133,8 +134,8 @@ func (n *Node) wake() {
 	}
 }
 
-// rotate looks at all members during one leadership, and takes the next step of a rotation
-// when all have confirmed the one before.
+// rotate runs for one term. It periodically checks all members, and advances a key rotation when all
+// required members have confirmed its current step.
 func (n *Node) rotate(ctx context.Context) error {
 	n.mu.Lock()
 	n.answers = map[string]answer{}
@@ -155,15 +156,15 @@ func (n *Node) rotate(ctx context.Context) error {
 	return nil
 }
 
-// step takes the next step if nobody is waited for. That this node leads is confirmed
-// first: one that was deposed does not know who is up.
+// step advances the rotation if no confirmation is outstanding. It first verifies that this node still
+// leads, because a deposed leader does not know which hosts are up.
 func (n *Node) step(ctx context.Context, now *tarnv1.GossipKeys) {
 	have := n.Keyring()
 	if have.Phase == gossip.PhaseSettled || have.Number != now.GetNumber() || len(now.GetWaitsFor()) > 0 || n.cfg.Confirm(ctx) != nil {
 		return
 	}
 	n.take(have.Next())
-	n.wake() // to pass it on at once
+	n.wake() // distribute the new key ring at once
 }
 
 // ask exchanges keys and addresses with all other control-plane nodes.
@@ -172,9 +173,9 @@ func (n *Node) ask(ctx context.Context) {
 	if err != nil {
 		return
 	}
-	n.roster.members(servers)
-	n.roster.found(n.cfg.Self.ID, n.file.State(n.ring).GetAddress())
-	req := &tarnv1.ExchangeGossipRequest{Id: n.cfg.Self.ID, Roster: n.roster.list(), Keyring: n.say()}
+	n.roster.setMembers(servers)
+	n.roster.setAddress(n.cfg.Self.ID, n.file.State(n.ring).GetAddress())
+	req := &tarnv1.ExchangeGossipRequest{Id: n.cfg.Self.ID, Roster: n.roster.list(), Keyring: n.keyringMessage()}
 	var asking sync.WaitGroup
 	for _, s := range servers {
 		if s.ID == n.cfg.Self.ID {
@@ -197,7 +198,7 @@ func (n *Node) askOne(ctx context.Context, s consensus.Server, req *tarnv1.Excha
 	if err != nil {
 		return answer{err: err}
 	}
-	n.roster.found(s.ID, res.GetState().GetAddress())
-	// A former leader may have been further.
-	return answer{state: res.GetState(), err: n.hear(res.GetKeyring())}
+	n.roster.setAddress(s.ID, res.GetState().GetAddress())
+	// A former leader may have a newer key ring.
+	return answer{state: res.GetState(), err: n.receiveKeyring(res.GetKeyring())}
 }
