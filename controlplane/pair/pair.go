@@ -28,37 +28,39 @@ type Cluster interface {
 	AddServer(ctx context.Context, id, addr string) error
 }
 
-// Config of a Pair. All fields are required.
+// Config configures a Pair. All fields are required.
 type Config struct {
-	// Dir is the directory of the log, ID this node's.
+	// Dir is the directory of the Raft log, and ID is this node's id.
 	Dir, ID string
-	// Boot changes when the machine is booted.
+	// Boot identifies the machine's current boot.
 	Boot    string
 	Cluster Cluster
-	// Ask calls GetNode of another node. The error is ErrSilent if nobody has answered.
+	// Ask calls GetNode on another node. The error wraps ErrSilent if no response arrives.
 	Ask    func(ctx context.Context, addr string) (*tarnv1.ControlNode, error)
 	Logger *slog.Logger
 }
 
 var (
-	// ErrSilent says that a node does not answer at all.
+	// ErrSilent means that a node did not respond at all.
 	ErrSilent = errors.New("no answer")
-	// ErrRestart ends Run: the node has to be stopped and made anew.
+	// ErrRestart is returned by Run when the caller must stop the node and create it again.
 	ErrRestart = errors.New("the node starts again with other members")
 )
 
-// recordFile in Config.Dir has the record.
+// recordFile, in Config.Dir, stores the record as JSON.
 const recordFile = "other-server"
 
-// record is what this node keeps of the other one. It is zero where there are not two.
+// record is this node's persistent state about the other node. It is zero unless the cluster is a
+// pair.
 type record struct {
 	ID, Addr, Name string
-	// Joining: one of the two has no vote yet.
+	// Joining means that one of the two is not a voter yet.
 	Joining bool
-	// SaidOff is when a person said that it is off, on the boot Boot. Zero: it votes.
+	// SaidOff is when an operator declared the other server off, and Boot the boot of this machine for
+	// which that holds. SaidOff is zero if no takeover is in force.
 	SaidOff time.Time
 	Boot    string
-	// Due is what has to be done to the log before the node runs again.
+	// Due is the change to the Raft log that Open must make before the node runs again.
 	Due step
 }
 
@@ -71,24 +73,24 @@ const (
 
 func (r record) off() bool { return !r.SaidOff.IsZero() }
 
-// name is what people call the other server.
+// name returns the other server's name, or the host of its address if the name is unknown.
 func (r record) name() string {
 	host, _, _ := net.SplitHostPort(r.Addr)
 	return cmp.Or(r.Name, host)
 }
 
-// Pair is one node's side. Safe for concurrent use.
+// Pair tracks the other node of a two-node cluster, and performs takeovers. Safe for concurrent use.
 type Pair struct {
 	cfg    Config
-	change sync.Mutex // one at a time; readers do not wait for it
+	change sync.Mutex // serializes updates; readers do not take it
 	other  atomic.Pointer[record]
-	// silent: the other did not answer the last question. rival: it has taken over, too. left: it
-	// does not wait for this one any more.
+	// Results of the last poll of the other node. silent: it did not respond. rival: it has a cluster
+	// in which this node has no vote. left: it no longer waits for this node.
 	silent, rival, left atomic.Bool
 }
 
-// Open reads what is known of the other node and does what is due to the log, which must not be
-// in use. alone makes this node its only member.
+// Open reads the record of the other node, and makes any pending change to the Raft log, which must
+// not be in use. alone must make this node the log's only member.
 func Open(cfg Config, alone func() error) (*Pair, error) {
 	p, r := &Pair{cfg: cfg}, record{}
 	file := filepath.Join(cfg.Dir, recordFile)
@@ -129,7 +131,8 @@ func (p *Pair) save(r record) error {
 	return nil
 }
 
-// Other returns the other node; nil where there are not two.
+// Other describes the other node. It returns nil unless the cluster is a pair and the join has
+// completed.
 func (p *Pair) Other() *tarnv1.OtherNode {
 	r := p.other.Load()
 	if r.ID == "" || r.Joining {
@@ -142,21 +145,21 @@ func (p *Pair) Other() *tarnv1.OtherNode {
 	return out
 }
 
-// Unsure reports that the other server may have taken over while this one was off. No host may
-// register or get a lease then.
+// Unsure reports whether this machine has rebooted since its takeover, so that the other server may
+// have taken over meanwhile. No host may register or get a lease then.
 func (p *Pair) Unsure() bool {
 	r := p.other.Load()
 	return r.off() && r.Boot != p.cfg.Boot
 }
 
-// Awaits reports that the node of this id was said to be off, and has no vote again yet.
+// Awaits reports whether the node with this id was declared off and is not yet a voter again.
 func (p *Pair) Awaits(id string) bool {
 	r := p.other.Load()
 	return r.off() && r.ID == id
 }
 
-// Admits refuses other nodes while one is awaited. With their votes this side would go on after a
-// boot without asking it.
+// Admits returns an error for any other new node while one is awaited. With a new node's vote, this
+// side would continue after a reboot without consulting the awaited one.
 func (p *Pair) Admits(id string) error {
 	if r := p.other.Load(); r.off() && r.ID != id {
 		return fmt.Errorf("%w: no other node can join before %s is back. If it will never run again as it is: `tarn setup --invite --lost %[2]s`", consensus.ErrConflict, r.name())
@@ -164,7 +167,8 @@ func (p *Pair) Admits(id string) error {
 	return nil
 }
 
-// Excludes reports a node that must not speak Raft with this one: it may have a log of its own.
+// Excludes reports whether a node is awaited and has not been added again. Such a node must not use
+// Raft with this one, because its log may have diverged.
 func (p *Pair) Excludes(id string) bool {
 	if !p.Awaits(id) {
 		return false
@@ -173,7 +177,7 @@ func (p *Pair) Excludes(id string) bool {
 	return !has(servers, id)
 }
 
-// Advice says what a person has to decide; "" if nothing.
+// Advice returns instructions if an operator has to make a decision, and "" otherwise.
 func (p *Pair) Advice() string {
 	r := p.other.Load()
 	switch {

@@ -86,7 +86,7 @@ func meet(all ...*server) {
 		s.away = false
 	}
 	for _, s := range slices.Repeat(all, 3) {
-		if err := s.look(s.t.Context()); err != nil {
+		if err := s.poll(s.t.Context()); err != nil {
 			s.t.Fatal(err)
 		}
 		if s.other.Load().Due != "" {

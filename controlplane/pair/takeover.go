@@ -17,12 +17,12 @@ const (
 	askTime  = 2 * time.Second
 )
 
-// TakeOver lets this node go on without the other one, which off has to name. It does nothing
-// while that one answers, or where there are not two. A refusal is a consensus.ErrConflict.
+// TakeOver lets this node continue without the other one, whose name must be in off. It does nothing
+// if the other node responds or the cluster is not a pair. Refusals wrap consensus.ErrConflict.
 func (p *Pair) TakeOver(ctx context.Context, off []string) error {
 	p.change.Lock()
 	defer p.change.Unlock()
-	if err := p.look(ctx); err != nil {
+	if err := p.poll(ctx); err != nil {
 		return err
 	}
 	r := *p.other.Load()
@@ -33,10 +33,10 @@ func (p *Pair) TakeOver(ctx context.Context, off []string) error {
 		return fmt.Errorf("%w: the server that does not answer is %s; if that is off, say --%[2]s-is-off", consensus.ErrConflict, r.name())
 	}
 	if r.Joining {
-		return p.joining(r)
+		return p.checkJoining(r)
 	}
 	if !r.off() {
-		if err := p.noThirdVoter(ctx); err != nil {
+		if err := p.checkNoThirdVoter(ctx); err != nil {
 			return err
 		}
 		r.Due = goOnAlone
@@ -46,8 +46,9 @@ func (p *Pair) TakeOver(ctx context.Context, off []string) error {
 	return p.save(r)
 }
 
-// joining refuses a takeover by a node without a vote. One that has the only vote needs none.
-func (p *Pair) joining(r record) error {
+// checkJoining handles a takeover during a join. It refuses if the other node is the voter. If this
+// node has the only vote, it needs no takeover.
+func (p *Pair) checkJoining(r record) error {
 	servers, err := p.cfg.Cluster.Servers()
 	if votes(servers, r.ID) {
 		return fmt.Errorf("%w: this node had no vote yet, and may lack decisions: start %s, or see `tarn runbook lost-quorum`", consensus.ErrConflict, r.name())
@@ -55,16 +56,16 @@ func (p *Pair) joining(r record) error {
 	return err
 }
 
-// noThirdVoter refuses a takeover if a joining node has got its vote without this node's knowledge. That
-// node and the silent one may have made decisions together.
-func (p *Pair) noThirdVoter(ctx context.Context) error {
+// checkNoThirdVoter refuses a takeover if a joining node has become a voter without this node's
+// knowledge. That node and the silent one may have committed entries together.
+func (p *Pair) checkNoThirdVoter(ctx context.Context) error {
 	servers, err := p.cfg.Cluster.Servers()
 	for _, s := range servers {
 		if s.Voter {
 			continue
 		}
 		asking, cancel := context.WithTimeout(ctx, askTime)
-		said, _ := p.cfg.Ask(asking, s.Addr) // one that is silent has no vote, as far as anybody can tell
+		said, _ := p.cfg.Ask(asking, s.Addr) // a node that does not respond is assumed to have no vote
 		cancel()
 		if said.GetId() == s.ID && votes(consensus.ServersOf(said.GetMembers()), s.ID) {
 			return fmt.Errorf("%w: the node at %s has a vote, and may have decisions that this node lacks: see `tarn runbook lost-quorum`", consensus.ErrConflict, s.Addr)
@@ -73,7 +74,7 @@ func (p *Pair) noThirdVoter(ctx context.Context) error {
 	return err
 }
 
-// Forget stops waiting for a node that was said to be off: it is gone for good.
+// Forget stops waiting for a node that was declared off and will never return.
 func (p *Pair) Forget(id string) error {
 	p.change.Lock()
 	defer p.change.Unlock()
@@ -83,7 +84,8 @@ func (p *Pair) Forget(id string) error {
 	return p.save(record{})
 }
 
-// Run watches the other node until ctx ends, and returns nil then, or ErrRestart before.
+// Run polls the other node every second. It returns nil when ctx ends, or ErrRestart when a change to
+// the Raft log is due.
 func (p *Pair) Run(ctx context.Context) error {
 	for ticker := time.Tick(askEvery); ; {
 		select {
@@ -92,7 +94,7 @@ func (p *Pair) Run(ctx context.Context) error {
 		case <-ticker:
 		}
 		p.change.Lock()
-		err := p.look(ctx)
+		err := p.poll(ctx)
 		p.change.Unlock()
 		if err != nil && ctx.Err() == nil {
 			p.cfg.Logger.Debug("the other server is asked again", "err", err)
@@ -103,13 +105,13 @@ func (p *Pair) Run(ctx context.Context) error {
 	}
 }
 
-// look asks the other node and acts on its answer. The caller has the lock.
-func (p *Pair) look(ctx context.Context) error {
+// poll queries the other node and acts on its answer. The caller holds p.change.
+func (p *Pair) poll(ctx context.Context) error {
 	servers, err := p.cfg.Cluster.Servers()
 	if err != nil || p.other.Load().Due != "" {
 		return err
 	}
-	r := p.among(servers)
+	r := p.recordFor(servers)
 	if err := p.save(r); err != nil || r.ID == "" {
 		return err
 	}
@@ -120,18 +122,19 @@ func (p *Pair) look(ctx context.Context) error {
 		return ctx.Err()
 	}
 	p.silent.Store(errors.Is(err, ErrSilent) || err == nil && said.GetId() != r.ID)
-	p.rival.Store(said.GetId() == r.ID && p.wentOn(said))
+	p.rival.Store(said.GetId() == r.ID && p.wentOnAlone(said))
 	p.left.Store(said.GetOther().GetId() != p.cfg.ID)
 	if said.GetId() != r.ID {
 		return nil
 	}
 	r.Name = said.GetName()
-	return p.meet(ctx, r, said)
+	return p.reunite(ctx, r, said)
 }
 
-// among returns the record that fits the members. A takeover is over when both vote again. Beside
-// another voter, a node without a vote does not count: its join may have failed.
-func (p *Pair) among(servers []consensus.Server) record {
+// recordFor returns the record that matches the current Raft members. A takeover ends when another
+// node is a voter again. If there is another voter, non-voters are ignored, since their join may have
+// failed.
+func (p *Pair) recordFor(servers []consensus.Server) record {
 	r := *p.other.Load()
 	others := slices.DeleteFunc(slices.Clone(servers), func(s consensus.Server) bool { return s.ID == p.cfg.ID })
 	voting := slices.DeleteFunc(slices.Clone(others), func(s consensus.Server) bool { return !s.Voter })
@@ -149,16 +152,19 @@ func (p *Pair) among(servers []consensus.Server) record {
 	return record{ID: others[0].ID, Addr: others[0].Addr, Name: r.Name, Joining: !others[0].Voter || !votes(servers, p.cfg.ID)}
 }
 
-// wentOn reports that the other node has a cluster in which this one has no vote.
-func (p *Pair) wentOn(said *tarnv1.ControlNode) bool {
+// wentOnAlone reports whether the other node has a cluster in which this one is not a voter.
+func (p *Pair) wentOnAlone(said *tarnv1.ControlNode) bool {
 	return len(said.GetMembers()) > 0 && !slices.ContainsFunc(said.GetMembers(), func(m *tarnv1.RaftServer) bool { return m.GetId() == p.cfg.ID && m.GetVoter() })
 }
 
-// meet lets a node that has returned in again, or gives way to it.
-func (p *Pair) meet(ctx context.Context, r record, said *tarnv1.ControlNode) error {
+// reunite handles a response of the other node after a takeover. If that node has not continued alone,
+// it adds it to the cluster again. If it has, and this machine has rebooted, this node schedules
+// giving up its log to join the other, unless the other has also rebooted and its takeover is not the
+// later one.
+func (p *Pair) reunite(ctx context.Context, r record, said *tarnv1.ControlNode) error {
 	switch theirs := said.GetOther(); {
 	case !r.off():
-	case !p.wentOn(said):
+	case !p.wentOnAlone(said):
 		r.Boot = p.cfg.Boot
 		if err := p.save(r); err != nil {
 			return err
