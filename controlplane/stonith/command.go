@@ -12,10 +12,10 @@ import (
 	"time"
 )
 
-// Command says how to switch a host off and how to see that it is.
+// Command holds the programs that power a host off and verify that it is off.
 type Command struct {
-	// Off is program and arguments. In arguments {name}, {id} and {address} are the
-	// host's. It has to exit with 0; that alone proves nothing.
+	// Off is the program and arguments that power the host off. {name}, {id} and {address} in the
+	// arguments are replaced with the host's values. It must exit with 0, which alone proves nothing.
 	Off []string
 	// Status asks for the host's state in the same form. The host is off when it exits
 	// with OffExit.
@@ -25,11 +25,11 @@ type Command struct {
 	Timeout time.Duration
 }
 
-// Host is what a command may name.
+// Host holds the values for a command's placeholders.
 type Host struct{ ID, Name, Address string }
 
-// Validate checks that the programs are absolute paths, the placeholders known and
-// the time sensible.
+// Validate checks that the programs have absolute paths, that the placeholders are known, and that
+// OffExit and Timeout are in range.
 func (c Command) Validate() error {
 	var problems []error
 	for _, argv := range []struct {
@@ -55,11 +55,11 @@ func (c Command) Validate() error {
 	return errors.Join(problems...)
 }
 
-// pollEvery is the pause between two looks at the status.
+// pollEvery is the interval between two runs of Status.
 const pollEvery = time.Second
 
-// Run switches the host off and returns, for the record, what proved that it is off.
-// An error means that it may be on, whatever was done.
+// Run powers the host off, and polls Status until it confirms that. It returns a description of the
+// proof, for the record. After an error the host may still be on.
 func (c Command) Run(ctx context.Context, host Host) (proof string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
@@ -87,11 +87,12 @@ func failure(program string, code int, said string, err error) error {
 	return fmt.Errorf("%s exited with %d: %s", program, code, said)
 }
 
-// maxSaid bounds what of a program's output is kept: its end says why it failed.
+// maxSaid is how many bytes are kept from the end of a program's output, where the reason for a
+// failure usually is.
 const maxSaid = 300
 
-// run returns the exit code and the end of what the program said. err is set when
-// there is no exit code: it did not start, or was ended.
+// run runs one command, and returns its exit code and the end of its output. err is set if there is no
+// exit code, because the program did not start or was killed.
 func run(ctx context.Context, argv []string, host Host) (code int, said string, err error) {
 	args := make([]string, len(argv)-1)
 	for i, a := range argv[1:] {
@@ -102,7 +103,7 @@ func run(ctx context.Context, argv []string, host Host) (code int, said string, 
 	out := &tail{}
 	cmd := exec.CommandContext(ctx, argv[0], args...)
 	cmd.Env, cmd.Stdout, cmd.Stderr = []string{"LC_ALL=C", "PATH=/usr/sbin:/usr/bin:/sbin:/bin"}, out, out
-	// A group of its own, so that what it starts ends with it.
+	// Use a separate process group, so that a timeout also kills the program's children.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = time.Second
@@ -121,8 +122,8 @@ var (
 	errOption      = errors.New("a host's name would be taken for an option")
 )
 
-// fill puts the host into an argument. What hosts say of themselves never becomes an
-// option by itself.
+// fill replaces the placeholders in an argument. It refuses a value that would turn the argument into
+// an option, since hosts choose their own names and addresses.
 func fill(arg string, host Host) (string, error) {
 	filled := strings.NewReplacer("{name}", host.Name, "{id}", host.ID, "{address}", host.Address).Replace(arg)
 	if filled != arg && strings.HasPrefix(filled, "-") && !strings.HasPrefix(arg, "-") {
@@ -135,7 +136,7 @@ func fill(arg string, host Host) (string, error) {
 	return filled, nil
 }
 
-// tail keeps the end of what is written to it.
+// tail is an io.Writer that keeps only the last maxSaid bytes.
 type tail struct{ end []byte }
 
 // Write implements io.Writer.

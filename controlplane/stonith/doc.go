@@ -1,7 +1,7 @@
-// Package stonith switches storage hosts off with the operator's own commands, and
-// believes it only when another of them has said that they are off.
+// Package stonith powers storage hosts off with commands that the operator configures, and reports
+// success only after a status command has confirmed it.
 //
-// It starts processes from argument lists, without a shell and with an empty
-// environment, and ends them with all they started when their time is over. When a
-// host is to be switched off is not its business; it imports nothing of tarn.
+// It starts processes from argument lists, without a shell and with a minimal environment, and kills
+// them with their children at the timeout. It does not decide when to power a host off, and imports
+// nothing of tarn.
 package stonith
