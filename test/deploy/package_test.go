@@ -232,7 +232,7 @@ func TestScriptsWithArgumentsOfRPM(t *testing.T) {
 	const enabled = "/etc/systemd/system/multi-user.target.wants/tarn-agent.service"
 	m.write(enabled, "")
 	m.write("/opt/bin/systemctl", "#!/bin/sh\necho $1\n")
-	m.run("sh", "-ec", "chmod +x /opt/bin/systemctl; mkdir -p /run/systemd/system; rm -f /usr/bin/deb-systemd-invoke")
+	m.run("sh", "-ec", "chmod +x /opt/bin/systemctl; mkdir -p /run/systemd/system /etc/tarn; rm -f /usr/bin/deb-systemd-invoke")
 	expect := func(scripts, verbs string) {
 		t.Helper()
 		out := m.run("sh", "-ec", "cd /opt; PATH=/opt/bin:$PATH; exec 2>/dev/null; "+scripts)
