@@ -30,8 +30,8 @@ const receivePatience = 10 * time.Minute
 // A zfs receive that takes no data for Config.ReceivePatience is ended with ErrStalled. The caller
 // must detect a stalled source. Receive mounts nothing, and ignores a failed mount.
 //
-// When ctx ends, zfs receive is killed and waited for. What arrived stays if the receive is
-// resumable. After a failure, a Read of stream may go on until the caller closes the stream.
+// When ctx ends, Receive kills zfs receive and waits for it. A resumable receive keeps the data that
+// have arrived. After a failure, a Read of stream may stay blocked until the caller closes the stream.
 func (h *Host) Receive(ctx context.Context, req ReceiveRequest, stream io.Reader) (err error) {
 	defer h.cfg.Meter.Time(&ctx, "receive", &err)()
 	if _, _, err := h.allowSnapshot(ctx, "receive", req.Target); err != nil {
