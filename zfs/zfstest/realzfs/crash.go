@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Freeze keeps what is on the pool's disk at this moment. The kernel's ZFS goes on while
-// the disk is copied: not when much is being written.
+// Freeze copies the pool's disk file as it is now and returns the copy's path. The kernel's ZFS keeps
+// running during the copy, so do not call Freeze during heavy writes.
 func Freeze(p Pool) (image string, err error) {
 	image = p.File + ".frozen"
 	from, err := os.Open(p.File)
@@ -26,7 +26,7 @@ func Freeze(p Pool) (image string, err error) {
 	if err != nil {
 		return "", err
 	}
-	if err := errors.Join(stopped(func() error { return copySparse(to, from) }), to.Close()); err != nil {
+	if err := errors.Join(whileDaemonStopped(func() error { return copySparse(to, from) }), to.Close()); err != nil {
 		return "", fmt.Errorf("copy the disk: %w", err)
 	}
 	return image, nil
@@ -34,8 +34,8 @@ func Freeze(p Pool) (image string, err error) {
 
 var stopping sync.Mutex
 
-// stopped does something while the zfs-fuse daemon, if there is one, stands still.
-func stopped(do func() error) error {
+// whileDaemonStopped calls do while the zfs-fuse daemon, if there is one, is stopped with SIGSTOP.
+func whileDaemonStopped(do func() error) error {
 	pid, err := strconv.Atoi(os.Getenv(envDaemon))
 	if err != nil {
 		return do()
@@ -51,7 +51,7 @@ func stopped(do func() error) error {
 	return errors.Join(err, unix.Kill(pid, unix.SIGCONT))
 }
 
-// copySparse leaves out what is zero: disks are much larger than what is on them.
+// copySparse copies a file and skips blocks of zeros, since disk files are mostly empty.
 func copySparse(to, from *os.File) error {
 	info, err := from.Stat()
 	if err != nil {
@@ -73,8 +73,8 @@ func copySparse(to, from *os.File) error {
 	return to.Truncate(info.Size())
 }
 
-// Crash is a machine that lost power when the image was made, and is switched on again.
-// What is mounted by hand only is not mounted any more.
+// Crash simulates a reboot after a power loss at the moment when Freeze made image. Datasets that were
+// mounted only manually are no longer mounted afterwards.
 func Crash(p Pool, image string) error {
 	if err := Export(p); err != nil {
 		return err

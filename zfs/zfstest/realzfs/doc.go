@@ -1,6 +1,6 @@
-// Package realzfs gives tests real ZFS pools: on the kernel module where it is loaded,
-// else on a zfs-fuse daemon that it starts for the test binary alone, in a mount
-// namespace of its own, so that nothing of it is seen outside or left behind.
+// Package realzfs provides real ZFS pools to tests. It uses the kernel module if that is loaded.
+// Otherwise it starts a zfs-fuse daemon for the test binary in a private mount namespace, so that
+// nothing is visible outside or left behind.
 //
 //	func TestMain(m *testing.M) { os.Exit(realzfs.Main(m)) }
 //

@@ -17,14 +17,14 @@ import (
 
 // Environment of the re-executed test binary.
 const (
-	envDir    = "TARN_REALZFS_DIR"    // for the files of pools; its owner removes it
-	envDaemon = "TARN_REALZFS_DAEMON" // the namespace has its daemon
+	envDir    = "TARN_REALZFS_DIR"    // directory of the pools' files; removed by the process that created it
+	envDaemon = "TARN_REALZFS_DAEMON" // pid of the zfs-fuse daemon in this namespace
 )
 
-// Kernel tells whether tests run on the kernel's ZFS, not on zfs-fuse.
+// Kernel reports whether tests run on the kernel's ZFS rather than on zfs-fuse.
 func Kernel() bool { return zfs.KernelModule() }
 
-// Unavailable says why there is no real ZFS here; nil when there is.
+// Unavailable returns the reason why real ZFS is not available, or nil if it is.
 func Unavailable() error {
 	if os.Geteuid() != 0 {
 		return errors.New("pools need root, and this is an ordinary user")
@@ -43,15 +43,15 @@ func Unavailable() error {
 
 const daemon = "/usr/sbin/zfs-fuse"
 
-// Main runs the tests of a package and gives the exit status. Where zfs-fuse is needed it
-// runs the test binary once more in a mount namespace.
+// Main runs a package's tests and returns the exit status. If zfs-fuse is needed, it re-executes the
+// test binary in a new mount namespace.
 func Main(m *testing.M) int {
 	flag.Parse()
 	if testing.Short() || os.Geteuid() != 0 || os.Getenv(envDaemon) != "" {
 		return m.Run()
 	}
 	if os.Getenv(envDir) != "" {
-		return inside(m)
+		return runWithDaemon(m)
 	}
 	dir, err := os.MkdirTemp("", "tarn-realzfs-")
 	if err != nil {
@@ -66,7 +66,7 @@ func Main(m *testing.M) int {
 	if Kernel() || errors.Join(fuse, installed) != nil {
 		return m.Run()
 	}
-	return again()
+	return reexec()
 }
 
 func failed(err error) int {
@@ -74,10 +74,10 @@ func failed(err error) int {
 	return 1
 }
 
-// again runs this test binary in a namespace and waits for it. It ends with this
-// process, whatever ends that.
-func again() int {
-	runtime.LockOSThread() // the death of this thread is the signal
+// reexec runs this test binary in a new mount namespace and returns its exit status. The child is
+// killed if this process dies.
+func reexec() int {
+	runtime.LockOSThread() // Pdeathsig fires when this thread exits
 	self, err := os.Executable()
 	if err != nil {
 		return failed(err)
@@ -96,8 +96,9 @@ func again() int {
 	return 0
 }
 
-// inside is the second run: it starts the daemon, and ends it after the tests.
-func inside(m *testing.M) int {
+// runWithDaemon runs in the re-executed binary. It starts the daemon, runs the tests, and kills the
+// daemon.
+func runWithDaemon(m *testing.M) int {
 	runtime.LockOSThread()
 	cmd, err := startDaemon(os.Getenv(envDir))
 	if err != nil {

@@ -27,8 +27,8 @@ type Pool struct {
 	File string // its only disk
 }
 
-// Require skips a test when there is no real ZFS, and says why. Where everything is
-// required of root it fails.
+// Require skips a test, with the reason, if real ZFS is not available. As root with TARN_REQUIRE_ALL=1
+// it fails the test instead.
 func Require(t testing.TB) {
 	t.Helper()
 	testenv.Root(t)
@@ -60,9 +60,9 @@ func NewPool(t testing.TB, mib int64, options ...string) Pool {
 	return p
 }
 
-// Destroy ends the pool before its test does; one that is gone is no error.
+// Destroy destroys the pool before its test ends. A pool that is already gone is not an error.
 func (p Pool) Destroy() error {
-	err := patiently(func() error { return Zpool("destroy", "-f", p.Name) })
+	err := retryWhileBusy(func() error { return Zpool("destroy", "-f", p.Name) })
 	if _, gone := os.Stat(p.File); gone != nil || err != nil && strings.Contains(err.Error(), "no such pool") {
 		err = nil
 	}
@@ -71,15 +71,15 @@ func (p Pool) Destroy() error {
 	return err
 }
 
-// DestroyAll removes a dataset with all below it, also one that an agent looks at:
-// zfs-fuse refuses as busy while a list holds it.
+// DestroyAll destroys a dataset and its descendants. It retries while the dataset is busy, as it is on
+// zfs-fuse while an agent lists it.
 func DestroyAll(dataset string) error {
-	return patiently(func() error { return Zfs("destroy", "-r", "-f", dataset) })
+	return retryWhileBusy(func() error { return Zfs("destroy", "-r", "-f", dataset) })
 }
 
-// patiently tries again for a minute what fails because something is busy: zfs-fuse
-// hears late of an unmount.
-func patiently(try func() error) (err error) {
+// retryWhileBusy retries for up to a minute while try fails with "busy". zfs-fuse learns of an unmount
+// only after a delay.
+func retryWhileBusy(try func() error) (err error) {
 	tick := time.Tick(20 * time.Millisecond)
 	for begun := time.Now(); ; <-tick {
 		if err = try(); err == nil || !strings.Contains(err.Error(), "busy") || time.Since(begun) > time.Minute {
@@ -94,7 +94,7 @@ func Zfs(args ...string) error { return run("zfs", args) }
 // Zpool runs zpool(8).
 func Zpool(args ...string) error { return run("zpool", args) }
 
-// commandDeadline is longer than any command takes that does end.
+// commandDeadline is longer than any command takes unless it hangs.
 const commandDeadline = 2 * time.Minute
 
 func run(tool string, args []string) error {
@@ -117,20 +117,20 @@ func run(tool string, args []string) error {
 	return nil
 }
 
-// Export takes a pool away from the machine, as when its disks are pulled in good order.
-// flags come before its name.
+// Export runs zpool export with the given flags, and retries while the pool is busy.
 func Export(p Pool, flags ...string) error {
 	args := append(append([]string{"export"}, flags...), p.Name)
-	return patiently(func() error { return Zpool(args...) })
+	return retryWhileBusy(func() error { return Zpool(args...) })
 }
 
-// Import brings it back.
+// Import imports an exported pool.
 func Import(p Pool) error {
 	return Zpool("import", "-d", filepath.Dir(p.File), "-o", "cachefile=none", p.Name)
 }
 
-// Close closes a file that may be the last that holds a filesystem, which was detached: the
-// daemon hangs when it has to end one before it has read what was closed (zfs.Unmount).
+// Close closes a file that may be the last reference to a detached filesystem. It keeps the filesystem
+// alive until zfs-fuse has processed the close, because the daemon would otherwise hang (see mountRef
+// in package zfs).
 func Close(f *os.File) error {
 	hold, err := unix.Open(fmt.Sprintf("/proc/self/fd/%d", f.Fd()), unix.O_PATH, 0)
 	if err != nil {
@@ -144,13 +144,13 @@ func Close(f *os.File) error {
 	return errors.Join(err, unix.Close(hold))
 }
 
-// settle lets zfs-fuse hear of the files that a test has closed: an unmount before that,
-// by whichever command, hangs the daemon (zfs.Unmount).
+// settle lets zfs-fuse process the closes of a test's files. Any unmount before that would hang the
+// daemon (see mountRef in package zfs).
 func settle() {
 	if Kernel() {
 		return
 	}
-	text, _ := os.ReadFile("/proc/self/mountinfo") // nothing is mounted where there is none
+	text, _ := os.ReadFile("/proc/self/mountinfo") // an unreadable table counts as empty
 	for line := range strings.Lines(string(text)) {
 		before, after, _ := strings.Cut(line, " - ")
 		if fields := strings.Fields(before); len(fields) > 4 && strings.HasPrefix(after, "fuse.zfs ") {
