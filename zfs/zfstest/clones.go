@@ -73,8 +73,8 @@ func testPromote(t *testing.T, s *suite) {
 	ok(t, s.Host.Release(ctx, "tag", clone+"@2"))
 }
 
-// testDivergence is rename-clone-promote: what diverged stays readable, and the
-// dataset goes on from the common snapshot by increment.
+// testDivergence checks the sequence rename, clone, promote: the diverged data stay readable, and the
+// replica continues incrementally from the common snapshot.
 func testDivergence(t *testing.T, s *suite) {
 	s.need(t, s.caps.Clones, "clones")
 	ctx := t.Context()

@@ -18,8 +18,8 @@ func concurrencyTests() map[string]func(*testing.T, *suite) {
 	}
 }
 
-// testChains replicates several datasets at once, sharing content, while others
-// come and go.
+// testChains replicates several datasets with shared content concurrently, while their old snapshots
+// are destroyed.
 func testChains(t *testing.T, s *suite) {
 	const chains, rounds = 4, 4
 	shared := random(300 << 10)
@@ -54,7 +54,7 @@ func (s *suite) chain(t *testing.T, ds, dir, to string, shared []byte, rounds in
 		if err := s.tryTransfer(ctx, zfs.SendRequest{Dataset: ds, From: from, To: snap}, zfs.ReceiveRequest{Target: to + "@" + snap}); err != nil {
 			return err
 		}
-		if r > 1 { // the bases are free to go: both sides
+		if r > 1 { // destroy an old base on both sides
 			old := fmt.Sprintf("r%d", r-2)
 			if err := s.Host.DestroySnapshots(ctx, ds, old); err != nil {
 				return err
@@ -68,8 +68,8 @@ func (s *suite) chain(t *testing.T, ds, dir, to string, shared []byte, rounds in
 	return nil
 }
 
-// testSameTarget: of several receives into one dataset one succeeds, the others
-// are refused, and nothing is torn.
+// testSameTarget checks that exactly one of several concurrent receives into a dataset succeeds, and
+// that the result is intact.
 func testSameTarget(t *testing.T, s *suite) {
 	ds, dir := s.create(t, "one")
 	writeFile(t, dir+"/f", random(2<<20))

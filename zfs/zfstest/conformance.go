@@ -13,24 +13,25 @@ import (
 // Env is an engine under test.
 type Env struct {
 	Host Host
-	// Source and Target are datasets to work below. They may be in one pool.
+	// Source and Target are the parents of the datasets that tests create. They may be in one pool.
 	Source, Target string
-	// Reopen ends the engine's process state and starts it anew on the same pools;
-	// nil for engines that have none.
+	// Reopen closes the engine and opens it again on the same pools. It is nil for engines without
+	// in-process state.
 	Reopen func(t *testing.T) Host
-	// Slow engines start a process for each call: random tests try less.
+	// Slow marks an engine that starts a process for each call. Randomized tests then run fewer
+	// iterations.
 	Slow bool
 }
 
-// suite is one run.
+// suite is the environment of one test.
 type suite struct {
 	Env
 	caps zfs.Capabilities
 }
 
-// Conformance runs the whole suite. newEnv is called for each test and must give
-// pools without datasets of earlier tests below Source and Target. What the
-// engine's capabilities exclude is skipped with the reason printed.
+// Conformance runs the whole suite. newEnv is called for each test and must return an Env with no
+// datasets below Source and Target. Tests that need a capability that the engine lacks are skipped,
+// with the reason.
 func Conformance(t *testing.T, newEnv func(t *testing.T) Env) {
 	t.Helper()
 	groups := []struct {
@@ -67,7 +68,7 @@ func Conformance(t *testing.T, newEnv func(t *testing.T) Env) {
 	counts.record(t, caps)
 }
 
-// need skips a test whose capability is missing, and says so.
+// need skips the test, naming the missing capability, unless have is true.
 func (s *suite) need(t *testing.T, have bool, what string) {
 	t.Helper()
 	if !have {
@@ -82,7 +83,7 @@ func ok(t *testing.T, err error) {
 	}
 }
 
-// fails checks the class of an error.
+// fails ends the test unless err is a *zfs.Error of one of the classes.
 func fails(t *testing.T, err error, classes ...error) {
 	t.Helper()
 	for _, c := range classes {
@@ -121,7 +122,7 @@ func (s *suite) get(t *testing.T, dataset string) zfs.Dataset {
 	return d
 }
 
-// written is what has changed since the newest snapshot, by now.
+// written syncs the pool and returns the bytes written to a dataset since its newest snapshot.
 func (s *suite) written(t *testing.T, dataset string) int64 {
 	t.Helper()
 	pool, _, _ := strings.Cut(dataset, "/")

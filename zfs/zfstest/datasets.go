@@ -173,7 +173,7 @@ func testPools(t *testing.T, s *suite) {
 	t.Errorf("no pool for %s in %+v", s.Source, list)
 }
 
-// testRefQuota: what only snapshots keep does not count.
+// testRefQuota checks that data referenced only by snapshots do not count against refquota.
 func testRefQuota(t *testing.T, s *suite) {
 	ctx := t.Context()
 	ds, dir := s.create(t, "refquota")

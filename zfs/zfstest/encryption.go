@@ -22,8 +22,8 @@ func encryptionTests() map[string]func(*testing.T, *suite) {
 
 const secretText = "what nobody without the key may read, in many a block of the stream\n"
 
-// testNoEncryption: an engine that cannot encrypt says so, and makes no plain dataset
-// of what was to be encrypted.
+// testNoEncryption checks that an engine without encryption returns ErrUnsupported, and does not
+// create an unencrypted dataset instead.
 func testNoEncryption(t *testing.T, s *suite) {
 	if s.caps.Encryption {
 		t.Skipf("%s %s encrypts", s.caps.Engine, s.caps.Version)
@@ -52,8 +52,8 @@ func encrypted(file string) map[string]string {
 	}
 }
 
-// secret makes a mounted encrypted filesystem with one snapshot, 1.
-func (s *suite) secret(t *testing.T, name string) (dataset, dir, file string) {
+// createEncrypted creates and mounts an encrypted filesystem that has one snapshot, named 1.
+func (s *suite) createEncrypted(t *testing.T, name string) (dataset, dir, file string) {
 	t.Helper()
 	s.need(t, s.caps.Encryption, "encryption")
 	dataset, file = s.Source+"/"+name, keyFile(t, name)
@@ -65,7 +65,7 @@ func (s *suite) secret(t *testing.T, name string) (dataset, dir, file string) {
 	return dataset, dir, file
 }
 
-// sendRaw moves one step without the key's help, and looks for text in it.
+// sendRaw transfers one snapshot as a raw stream, and checks that the stream contains no plaintext.
 func (s *suite) sendRaw(t *testing.T, dataset, from, to, target string) {
 	t.Helper()
 	stream, err := s.Host.Send(t.Context(), zfs.SendRequest{Dataset: dataset, From: from, To: to, Flags: zfs.StreamFlags{Raw: true}})
@@ -85,23 +85,24 @@ func (s *suite) sendRaw(t *testing.T, dataset, from, to, target string) {
 	}
 }
 
-// own checks that a dataset is its own encryption root.
-func (s *suite) own(t *testing.T, dataset string, loaded bool) {
+// checkEncryptionRoot checks that a dataset is its own encryption root, and whether its key is loaded.
+func (s *suite) checkEncryptionRoot(t *testing.T, dataset string, loaded bool) {
 	t.Helper()
 	if d := s.get(t, dataset); !d.Encrypted || d.EncryptionRoot != dataset || d.KeyLoaded != loaded {
 		t.Errorf("%s: encrypted %v under %q, key loaded %v, want %v", dataset, d.Encrypted, d.EncryptionRoot, d.KeyLoaded, loaded)
 	}
 }
 
-// testKeys: which key file helps, and what the others' errors say.
+// testKeys checks that only the right key file loads, and that the errors for other files name the
+// file.
 func testKeys(t *testing.T, s *suite) {
 	ctx := t.Context()
-	ds, dir, file := s.secret(t, "k")
-	s.own(t, ds, true)
+	ds, dir, file := s.createEncrypted(t, "k")
+	s.checkEncryptionRoot(t, ds, true)
 	ok(t, s.Host.LoadKey(ctx, ds, file))
 	to := s.Target + "/k"
 	s.sendRaw(t, ds, "", "1", to)
-	s.own(t, to, false)
+	s.checkEncryptionRoot(t, to, false)
 	fails(t, s.Host.Mount(ctx, to), zfs.ErrKey)
 	short := keyFile(t, "short")
 	ok(t, os.Truncate(short, 31))
@@ -113,26 +114,26 @@ func testKeys(t *testing.T, s *suite) {
 		}
 	}
 	fails(t, s.Host.LoadKey(ctx, to, "relative"), zfs.ErrInvalid)
-	s.own(t, to, false)
+	s.checkEncryptionRoot(t, to, false)
 	for range 2 {
 		ok(t, s.Host.LoadKey(ctx, to, file))
 	}
-	s.own(t, to, true)
+	s.checkEncryptionRoot(t, to, true)
 	ok(t, s.Host.CheckKey(ctx, to, file))
 	fails(t, s.Host.CheckKey(ctx, to, keyFile(t, "other")), zfs.ErrKey)
 	ok(t, s.Host.Mount(ctx, to))
 	sameTree(t, readTree(t, dir), readTree(t, s.mountpoint(t, to)))
 }
 
-// testRaw: a target that never sees the key takes everything, and nothing plain.
+// testRaw checks that a target without the key can receive raw streams, and rejects plain ones.
 func testRaw(t *testing.T, s *suite) {
 	ctx := t.Context()
-	ds, dir, file := s.secret(t, "r")
+	ds, dir, file := s.createEncrypted(t, "r")
 	to := s.Target + "/r"
 	s.sendRaw(t, ds, "", "1", to)
 	writeFile(t, dir+"/more", random(300<<10))
 	s.snap(t, ds+"@2")
-	// Cut, and resumed from the token.
+	// Interrupt the stream, and resume it from the token.
 	req := zfs.SendRequest{Dataset: ds, From: "@1", To: "2", Flags: zfs.StreamFlags{Raw: true}}
 	stream, err := s.Host.Send(ctx, req)
 	ok(t, err)
@@ -145,9 +146,9 @@ func testRaw(t *testing.T, s *suite) {
 		t.Errorf("the token forgot that the stream is raw: %+v", info)
 	}
 	ok(t, s.tryTransfer(ctx, zfs.SendRequest{ResumeToken: token}, zfs.ReceiveRequest{Target: to + "@2", Raw: true, Resumable: true}))
-	s.own(t, to, false)
+	s.checkEncryptionRoot(t, to, false)
 
-	// Neither plain where raw is due nor the other way round: the two never mix.
+	// A plain stream is rejected where a raw one is expected, and vice versa.
 	writeFile(t, dir+"/text", []byte("three"))
 	s.snap(t, ds+"@3")
 	plain := zfs.SendRequest{Dataset: ds, From: "@2", To: "3"}
@@ -157,7 +158,7 @@ func testRaw(t *testing.T, s *suite) {
 	fails(t, s.tryTransfer(ctx, req, zfs.ReceiveRequest{Target: to + "@3"}), zfs.ErrStreamRefused)
 	s.sendRaw(t, ds, "@2", "3", to)
 
-	// Mounted with the key, it goes on following.
+	// The target can still receive after it is mounted with the key.
 	ok(t, s.Host.LoadKey(ctx, to, file))
 	ok(t, s.Host.Mount(ctx, to))
 	writeFile(t, dir+"/text", []byte("four"))
@@ -166,11 +167,11 @@ func testRaw(t *testing.T, s *suite) {
 	sameTree(t, readTree(t, dir), readTree(t, s.mountpoint(t, to)))
 }
 
-// testRawDivergence: what a host wrote beyond the common history is put aside and the
-// rest goes on, all without the key.
+// testRawDivergence checks that diverged data of an encrypted replica can be set aside, and that
+// replication then continues with raw streams.
 func testRawDivergence(t *testing.T, s *suite) {
 	ctx := t.Context()
-	ds, dir, file := s.secret(t, "d")
+	ds, dir, file := s.createEncrypted(t, "d")
 	to, aside := s.Target+"/d", s.Target+"/d-aside"
 	s.sendRaw(t, ds, "", "1", to)
 	ok(t, s.Host.LoadKey(ctx, to, file))

@@ -22,7 +22,7 @@ type Faulty struct {
 type fault struct {
 	at     int // call number
 	err    error
-	after  bool // the work is done all the same: an unknown outcome
+	after  bool // the call takes effect before it returns err
 	cut    int64
 	flip   bool
 	stream bool
@@ -36,8 +36,8 @@ func NewFaulty(host Host) *Faulty {
 // Fail makes the nth call of op from now on fail with err, without doing anything.
 func (f *Faulty) Fail(op string, nth int, err error) { f.add(op, nth, fault{err: err}) }
 
-// FailAfter makes the nth call of op from now on do its work and then report err:
-// what a lost answer looks like.
+// FailAfter makes the nth call of op from now on take effect and then return err, as if its reply had
+// been lost.
 func (f *Faulty) FailAfter(op string, nth int, err error) {
 	f.add(op, nth, fault{err: err, after: true})
 }
@@ -51,7 +51,7 @@ func (f *Faulty) FlipSend(nth int, at int64) {
 	f.add("Send", nth, fault{stream: true, cut: at, flip: true})
 }
 
-// Calls is how often op was called.
+// Calls returns how often op was called.
 func (f *Faulty) Calls(op string) int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -77,7 +77,7 @@ func (f *Faulty) next(op string) *fault {
 	return nil
 }
 
-// do runs one call through its fault.
+// do runs call, applying the fault that is scheduled for this call of op, if any.
 func (f *Faulty) do(op string, call func() error) error {
 	x := f.next(op)
 	if x == nil || x.stream {
@@ -100,7 +100,7 @@ func faultyGet[T any](f *Faulty, op string, call func() (T, error)) (v T, err er
 	return v, err
 }
 
-// Send is the wrapped method with its faults.
+// Send calls the wrapped Host, subject to the injected faults.
 func (f *Faulty) Send(ctx context.Context, req zfs.SendRequest) (zfs.Stream, error) {
 	x := f.next("Send")
 	if x != nil && !x.stream && !x.after {
@@ -113,7 +113,7 @@ func (f *Faulty) Send(ctx context.Context, req zfs.SendRequest) (zfs.Stream, err
 	if x.stream {
 		return &faultyStream{Stream: s, at: x.cut, flip: x.flip}, nil
 	}
-	_ = s.Close() // the caller is told that there is none
+	_ = s.Close() // the caller gets an error instead of the stream
 	return nil, x.err
 }
 

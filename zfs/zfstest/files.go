@@ -14,7 +14,7 @@ import (
 	"testing"
 )
 
-// random gives bytes that do not compress.
+// random returns n incompressible bytes.
 func random(n int) []byte {
 	b := make([]byte, n)
 	var seed [32]byte
@@ -45,14 +45,14 @@ func overwrite(t *testing.T, path string, off int64, data []byte) {
 	ok(t, errors.Join(err, f.Close()))
 }
 
-// Node is one file of a tree, as far as a replica has to be equal.
+// Node holds the attributes of a file that must be equal on a replica.
 type Node struct {
 	Mode   fs.FileMode
 	MTime  int64 // ns
 	Size   int64 // files
 	Sum    string
 	Target string // symlinks
-	Links  string // the names of the same file inside the tree
+	Links  string // all hard links to this file inside the tree
 	Xattrs string
 }
 

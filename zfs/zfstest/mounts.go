@@ -61,7 +61,8 @@ func testUnmountBusy(t *testing.T, s *suite) {
 	ok(t, s.Host.Unmount(ctx, ds, false))
 }
 
-// testUnmountForce: after nil nobody writes to the filesystem, whatever they hold.
+// testUnmountForce checks that after a successful forced unmount, a file that is still open cannot
+// change the filesystem.
 func testUnmountForce(t *testing.T, s *suite) {
 	ctx := t.Context()
 	ds, dir := s.create(t, "force")
@@ -71,7 +72,7 @@ func testUnmountForce(t *testing.T, s *suite) {
 	ok(t, err)
 	defer f.Close() //nolint:errcheck // it may be dead
 	if err := s.Host.Unmount(ctx, ds, true); err != nil {
-		fails(t, err, zfs.ErrBusy) // an engine may be unable to, but must say so
+		fails(t, err, zfs.ErrBusy) // an engine may fail to force it, but must report that
 		return
 	}
 	_, _ = f.WriteAt([]byte("after!"), 0) // may fail or reach an orphan
@@ -84,7 +85,7 @@ func testUnmountForce(t *testing.T, s *suite) {
 	}
 }
 
-// testSetRoot: an ordinary user's engine keeps its own user as the owner.
+// testSetRoot checks SetRoot. An engine that runs unprivileged keeps its own user as the owner.
 func testSetRoot(t *testing.T, s *suite) {
 	ctx := t.Context()
 	ds, dir := s.create(t, "root")
@@ -120,8 +121,8 @@ func testSetRoot(t *testing.T, s *suite) {
 	}
 }
 
-// testReadOnly: files look the same to those who may not write. What a process of the host's
-// writes all the same is refused, or told.
+// testReadOnly checks that readonly=on does not change the files' attributes, and that a local write
+// is either rejected or counted in Written.
 func testReadOnly(t *testing.T, s *suite) {
 	ctx := t.Context()
 	ds, dir := s.create(t, "ro")

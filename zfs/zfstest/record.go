@@ -9,8 +9,8 @@ import (
 	"tarn/zfs"
 )
 
-// logVariable names a file to which every run of the suite appends a line, so that
-// whoever started many test processes can tell which engines passed.
+// logVariable is the environment variable that names a file to which every run of the suite appends a
+// line. After many test processes, that file shows which engines passed.
 const logVariable = "TARN_CONFORMANCE_LOG"
 
 // tally counts the tests of a run.

@@ -17,8 +17,8 @@ func resumeTests() map[string]func(*testing.T, *suite) {
 	}
 }
 
-// testCuts cuts a full stream and an increment every few bytes. Each attempt
-// resumes from the token of the one before, and none starts over.
+// testCuts repeatedly interrupts a full stream and an incremental one. Each attempt must resume from
+// the previous token instead of starting over.
 func testCuts(t *testing.T, s *suite) {
 	s.need(t, s.caps.Resume, "resumable receive")
 	ds, dir := s.sample(t, "cut")
@@ -35,7 +35,7 @@ func (s *suite) cutUntilDone(t *testing.T, req zfs.SendRequest, target string, e
 	ok(t, err)
 	first := req
 	var had int64
-	for cut := every; ; cut += every { // grows, so that it ends even if nothing fits into one piece
+	for cut := every; ; cut += every { // grows, so that the loop ends even if one record exceeds the first limit
 		stream, err := s.Host.Send(t.Context(), req)
 		ok(t, err)
 		err = s.Host.Receive(t.Context(), zfs.ReceiveRequest{Target: target, Resumable: true}, io.LimitReader(stream, cut))
@@ -76,10 +76,10 @@ func (s *suite) nextAttempt(t *testing.T, dataset string, first zfs.SendRequest,
 	return zfs.SendRequest{ResumeToken: d.ResumeToken}, info.Bytes
 }
 
-// half receives the first half of a stream.
-func (s *suite) half(t *testing.T, req zfs.SendRequest, target string) (token string) {
+// receivePartly receives the first three quarters of a stream and returns the resume token.
+func (s *suite) receivePartly(t *testing.T, req zfs.SendRequest, target string) (token string) {
 	t.Helper()
-	all := s.record(t, req)
+	all := s.readStream(t, req)
 	err := s.Host.Receive(t.Context(), zfs.ReceiveRequest{Target: target, Resumable: true}, bytes.NewReader(all[:len(all)*3/4]))
 	fails(t, err, zfs.ErrStreamTruncated)
 	dataset, _, err := zfs.ValidateSnapshot(target)
@@ -95,14 +95,14 @@ func testTokens(t *testing.T, s *suite) {
 	s.need(t, s.caps.Resume, "resumable receive")
 	ctx := t.Context()
 	ds, _ := s.sample(t, "tok")
-	token := s.half(t, zfs.SendRequest{Dataset: ds, To: "1"}, s.Target+"/tok@1")
+	token := s.receivePartly(t, zfs.SendRequest{Dataset: ds, To: "1"}, s.Target+"/tok@1")
 	for _, bad := range []string{"1", "1-", "x" + token, token[:len(token)-3], token + "A", flip(token)} {
 		_, err := s.Host.Send(ctx, zfs.SendRequest{ResumeToken: bad})
 		fails(t, err, zfs.ErrTokenInvalid)
 		_, err = s.Host.DecodeToken(ctx, bad)
 		fails(t, err, zfs.ErrTokenInvalid)
 	}
-	// A token means the snapshot by its GUID, whatever it is called now.
+	// A token identifies its snapshot by GUID, so it survives a rename.
 	ok(t, s.Host.RenameSnapshot(ctx, ds, "1", "one"))
 	ok(t, s.Host.RenameSnapshot(ctx, ds, "2", "1"))
 	stream, err := s.Host.Send(ctx, zfs.SendRequest{ResumeToken: token})
@@ -134,14 +134,14 @@ func testAbort(t *testing.T, s *suite) {
 	ds, _ := s.sample(t, "ab")
 	to := s.Target + "/ab"
 	full := zfs.SendRequest{Dataset: ds, To: "1"}
-	s.half(t, full, to+"@1")
+	s.receivePartly(t, full, to+"@1")
 	fails(t, s.tryTransfer(ctx, full, zfs.ReceiveRequest{Target: to + "@1"}), zfs.ErrResumable)
 	ok(t, s.Host.AbortReceive(ctx, to))
 	_, err := s.Host.Dataset(ctx, to)
 	fails(t, err, zfs.ErrNotExist)
 	s.transfer(t, ds, "", "1", to+"@1")
 	increment := zfs.SendRequest{Dataset: ds, From: "@1", To: "2"}
-	s.half(t, increment, to+"@2")
+	s.receivePartly(t, increment, to+"@2")
 	fails(t, s.tryTransfer(ctx, increment, zfs.ReceiveRequest{Target: to + "@2"}), zfs.ErrResumable)
 	ok(t, s.Host.AbortReceive(ctx, to))
 	fails(t, s.Host.AbortReceive(ctx, to), zfs.ErrNotResumable)

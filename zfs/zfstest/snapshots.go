@@ -69,7 +69,7 @@ func testSnapshotOrder(t *testing.T, s *suite) {
 	if len(below[ds]) != len(names) {
 		t.Errorf("VersionsBelow: %+v", below)
 	}
-	s.looksUp(t, ds, got)
+	s.checkNamed(t, ds, got)
 	ok(t, s.Host.DestroySnapshots(ctx, ds, "a", "0"))
 	ok(t, s.Host.DestroySnapshots(ctx, ds, "none", "m", "a"))
 	if _, there := s.lookUp(t, ds+"@m"); there {
@@ -139,7 +139,8 @@ func testHolds(t *testing.T, s *suite) {
 	ok(t, s.Host.Release(ctx, "tarn.one", ds+"@1"))
 	fails(t, s.Host.DestroySnapshots(ctx, ds, "2", "1"), zfs.ErrHeld)
 	s.version(t, ds+"@2")
-	// A batch goes on after a snapshot that is as wanted. One that has failed halfway can be repeated.
+	// A batch continues past a snapshot that is already in the desired state, and can be repeated
+	// after a partial failure.
 	ok(t, s.Host.Hold(ctx, "tarn.two", ds+"@1", ds+"@2"))
 	fails(t, s.Host.DestroySnapshots(ctx, ds, "2"), zfs.ErrHeld)
 	fails(t, s.Host.Release(ctx, "tarn.two", ds+"@1", ds+"@none", ds+"@2"), zfs.ErrNotExist)
@@ -226,9 +227,9 @@ func testReopen(t *testing.T, s *suite) {
 	}
 }
 
-// looksUp checks that snapshots are found by name, and that one that is missing, with
-// its dataset or without, hides none of the others.
-func (s *suite) looksUp(t *testing.T, ds string, names []string) {
+// checkNamed checks that Named finds snapshots, and that a missing snapshot or dataset does not hide
+// the others.
+func (s *suite) checkNamed(t *testing.T, ds string, names []string) {
 	t.Helper()
 	listed, err := s.Host.Versions(t.Context(), ds)
 	ok(t, err)
@@ -259,7 +260,8 @@ func (s *suite) looksUp(t *testing.T, ds string, names []string) {
 	}
 }
 
-// testCompare: a snapshot tells whether, and how much, was written since the one before it.
+// testCompare checks that Compare and Written report whether and how much was written between two
+// snapshots.
 func testCompare(t *testing.T, s *suite) {
 	ds, dir := s.create(t, "compare")
 	file := dir + "/file"

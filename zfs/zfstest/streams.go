@@ -128,8 +128,8 @@ func testModified(t *testing.T, s *suite) {
 	s.transfer(t, ds, "@1", "2", to+"@2")
 }
 
-// record keeps a whole stream.
-func (s *suite) record(t *testing.T, req zfs.SendRequest) []byte {
+// readStream sends a stream and returns all its bytes.
+func (s *suite) readStream(t *testing.T, req zfs.SendRequest) []byte {
 	t.Helper()
 	stream, err := s.Host.Send(t.Context(), req)
 	ok(t, err)
@@ -138,7 +138,7 @@ func (s *suite) record(t *testing.T, req zfs.SendRequest) []byte {
 	return all
 }
 
-// sample is a dataset with a small full stream and a small increment.
+// sample creates a dataset whose snapshots 1 and 2 yield a small full stream and a small increment.
 func (s *suite) sample(t *testing.T, name string) (ds, dir string) {
 	t.Helper()
 	ds, dir = s.create(t, name)
@@ -155,32 +155,32 @@ func (s *suite) sample(t *testing.T, name string) (ds, dir string) {
 
 func testTruncated(t *testing.T, s *suite) {
 	ds, _ := s.sample(t, "t")
-	all := s.record(t, zfs.SendRequest{Dataset: ds, To: "1"})
+	all := s.readStream(t, zfs.SendRequest{Dataset: ds, To: "1"})
 	for i := 0; i < len(all); i += 1 + len(all)/40 {
 		err := s.Host.Receive(t.Context(), zfs.ReceiveRequest{Target: s.Target + "/t@1"}, bytes.NewReader(all[:i]))
-		fails(t, err, s.cut()...)
+		fails(t, err, s.truncationClasses()...)
 		_, err = s.Host.Dataset(t.Context(), s.Target+"/t")
 		fails(t, err, zfs.ErrNotExist)
 	}
 	ok(t, s.Host.Receive(t.Context(), zfs.ReceiveRequest{Target: s.Target + "/t@1"}, bytes.NewReader(all)))
 }
 
-// cut are the classes of a stream that ends too early. Engines that cannot resume do
-// not tell it from a damaged one.
-func (s *suite) cut() []error {
+// truncationClasses returns the acceptable error classes for a truncated stream. Engines that cannot
+// resume do not distinguish it from a corrupt one.
+func (s *suite) truncationClasses() []error {
 	if s.caps.Resume {
 		return []error{zfs.ErrStreamTruncated}
 	}
 	return []error{zfs.ErrStreamTruncated, zfs.ErrStreamCorrupt}
 }
 
-// slowTime is how long a repeated test of an engine of real processes goes on.
+// slowTime limits the duration of a repeated test on a Slow engine.
 const slowTime = 30 * time.Second
 
 func testFlips(t *testing.T, s *suite) {
 	const flips = 200
 	ds, _ := s.sample(t, "flip")
-	all := s.record(t, zfs.SendRequest{Dataset: ds, To: "1"})
+	all := s.readStream(t, zfs.SendRequest{Dataset: ds, To: "1"})
 	rng := rand.New(rand.NewPCG(1, uint64(len(all))))
 	begun := time.Now()
 	for i := range flips {
@@ -190,13 +190,13 @@ func testFlips(t *testing.T, s *suite) {
 		}
 		at := rng.IntN(len(all))
 		if i < 100 {
-			at = rng.IntN(min(len(all), 600)) // the heads are the delicate part
+			at = rng.IntN(min(len(all), 600)) // concentrate on the headers
 		}
 		bad := bytes.Clone(all)
 		bad[at] ^= 1 << rng.IntN(8)
 		err := s.Host.Receive(t.Context(), zfs.ReceiveRequest{Target: s.Target + "/flip@1"}, bytes.NewReader(bad))
 		if err == nil && at >= len(all)-zfs.StreamHeadSize && s.version(t, s.Target+"/flip@1").GUID == s.version(t, ds+"@1").GUID {
-			// The last record of a ZFS stream has bytes that mean nothing.
+			// The last record of a ZFS stream contains unused bytes.
 			ok(t, s.Host.DestroySnapshots(t.Context(), s.Target+"/flip", "1"))
 			ok(t, s.Host.Destroy(t.Context(), s.Target+"/flip"))
 			continue
@@ -204,16 +204,16 @@ func testFlips(t *testing.T, s *suite) {
 		if err == nil {
 			t.Fatalf("bit flipped at byte %d of %d was not noticed", at, len(all))
 		}
-		fails(t, err, damaged(at)...)
+		fails(t, err, flipClasses(at)...)
 		if _, err := s.Host.Dataset(t.Context(), s.Target+"/flip"); err == nil {
 			t.Fatalf("flip at %d left a dataset", at)
 		}
 	}
 }
 
-// damaged are the classes of a flip at a byte. In the head it may look like another
-// stream, which does not fit, or like one that is refused.
-func damaged(at int) []error {
+// flipClasses returns the acceptable error classes for a bit flip at byte at. A flip in the header can
+// also make the stream look like one that does not match the target or is refused.
+func flipClasses(at int) []error {
 	classes := []error{zfs.ErrStreamCorrupt, zfs.ErrStreamTruncated}
 	if at < zfs.StreamHeadSize {
 		classes = append(classes, zfs.ErrStreamRefused, zfs.ErrNotExist, zfs.ErrUnsupported, zfs.ErrDiverged, zfs.ErrStreamFlags)
@@ -223,13 +223,13 @@ func damaged(at int) []error {
 
 func testGarbage(t *testing.T, s *suite) {
 	ds, _ := s.sample(t, "g")
-	all := s.record(t, zfs.SendRequest{Dataset: ds, To: "1"})
+	all := s.readStream(t, zfs.SendRequest{Dataset: ds, To: "1"})
 	target := zfs.ReceiveRequest{Target: s.Target + "/g@1"}
 	fails(t, s.Host.Receive(t.Context(), target, bytes.NewReader(random(1<<20))), zfs.ErrStreamCorrupt)
 	fails(t, s.Host.Receive(t.Context(), target, io.MultiReader(bytes.NewReader(all[:len(all)/2]), errReader{})), zfs.ErrStreamTruncated)
 	_, err := s.Host.Dataset(t.Context(), s.Target+"/g")
 	fails(t, err, zfs.ErrNotExist)
-	// What follows the end is either refused or not read; it never becomes data.
+	// Data after the end are rejected or ignored, but never stored.
 	if err := s.Host.Receive(t.Context(), target, bytes.NewReader(append(bytes.Clone(all), 'x'))); err != nil {
 		fails(t, err, zfs.ErrStreamCorrupt)
 		ok(t, s.Host.Receive(t.Context(), target, bytes.NewReader(all)))
@@ -252,7 +252,7 @@ func testEstimate(t *testing.T, s *suite) {
 	for _, req := range []zfs.SendRequest{{Dataset: ds, To: "1"}, {Dataset: ds, From: "@1", To: "2"}} {
 		n, err := s.Host.Estimate(t.Context(), req)
 		ok(t, err)
-		if real := int64(len(s.record(t, req))); n != 0 && (n < real*8/10 || n > real*12/10) {
+		if real := int64(len(s.readStream(t, req))); n != 0 && (n < real*8/10 || n > real*12/10) {
 			t.Errorf("estimate %d of %d", n, real)
 		}
 	}

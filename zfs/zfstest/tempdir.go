@@ -8,9 +8,8 @@ import (
 	"testing"
 )
 
-// TempDir is t.TempDir for pools of dirzfs: directories in it that an ordinary user could
-// not delete do not fail the test at its end. Close the
-// host in a cleanup registered after this call.
+// TempDir is t.TempDir for dirzfs pools: its cleanup first makes all directories writable, so that an
+// unprivileged user can remove them. Close the host in a cleanup that is registered after this call.
 func TempDir(t testing.TB) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -22,8 +21,8 @@ func TempDir(t testing.TB) string {
 	return dir
 }
 
-// MakeRemovable lets an ordinary user delete directories that are not writable.
-// What vanishes meanwhile is no error.
+// MakeRemovable makes all directories below dir writable, so that an unprivileged user can delete
+// them. It ignores entries that vanish meanwhile.
 func MakeRemovable(dir string) error {
 	return filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if errors.Is(err, fs.ErrNotExist) || err == nil && !d.IsDir() {

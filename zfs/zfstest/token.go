@@ -8,14 +8,14 @@ import (
 	"fmt"
 )
 
-// TokenPair is a name of a resume token with its value, a string or a uint64.
+// TokenPair is one field of a resume token. Value is a string or a uint64.
 type TokenPair struct {
 	Name  string
 	Value any
 }
 
-// ResumeToken makes a receive_resume_token of OpenZFS out of any pairs, as whoever forges
-// one can.
+// ResumeToken builds an OpenZFS receive_resume_token from arbitrary pairs, for tests with forged
+// tokens.
 func ResumeToken(pairs ...TokenPair) string {
 	packed := []byte{0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0}
 	for _, p := range pairs {

@@ -26,7 +26,7 @@ func treeTests() map[string]func(*testing.T, *suite) {
 	}
 }
 
-// testEverything has one of each kind of node.
+// testEverything replicates a tree with every kind of node.
 func testEverything(t *testing.T, s *suite) {
 	ctx := t.Context()
 	ds, dir := s.create(t, "all")
@@ -94,8 +94,8 @@ func testSparse(t *testing.T, s *suite) {
 	}
 }
 
-// testRandomTrees: random work on a tree, snapshots between, a chain of streams.
-// After each the replica is equal to what was snapshotted.
+// testRandomTrees applies random operations to a tree and replicates a snapshot after each round. The
+// replica must then equal the snapshot.
 func testRandomTrees(t *testing.T, s *suite) {
 	var serial atomic.Int64
 	s.fewerChecks(t)
@@ -125,8 +125,7 @@ func testRandomTrees(t *testing.T, s *suite) {
 	})
 }
 
-// slowChecks is how many random trees an engine of real processes gets; its own suite,
-// run with -rapid.checks, takes as many as are asked for.
+// slowChecks is the number of random trees for a Slow engine, unless -rapid.checks is set.
 const slowChecks = "12"
 
 func (s *suite) fewerChecks(t *testing.T) {
@@ -139,8 +138,8 @@ func (s *suite) fewerChecks(t *testing.T) {
 	t.Cleanup(func() { ok(t, checks.Value.Set(checks.DefValue)) })
 }
 
-// randomOp does one thing to a tree. Names are few, so that operations meet; what
-// cannot be done is left out.
+// randomOp applies one random operation to a tree. It uses few names, so that operations collide, and
+// ignores operations that the file system rejects.
 func randomOp(rt *rapid.T, dir string) {
 	names := []string{"a", "b", "c", "d/a", "d/b", "d/e/a", "d/e/b", "e/a", "e/\xff", "z"}
 	name := func(label string) string { return filepath.Join(dir, rapid.SampledFrom(names).Draw(rt, label)) }
