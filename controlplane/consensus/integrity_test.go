@@ -110,14 +110,10 @@ func TestDamagedSnapshotFallsBack(t *testing.T) {
 
 func TestNoStateWithAHole(t *testing.T) {
 	for name, damage := range map[string]func(newest, older string) error{
-		"newest damaged": func(newest, _ string) error { return os.Truncate(newest, 3) },
-		"newest lost":    func(newest, _ string) error { return os.RemoveAll(filepath.Dir(newest)) },
-		"snapshots lost": func(newest, _ string) error {
-			return os.RemoveAll(filepath.Dir(filepath.Dir(newest)))
-		},
-		"both unreadable": func(newest, older string) error {
-			return errors.Join(os.Truncate(newest, 0), os.Truncate(older, 0))
-		},
+		"newest damaged":  func(newest, _ string) error { return os.Truncate(newest, 3) },
+		"newest lost":     func(newest, _ string) error { return os.RemoveAll(filepath.Dir(newest)) },
+		"snapshots lost":  func(newest, _ string) error { return os.RemoveAll(filepath.Dir(filepath.Dir(newest))) },
+		"both unreadable": func(newest, older string) error { return errors.Join(os.Truncate(newest, 0), os.Truncate(older, 0)) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, m := withSnapshots(t, 1)

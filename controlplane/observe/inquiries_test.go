@@ -16,7 +16,7 @@ func question() *tarnv1.Inquiry {
 }
 
 // answers sends what a host says to the questions it was asked.
-func (s *State) isSuccessor(host string, list ...*tarnv1.InquiryAnswer) {
+func (s *State) answers(host string, list ...*tarnv1.InquiryAnswer) {
 	r := report("a", 1, false)
 	r.HostId, r.Answers = host, list
 	s.Report(r, time.Now())
@@ -39,13 +39,13 @@ func TestInquiryFindsItsAnswer(t *testing.T) {
 			t.Fatalf("open questions %v", open)
 		}
 		mine := &tarnv1.InquiryAnswer{Id: open[0].GetId()}
-		s.isSuccessor("other", mine) // not asked, not believed
-		s.isSuccessor("h", &tarnv1.InquiryAnswer{Id: "unheard of"})
+		s.answers("other", mine) // not asked, not believed
+		s.answers("h", &tarnv1.InquiryAnswer{Id: "unheard of"})
 		synctest.Wait()
 		if len(s.Inquiries("h")) != 1 {
 			t.Fatal("somebody else's answer ended the question")
 		}
-		s.isSuccessor("h", mine, mine)
+		s.answers("h", mine, mine)
 		if a := <-got; a.GetId() != open[0].GetId() {
 			t.Errorf("answer %v", a)
 		}

@@ -28,7 +28,7 @@ type member struct {
 }
 
 // members starts nothing. Each has the same key, or none.
-func setMembers(t *testing.T, size int, key []byte) []*member {
+func members(t *testing.T, size int, key []byte) []*member {
 	t.Helper()
 	reports, err := observe.New(observe.Config{})
 	if err != nil {
@@ -67,11 +67,11 @@ func setMembers(t *testing.T, size int, key []byte) []*member {
 
 // A rotation is not begun while a control-plane node is away, nor without a key.
 func TestRotationIsRefused(t *testing.T) {
-	if err := setMembers(t, 1, nil)[0].Rotate(t.Context(), "ann"); err == nil || !strings.Contains(err.Error(), "has no gossip key") {
+	if err := members(t, 1, nil)[0].Rotate(t.Context(), "ann"); err == nil || !strings.Contains(err.Error(), "has no gossip key") {
 		t.Errorf("without a key: %v", err)
 	}
 	key := bytes.Repeat([]byte{5}, 32)
-	nodes := setMembers(t, 3, key)
+	nodes := members(t, 3, key)
 	nodes[2].down.Store(true)
 	err := nodes[0].Rotate(t.Context(), "ann")
 	if err == nil || !strings.Contains(err.Error(), "does not answer") || !strings.Contains(err.Error(), "raft remove") {
@@ -88,7 +88,7 @@ func TestRotationIsRefused(t *testing.T) {
 func TestNoStepWithoutEveryControlPlaneNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old := bytes.Repeat([]byte{5}, 32)
-		nodes := setMembers(t, 3, old)
+		nodes := members(t, 3, old)
 		leader, late := nodes[0], nodes[2]
 		if err := leader.Rotate(t.Context(), "ann"); err != nil {
 			t.Fatal(err)
