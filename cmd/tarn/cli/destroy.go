@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -37,7 +38,7 @@ func (a *app) confirmShares(ctx context.Context, yes bool, shares []target[*tarn
 // replicas than tarn:replicas asks for: users must delete those explicitly first.
 func (a *app) checkDeletable(ctx context.Context, t target[*tarnv1.Share]) (used string, err error) {
 	id := t.record.GetId()
-	wanted, _ := strconv.Atoi(t.record.GetExtraSpecs()["tarn:replicas"]) // these replicas are deleted with the share
+	wanted, _ := strconv.Atoi(t.record.GetExtraSpecs()[extraspec.ReplicasKey]) // these replicas are deleted with the share
 	replicas, err := a.api.Replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{ShareId: id})
 	if err != nil {
 		return "", err

@@ -67,7 +67,7 @@ func (a *app) ensureType(ctx context.Context, name string) (*tarnv1.ShareType, e
 func typeSpecs(name string) (map[string]string, error) {
 	specs, err := (&shareTypeCreate{ReplicationType: "readable", Snapshots: true}).specs()
 	if err == nil && name == unlimitedType {
-		specs["tarn:quota"] = "none"
+		specs[extraspec.QuotaKey] = "none"
 	}
 	return specs, err
 }
@@ -273,7 +273,7 @@ func (c *replicateCmd) printPlan(w io.Writer, req *tarnv1.ManageShareRequest, p 
 
 // policy returns the retention policy of a new share whose type has the given extra specs.
 func (c *replicateCmd) policy(specs map[string]string) string {
-	return cmp.Or(c.Keep, specs["tarn:keep"], defaultKeep)
+	return cmp.Or(c.Keep, specs[extraspec.KeepKey], defaultKeep)
 }
 
 func (c *replicateCmd) printHistoryPlan(w io.Writer, policy string, snapshots int) {
@@ -314,16 +314,16 @@ func policyText(policy string) string {
 // or its own revert setting, it is changed only if --keep was given.
 func (c *replicateCmd) keepHistory(ctx context.Context, a *app, s *tarnv1.Share) error {
 	req := &tarnv1.SetShareSpecsRequest{Id: s.GetId(), ExtraSpecs: map[string]string{}}
-	fresh := !s.GetHasReplicas() && !slices.Contains(s.GetOwnSpecKeys(), "revert_to_snapshot_support")
+	fresh := !s.GetHasReplicas() && !slices.Contains(s.GetOwnSpecKeys(), extraspec.RevertKey)
 	switch policy := c.policy(s.GetExtraSpecs()); {
 	case c.Keep == "" && !fresh:
 		return nil
 	case strings.EqualFold(policy, extraspec.KeepNone):
-		req.UnsetKeys = []string{"tarn:keep"}
-	case policy != s.GetExtraSpecs()["tarn:keep"]:
-		req.ExtraSpecs["tarn:keep"] = policy
+		req.UnsetKeys = []string{extraspec.KeepKey}
+	case policy != s.GetExtraSpecs()[extraspec.KeepKey]:
+		req.ExtraSpecs[extraspec.KeepKey] = policy
 	}
-	req.ExtraSpecs["revert_to_snapshot_support"] = "true"
+	req.ExtraSpecs[extraspec.RevertKey] = "true"
 	_, err := a.api.Shares.SetShareSpecs(ctx, req)
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -26,8 +27,8 @@ type clientSpecs struct {
 
 func (c *clientSpecs) dedicatedSpecs() map[string]string {
 	return map[string]string{
-		"tarn:owner": c.Owner, "tarn:group": c.Group, "tarn:mode": c.Mode, "tarn:squash": c.Squash,
-		"tarn:address_pool": c.AddressPool, "tarn:address": c.ServiceAddress,
+		extraspec.OwnerKey: c.Owner, extraspec.GroupKey: c.Group, extraspec.ModeKey: c.Mode, extraspec.SquashKey: c.Squash,
+		extraspec.AddressPoolKey: c.AddressPool, extraspec.AddressKey: c.ServiceAddress,
 	}
 }
 
@@ -80,18 +81,18 @@ func (c *specFlags) request() (*tarnv1.SetShareSpecsRequest, error) {
 	req := &tarnv1.SetShareSpecsRequest{ExtraSpecs: specs, UnsetKeys: c.UnsetSpec, ResetKeys: c.ResetSpec, DryRun: c.DryRun}
 	short := c.dedicatedSpecs()
 	if c.AddressPool != "" || c.ServiceAddress != "" { // setting one of the two unsets the other
-		short["tarn:address_pool"], short["tarn:address"] = cmp.Or(c.AddressPool, "none"), cmp.Or(c.ServiceAddress, "none")
+		short[extraspec.AddressPoolKey], short[extraspec.AddressKey] = cmp.Or(c.AddressPool, "none"), cmp.Or(c.ServiceAddress, "none")
 	}
-	short["tarn:rpo"], short["tarn:rate_limit"], short["tarn:keep"] = c.Rpo, c.RateLimit, c.Keep
-	short["tarn:auto_failover"], short["replication_type"] = c.AutoFailover, c.ReplicationType
-	if short["provisioning:min_share_size"], err = sizeSpec("--min-size", c.MinSize); err != nil {
+	short[extraspec.RPOKey], short[extraspec.RateLimitKey], short[extraspec.KeepKey] = c.Rpo, c.RateLimit, c.Keep
+	short[extraspec.AutoFailoverKey], short[extraspec.ReplicationTypeKey] = c.AutoFailover, c.ReplicationType
+	if short[extraspec.MinSizeKey], err = sizeSpec("--min-size", c.MinSize); err != nil {
 		return nil, err
 	}
-	if short["provisioning:max_share_size"], err = sizeSpec("--max-size", c.MaxSize); err != nil {
+	if short[extraspec.MaxSizeKey], err = sizeSpec("--max-size", c.MaxSize); err != nil {
 		return nil, err
 	}
 	for key, value := range short {
-		if value == "off" || value == "none" && key != "tarn:squash" {
+		if value == "off" || value == "none" && key != extraspec.SquashKey {
 			req.UnsetKeys = append(req.UnsetKeys, key)
 			delete(short, key)
 		}

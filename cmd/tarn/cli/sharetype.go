@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"tarn/controlplane/client"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -24,8 +25,8 @@ var shareTypeView = view[*tarnv1.ShareType]{
 	list: []column[*tarnv1.ShareType]{
 		{"ID", (*tarnv1.ShareType).GetId},
 		{"NAME", truncated((*tarnv1.ShareType).GetName)},
-		{"REPLICATION", func(t *tarnv1.ShareType) string { return t.GetExtraSpecs()["replication_type"] }},
-		{"RPO", func(t *tarnv1.ShareType) string { return t.GetExtraSpecs()["tarn:rpo"] }},
+		{"REPLICATION", func(t *tarnv1.ShareType) string { return t.GetExtraSpecs()[extraspec.ReplicationTypeKey] }},
+		{"RPO", func(t *tarnv1.ShareType) string { return t.GetExtraSpecs()[extraspec.RPOKey] }},
 		{"PUBLIC", func(t *tarnv1.ShareType) string { return boolText(t.GetIsPublic()) }},
 		{"DEFAULT", func(t *tarnv1.ShareType) string { return boolText(t.GetIsDefault()) }},
 	},
@@ -58,8 +59,8 @@ func (c *shareTypeCreate) specs() (map[string]string, error) {
 		return nil, err
 	}
 	short := map[string]string{
-		"driver_handles_share_servers": boolText(c.Dhss), "snapshot_support": boolText(c.Snapshots),
-		"create_share_from_snapshot_support": boolText(c.Snapshots), "replication_type": c.ReplicationType, "tarn:rpo": c.Rpo,
+		extraspec.ServersKey: boolText(c.Dhss), extraspec.SnapshotsKey: boolText(c.Snapshots),
+		extraspec.FromSnapshotKey: boolText(c.Snapshots), extraspec.ReplicationTypeKey: c.ReplicationType, extraspec.RPOKey: c.Rpo,
 	}
 	// --spec overrides the dedicated flags and their defaults.
 	for key, value := range short {
