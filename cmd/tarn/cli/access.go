@@ -63,7 +63,7 @@ func (c *accessAllow) Run(ctx context.Context, a *app, api *client.Client) error
 		return err
 	}
 	if c.Wait {
-		a.setPending("the rule is applied all the same", "`tarn access deny "+req.GetShareId()+" "+rule.GetAccessTo()+"` takes it back")
+		a.SetPending("the rule is applied all the same", "`tarn access deny "+req.GetShareId()+" "+rule.GetAccessTo()+"` takes it back")
 		a.held = blockingHost{share: req.GetShareId()}
 		if rule, err = a.awaitRule(ctx, c.waitFlags, rule); err != nil {
 			return err
@@ -141,7 +141,7 @@ func (c *accessDeny) Run(ctx context.Context, a *app, api *client.Client) error 
 	if err != nil {
 		return err
 	}
-	a.printResult(id, "access of %s to %s denied", c.Rule, c.Share)
+	a.PrintResult(id, "access of %s to %s denied", c.Rule, c.Share)
 	return nil
 }
 

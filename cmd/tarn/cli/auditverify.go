@@ -62,7 +62,7 @@ func (c *auditVerify) Run(ctx context.Context, a *app) error {
 	case a.Output == "table":
 		v.print(a.stdout) // after an error, this prints the part that was verified
 	case err == nil:
-		return printMachine(a, a.stdout, v)
+		return a.PrintMachine(a.stdout, v)
 	}
 	return err
 }

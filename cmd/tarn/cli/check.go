@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"tarn/cmd/tarn/command"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -41,7 +42,7 @@ func (c *checkCmd) Run(ctx context.Context, a *app) error {
 	v := verdictOf(s)
 	switch {
 	case a.Output != "table":
-		err = printMachine(a, a.stdout, s)
+		err = a.PrintMachine(a.stdout, s)
 	case !a.Quiet || v != checkOK:
 		printCheck(a.stdout, v, s)
 	}
@@ -55,7 +56,7 @@ func (c *checkCmd) Run(ctx context.Context, a *app) error {
 }
 
 func (a *app) reportUnknown(err error) error {
-	fmt.Fprintf(a.stdout, "TARN UNKNOWN - %s\n", pluginText(errorText(err)))
+	fmt.Fprintf(a.stdout, "TARN UNKNOWN - %s\n", pluginText(command.ErrorText(err)))
 	return checkUnknown
 }
 
@@ -71,7 +72,7 @@ func (c *checkCmd) fetchStatus(ctx context.Context, a *app) (*tarnv1.ClusterStat
 	brief, cancel := context.WithTimeout(ctx, c.Timeout/2)
 	defer cancel()
 	s, err := api.Operator.GetStatus(brief, &tarnv1.GetStatusRequest{})
-	if exitCode(err) != exitUnavailable {
+	if command.ExitCode(err) != exitUnavailable {
 		return s, err
 	}
 	s, failed := api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{Consistency: tarnv1.Consistency_CONSISTENCY_STALE})
@@ -104,7 +105,7 @@ func countOf(s *tarnv1.ClusterStatus, severity tarnv1.Severity) (n int32) {
 }
 
 func printCheck(w io.Writer, v verdict, s *tarnv1.ClusterStatus) {
-	summary := fmt.Sprintf("%s, worst lag %s", plural(int(s.GetShares()), "share"), shortDuration(s.GetWorstLag().AsDuration()))
+	summary := fmt.Sprintf("%s, worst lag %s", command.Plural(int(s.GetShares()), "share"), command.ShortDuration(s.GetWorstLag().AsDuration()))
 	if len(s.GetProblems()) > 0 {
 		summary = pluginText(s.GetProblems()[0])
 	}
@@ -120,4 +121,4 @@ func printCheck(w io.Writer, v verdict, s *tarnv1.ClusterStatus) {
 }
 
 // pluginText returns text as one line without "|", which starts the performance data in plugin output.
-func pluginText(text string) string { return strings.ReplaceAll(printable(text), "|", "¦") }
+func pluginText(text string) string { return strings.ReplaceAll(command.Printable(text), "|", "¦") }

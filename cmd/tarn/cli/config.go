@@ -10,13 +10,11 @@ import (
 
 	"github.com/BurntSushi/toml"
 
+	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
 )
-
-// connectTimeout is how long the client retries while no control-plane node accepts connections.
-const connectTimeout = 3 * time.Second
 
 // ClientConfig is the content of client.toml: the control plane's addresses and the caller's
 // credentials.
@@ -64,7 +62,7 @@ func LoadClientConfig(path string) (ClientConfig, error) {
 // configPath returns the path of client.toml: the value of --config, else the user's file, else the
 // file that tarn setup wrote.
 func (a *app) configPath() string {
-	own := filepath.Join(cmp.Or(a.env["XDG_CONFIG_HOME"], filepath.Join(a.env["HOME"], ".config")), "tarn", "client.toml")
+	own := filepath.Join(cmp.Or(a.Env["XDG_CONFIG_HOME"], filepath.Join(a.Env["HOME"], ".config")), "tarn", "client.toml")
 	if !install.Exists(own) && install.Exists(install.ClientFile) {
 		own = install.ClientFile
 	}
@@ -102,7 +100,7 @@ func dialConfigured(a *app) (*client.Client, error) {
 	if cfg.TokenFile != "" {
 		return a.dialWithToken(cfg)
 	}
-	a.warnLoose(filepath.Join(cfg.PKI, identity.NodeKeyFile))
+	a.WarnLoose(filepath.Join(cfg.PKI, identity.NodeKeyFile))
 	material, err := identity.LoadMaterial(cfg.PKI)
 	if err != nil {
 		return nil, usage("%w", err).next("get certificate files with `tarn join --token-file FILE --dir %s`", cfg.PKI)
@@ -124,17 +122,17 @@ func dialConfigured(a *app) (*client.Client, error) {
 		TLS:        a.endpoint.tls,
 		Project:    project,
 		Reason:     a.Because,
-		Reach:      connectTimeout,
+		Reach:      command.ConnectTimeout,
 		StaleAfter: a.staleAfter,
-		Logger:     a.logger(),
-		Warn:       a.warn,
+		Logger:     a.Logger(),
+		Warn:       a.Warn,
 	})
 }
 
 // dialWithToken opens a client for a user without a certificate. The token pins the cluster's
 // certificate authority.
 func (a *app) dialWithToken(cfg ClientConfig) (*client.Client, error) {
-	text, err := a.readSecret(cfg.TokenFile)
+	text, err := a.ReadSecret(cfg.TokenFile)
 	if err != nil {
 		return nil, usage("token_file: %w", err).next("have an operator make a token: tarn user create NAME")
 	}
@@ -155,6 +153,6 @@ func (a *app) dialWithToken(cfg ClientConfig) (*client.Client, error) {
 func (a *app) tokenClient(token identity.Token, project string) (*client.Client, error) {
 	return client.New(client.Config{
 		Addresses: a.endpoint.addresses, NodesFile: a.nodesFile(), TLS: token.ClientConfig(), Token: token.Reveal(),
-		Project: project, Reason: a.Because, Reach: connectTimeout, StaleAfter: a.staleAfter, Logger: a.logger(), Warn: a.warn,
+		Project: project, Reason: a.Because, Reach: command.ConnectTimeout, StaleAfter: a.staleAfter, Logger: a.Logger(), Warn: a.Warn,
 	})
 }

@@ -8,14 +8,10 @@ import (
 	"strconv"
 	"strings"
 
+	"tarn/cmd/tarn/command"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
-
-// yesFlag is the flag --yes of commands that ask for confirmation before they destroy data.
-type yesFlag struct {
-	Yes bool `help:"Do not ask for confirmation. tarn asks only on a terminal."`
-}
 
 // confirmShares lists the shares that will be destroyed and asks for confirmation. It fails if any of
 // them cannot be deleted, so that none is.
@@ -31,7 +27,7 @@ func (a *app) confirmShares(ctx context.Context, yes bool, shares []target[*tarn
 		}
 		lines = append(lines, fmt.Sprintf("  share %s: %s, %s used", cmp.Or(t.record.GetName(), t.record.GetId()), shareSizeText(t.record), used))
 	}
-	return a.confirm(ctx, yes, "This destroys for good:\n%s", printableLines(strings.Join(lines, "\n")))
+	return a.Confirm(ctx, yes, "This destroys for good:\n%s", command.PrintableLines(strings.Join(lines, "\n")))
 }
 
 // checkDeletable returns the space that a share uses. It fails if the share has snapshots, or more
@@ -54,7 +50,7 @@ func (a *app) checkDeletable(ctx context.Context, t target[*tarnv1.Share]) (used
 		return "", err
 	}
 	if all := snapshots.GetSnapshots(); len(all) > 0 {
-		return "", fail(exitRefused, "nothing was done: share %s has %s", t.ref, plural(len(all), "snapshot")).
+		return "", fail(exitRefused, "nothing was done: share %s has %s", t.ref, command.Plural(len(all), "snapshot")).
 			next("delete them first: `tarn snapshot delete %s --wait`", all[0].GetId())
 	}
 	return usedText(replicas.GetReplicas()), nil
@@ -72,7 +68,7 @@ func usedText(replicas []*tarnv1.Replica) string {
 
 // confirmReplicas asks for confirmation if the deletion leaves a share without an in-sync secondary.
 func (a *app) confirmReplicas(ctx context.Context, yes bool, replicas []target[*tarnv1.Replica]) error {
-	if !a.willAsk(yes) {
+	if !a.WillAsk(yes) {
 		return nil
 	}
 	goes := func(r *tarnv1.Replica) bool {
@@ -92,7 +88,7 @@ func (a *app) confirmReplicas(ctx context.Context, yes bool, replicas []target[*
 	if len(lines) == 0 {
 		return nil
 	}
-	return a.confirm(ctx, yes, "This destroys the last copies beside the active replicas:\n%s", printableLines(strings.Join(lines, "\n")))
+	return a.Confirm(ctx, yes, "This destroys the last copies beside the active replicas:\n%s", command.PrintableLines(strings.Join(lines, "\n")))
 }
 
 // isInSync reports whether r is an available, in-sync secondary, which could take over from the active
@@ -104,7 +100,7 @@ func isInSync(r *tarnv1.Replica) bool {
 // confirmSnapshots asks for confirmation for every snapshot, because a snapshot may hold the only copy
 // of files that were changed since.
 func (a *app) confirmSnapshots(ctx context.Context, yes bool, snapshots []target[*tarnv1.Snapshot]) error {
-	if !a.willAsk(yes) {
+	if !a.WillAsk(yes) {
 		return nil
 	}
 	var lines []string
@@ -116,7 +112,7 @@ func (a *app) confirmSnapshots(ctx context.Context, yes bool, snapshots []target
 		}
 		lines = append(lines, fmt.Sprintf("  snapshot %s of share %s, taken %s", cmp.Or(s.GetName(), s.GetId()), cmp.Or(share.GetName(), share.GetId()), stampText(s.GetTakenAt())))
 	}
-	return a.confirm(ctx, yes, "This destroys on all replicas, with what was changed or removed since:\n%s", printableLines(strings.Join(lines, "\n")))
+	return a.Confirm(ctx, yes, "This destroys on all replicas, with what was changed or removed since:\n%s", command.PrintableLines(strings.Join(lines, "\n")))
 }
 
 // deleteAll deletes records that hold no user data. It resolves all refs before it deletes the first
@@ -135,7 +131,7 @@ func (v view[T]) deleteAll(ctx context.Context, a *app, kind string, refs []stri
 		if _, err := remove(ctx, t.record); err != nil {
 			return err
 		}
-		a.printResult(t.record.GetId(), "%s %s deleted", kind, t.ref)
+		a.PrintResult(t.record.GetId(), "%s %s deleted", kind, t.ref)
 	}
 	return nil
 }
@@ -153,7 +149,7 @@ func deleteInTurn[T identified](a *app, all []target[T], remove func(target[T]) 
 			rest = append(rest, shellWord(t.ref))
 		}
 		if len(rest) > 0 {
-			fmt.Fprintf(a.stderr, "%d of %d are not deleted, and stay: %s\n", len(rest), len(all), printable(strings.Join(rest, " ")))
+			fmt.Fprintf(a.stderr, "%d of %d are not deleted, and stay: %s\n", len(rest), len(all), command.Printable(strings.Join(rest, " ")))
 		}
 		return err
 	}

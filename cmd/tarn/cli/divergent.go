@@ -10,6 +10,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -100,7 +101,7 @@ func (c *divergentList) requests(ctx context.Context, a *app) ([]*tarnv1.ListDiv
 	case c.Of == "":
 	case strings.Contains(c.Of, "/"):
 		req.ReplicaId, err = a.replicaID(ctx, c.Of)
-		if exitCode(err) == exitNotFound {
+		if command.ExitCode(err) == exitNotFound {
 			req.ShareId, err = a.shareID(ctx, c.Of) // a share's name may contain a slash
 		}
 	default:
@@ -199,7 +200,7 @@ func (c *divergentPurge) Run(ctx context.Context, a *app, api *client.Client) er
 	}
 	d, err := api.Replicas.GetDivergentCopy(ctx, &tarnv1.GetDivergentCopyRequest{Guid: guid, HostId: hostID, MaxWait: c.wait()})
 	if connect.CodeOf(err) == connect.CodeDeadlineExceeded && c.Yes {
-		fmt.Fprintf(a.stderr, "what is in the copy is not known now: %s\n", errorText(err))
+		fmt.Fprintf(a.stderr, "what is in the copy is not known now: %s\n", command.ErrorText(err))
 	} else if err != nil {
 		return err
 	} else if err := c.confirm(ctx, a, d); err != nil {
@@ -221,13 +222,13 @@ func (c *divergentPurge) confirm(ctx context.Context, a *app, d *tarnv1.Divergen
 	fmt.Fprintf(a.stderr, "This destroys %s on %s for good: %d snapshots with all that was written under epoch %d and is nowhere else, %s.\n",
 		d.GetCopy().GetDataset(), d.GetCopy().GetHost(), d.GetTotal(), d.GetCopy().GetEpoch(), bytesText(d.GetCopy().GetUsedBytes()))
 	for _, s := range d.GetSnapshots() {
-		fmt.Fprintf(a.stderr, "  %s  %s  %s\n", stampText(s.GetCreatedAt()), guidText(s.GetGuid()), printable(s.GetName()))
+		fmt.Fprintf(a.stderr, "  %s  %s  %s\n", stampText(s.GetCreatedAt()), guidText(s.GetGuid()), command.Printable(s.GetName()))
 	}
 	if c.Yes {
 		return nil
 	}
 	fmt.Fprint(a.stderr, "Type the GUID to go on: ")
-	answer, err := a.readLine(ctx)
+	answer, err := a.ReadLine(ctx)
 	if err != nil {
 		return err
 	}
@@ -239,7 +240,7 @@ func (c *divergentPurge) confirm(ctx context.Context, a *app, d *tarnv1.Divergen
 
 // awaitPurged waits until the host has confirmed that the copy is destroyed.
 func (c *divergentPurge) awaitPurged(ctx context.Context, a *app, purged *tarnv1.DivergentCopy) error {
-	a.setPending("the copy is destroyed all the same", "`tarn replica divergent list --all` shows when it is gone")
+	a.SetPending("the copy is destroyed all the same", "`tarn replica divergent list --all` shows when it is gone")
 	err := a.await(ctx, c.waitFlags, "purge", func(ctx context.Context) (progress, error) {
 		found, err := a.api.Replicas.ListDivergentCopies(ctx, &tarnv1.ListDivergentCopiesRequest{AllProjects: true})
 		if err != nil {
@@ -261,6 +262,6 @@ func (c *divergentPurge) awaitPurged(ctx context.Context, a *app, purged *tarnv1
 	if err != nil {
 		return err
 	}
-	a.printResult(guidText(purged.GetGuid()), "purged %s", guidText(purged.GetGuid()))
+	a.PrintResult(guidText(purged.GetGuid()), "purged %s", guidText(purged.GetGuid()))
 	return nil
 }

@@ -1,11 +1,10 @@
-// Package cli is the command line: nouns and verbs of Manila, over Connect.
+// Package cli is the command line's grammar and the client of the API, with Manila's nouns and verbs.
 //
-// It hides argument parsing, name resolution, waiting, output formats and the
-// meaning of exit codes. Run takes everything it touches as arguments, so that
-// tests drive the real program in-process.
+// It parses arguments, resolves names to ids, waits for background work, prints records and reports
+// errors. The commands that work on the local machine are in package local; cli only adds them to
+// the grammar. Run takes its arguments, environment and streams as parameters, so that tests can
+// run the real program in-process.
 //
-// It may import anything below cmd/tarn; nothing imports it but main and tests.
-//
-// It promises that results go to stdout and everything else to stderr, that
-// -o json is stable, and that an error says what broke which rule and what to do next.
+// Results go to stdout and everything else to stderr. The output of -o json is stable. An error
+// message names the rule that was violated and the next step.
 package cli

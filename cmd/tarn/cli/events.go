@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -58,7 +59,7 @@ func (c *eventsCmd) Run(ctx context.Context, a *app, api *client.Client) (err er
 	for {
 		answer, err := api.Messages.ListEvents(ctx, req)
 		if err != nil {
-			return endOfWatch(ctx, err)
+			return command.EndOfWatch(ctx, err)
 		}
 		if answer.GetMissed() {
 			fmt.Fprintln(a.stderr, "some events are missing here: the cluster no longer remembers them")
@@ -81,19 +82,19 @@ func (c *eventsCmd) Run(ctx context.Context, a *app, api *client.Client) (err er
 // event whose text equals the previous text for the same record; last holds those texts by id.
 func (a *app) printEvents(list []*tarnv1.Event, last map[string]string) error {
 	for _, e := range list {
-		text := printable(eventText(e))
+		text := command.Printable(eventText(e))
 		switch {
 		case a.Quiet:
 			fmt.Fprintln(a.stdout, e.GetId())
 		case a.Output == "json":
-			line, err := marshal(e)
+			line, err := command.MarshalProto(e)
 			if err != nil {
 				return err
 			}
 			fmt.Fprintf(a.stdout, "%s\n", line)
 		case a.Output == "yaml":
 			fmt.Fprintln(a.stdout, "---")
-			if err := printMachine(a, a.stdout, e); err != nil {
+			if err := a.PrintMachine(a.stdout, e); err != nil {
 				return err
 			}
 		case last[e.GetId()] != text:

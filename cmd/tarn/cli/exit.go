@@ -5,49 +5,40 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"text/tabwriter"
 
 	"connectrpc.com/connect"
 
 	"tarn/agent"
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// The exit codes are a stable interface; docs/reference/cli.md lists them.
+// These are short names for the exit codes, which nearly every command of this package uses.
 const (
-	exitOK          = 0
-	exitFailure     = 1
-	exitUsage       = 2
-	exitNotFound    = 3
-	exitRefused     = 4
-	exitUnavailable = 5
-	exitNotAllowed  = 6
-	exitInterrupted = 130
+	exitOK          = command.ExitOK
+	exitFailure     = command.ExitFailure
+	exitUsage       = command.ExitUsage
+	exitNotFound    = command.ExitNotFound
+	exitRefused     = command.ExitRefused
+	exitUnavailable = command.ExitUnavailable
+	exitNotAllowed  = command.ExitNotAllowed
+	exitInterrupted = command.ExitInterrupted
 )
 
-// failure is an error that the command line itself raises. It carries the exit code and a hint for the
-// user.
-type failure struct {
-	code int
-	err  error
-	hint string
+// failure wraps a command.Failure, so that an error reads fail(code, text).next(hint).
+type failure struct{ *command.Failure }
+
+func (f failure) Unwrap() error { return f.Failure }
+
+func (f failure) next(format string, args ...any) error { return f.Next(format, args...) }
+
+func fail(code int, format string, args ...any) failure {
+	return failure{command.Fail(code, format, args...)}
 }
 
-func (f *failure) Error() string { return f.err.Error() }
-func (f *failure) Unwrap() error { return f.err }
-
-func (f *failure) next(format string, args ...any) *failure {
-	f.hint = fmt.Sprintf(format, args...)
-	return f
-}
-
-func fail(code int, format string, args ...any) *failure {
-	return &failure{code: code, err: fmt.Errorf(format, args...)}
-}
-
-func usage(format string, args ...any) *failure { return fail(exitUsage, format, args...) }
+func usage(format string, args ...any) failure { return fail(exitUsage, format, args...) }
 
 // interrupted replaces err by one uniform error with exit code 130 if ctx was cancelled. It keeps
 // agent.ErrStillMounted: a failed unmount during shutdown is a real failure.
@@ -58,35 +49,12 @@ func interrupted(ctx context.Context, err error) error {
 	return err
 }
 
-func exitCode(err error) int {
-	var f *failure
-	if errors.As(err, &f) {
-		return f.code
-	}
-	if errors.Is(err, context.DeadlineExceeded) {
-		return exitUnavailable
-	}
-	switch connect.CodeOf(err) {
-	case connect.CodeInvalidArgument, connect.CodeOutOfRange:
-		return exitUsage
-	case connect.CodeNotFound:
-		return exitNotFound
-	case connect.CodeAlreadyExists, connect.CodeAborted, connect.CodeFailedPrecondition, connect.CodeResourceExhausted:
-		return exitRefused
-	case connect.CodeUnavailable, connect.CodeDeadlineExceeded, connect.CodeCanceled:
-		return exitUnavailable
-	case connect.CodePermissionDenied, connect.CodeUnauthenticated:
-		return exitNotAllowed
-	}
-	return exitFailure
-}
-
 // report prints err to stderr, with its details and a hint, and returns the exit code.
 func (a *app) report(err error) int {
 	if v, printed := errors.AsType[verdict](err); printed {
 		return int(v)
 	}
-	text := errorText(err)
+	text := command.ErrorText(err)
 	fmt.Fprintln(a.stderr, "tarn:", text)
 	for _, v := range client.Violations(err) {
 		if line := v.GetField() + ": " + v.GetRule(); line != text {
@@ -98,17 +66,7 @@ func (a *app) report(err error) int {
 	if hint := a.nextStep(err); hint != "" {
 		fmt.Fprintln(a.stderr, "next:", hint)
 	}
-	return exitCode(err)
-}
-
-// errorText returns the message of err without the status code that Connect puts before an RPC error.
-func errorText(err error) string {
-	var rpc *connect.Error
-	if !errors.As(err, &rpc) {
-		return err.Error()
-	}
-	before, after, _ := strings.Cut(err.Error(), rpc.Error())
-	return before + rpc.Message() + after
+	return command.ExitCode(err)
 }
 
 func printRefusals(w io.Writer, err error) {
@@ -130,10 +88,11 @@ func printQuota(w io.Writer, err error) {
 	}
 }
 
+// nextStep returns advice on how to resolve err, or "".
 func (a *app) nextStep(err error) string {
-	var f *failure
+	var f *command.Failure
 	if errors.As(err, &f) {
-		return f.hint
+		return f.Hint
 	}
 	if failed, ok := client.Detail[*tarnv1.PlacementFailure](err); ok && len(failed.GetRefusals()) == 0 {
 		return "see `tarn availability-zone list` and the type's extra specs in `tarn share-type show`, or ask an operator"

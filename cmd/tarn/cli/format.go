@@ -11,6 +11,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"tarn/cmd/tarn/command"
 )
 
 // enumText returns an enum value in Manila's spelling: lower case and without the protobuf prefix. It
@@ -68,17 +70,7 @@ func durationText(d *durationpb.Duration) string {
 	if d == nil {
 		return ""
 	}
-	return shortDuration(d.AsDuration())
-}
-
-func shortDuration(d time.Duration) string {
-	switch {
-	case d < time.Second:
-		return d.Round(time.Millisecond).String()
-	case d < time.Minute:
-		return d.Round(100 * time.Millisecond).String()
-	}
-	return d.Round(time.Second).String()
+	return command.ShortDuration(d.AsDuration())
 }
 
 // bytesText formats a size in binary units, as ZFS does. A negative size is "unknown".

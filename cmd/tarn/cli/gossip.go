@@ -8,6 +8,7 @@ import (
 	"strings"
 	"text/tabwriter"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -38,7 +39,7 @@ func (c *gossipRotate) Run(ctx context.Context, a *app, api *client.Client) erro
 		return err
 	}
 	if c.Wait {
-		a.setPending("the rotation goes on", "`tarn operator gossip show` says how far it is")
+		a.SetPending("the rotation goes on", "`tarn operator gossip show` says how far it is")
 		err = a.await(ctx, c.waitFlags, "rotation", func(ctx context.Context) (progress, error) {
 			if keys, err = api.Operator.GetGossipKeys(ctx, &tarnv1.GetGossipKeysRequest{}); err != nil {
 				return progress{}, err
@@ -64,7 +65,7 @@ func gossipProgress(keys *tarnv1.GossipKeys) progress {
 	}
 	text := fmt.Sprintf("%s, confirmed by %d of %d", enumText(keys.GetPhase()), confirmed, required)
 	if waits := keys.GetWaitsFor(); len(waits) > 0 {
-		text += "; waits for " + printable(waits[0])
+		text += "; waits for " + command.Printable(waits[0])
 	}
 	done := keys.GetPhase() == tarnv1.GossipPhase_GOSSIP_PHASE_SETTLED && len(keys.GetWaitsFor()) == 0
 	return progress{done: done, text: text, fraction: float64(confirmed) / float64(max(1, required))}
@@ -95,7 +96,7 @@ func gossipConfirmed(m *tarnv1.GossipMember) string {
 
 func printGossip(a *app, w io.Writer, keys *tarnv1.GossipKeys) error {
 	if a.Output != "table" && !a.Quiet {
-		return printMachine(a, w, keys)
+		return a.PrintMachine(w, keys)
 	}
 	if !a.Quiet {
 		tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
@@ -103,7 +104,7 @@ func printGossip(a *app, w io.Writer, keys *tarnv1.GossipKeys) error {
 		fmt.Fprintf(tw, "phase\t%s\n", enumText(keys.GetPhase()))
 		fmt.Fprintf(tw, "keys\t%s\n", cmp.Or(strings.Join(keys.GetFingerprints(), " "), "none"))
 		if keys.GetBegunBy() != "" {
-			fmt.Fprintf(tw, "rotated\t%s by %s\n", stampText(keys.GetBegunAt()), printable(keys.GetBegunBy()))
+			fmt.Fprintf(tw, "rotated\t%s by %s\n", stampText(keys.GetBegunAt()), command.Printable(keys.GetBegunBy()))
 		}
 		if err := tw.Flush(); err != nil {
 			return err

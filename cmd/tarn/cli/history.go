@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -30,7 +31,7 @@ func (c *shareHistory) Run(ctx context.Context, a *app, api *client.Client) erro
 		return err
 	}
 	if a.Output != "table" {
-		err = printMachine(a, a.stdout, h)
+		err = a.PrintMachine(a.stdout, h)
 	} else {
 		err = historyView(h).printList(a, a.stdout, h.GetStates())
 	}
@@ -81,7 +82,7 @@ func (a *app) reportGaps(h *tarnv1.ShareHistory) error {
 	for _, r := range h.GetReplicas() {
 		answered = answered || r.GetError() == ""
 		if r.GetError() != "" {
-			fmt.Fprintf(a.stderr, "the states on %s are unknown: %s\n", placeText(r), printable(r.GetError()))
+			fmt.Fprintf(a.stderr, "the states on %s are unknown: %s\n", placeText(r), command.Printable(r.GetError()))
 		} else if r.GetOmitted() > 0 {
 			fmt.Fprintf(a.stderr, "the %d oldest states on %s are not listed; --at TIME finds them\n", r.GetOmitted(), placeText(r))
 		}
@@ -121,7 +122,7 @@ func extentText(e *tarnv1.HistoryExtent) string {
 	if e.GetStates() == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%s back to %s, in %s", plural(int(e.GetStates()), "state"), localText(e.GetSince()), bytesText(e.GetBytes()))
+	return fmt.Sprintf("%s back to %s, in %s", command.Plural(int(e.GetStates()), "state"), localText(e.GetSince()), bytesText(e.GetBytes()))
 }
 
 func originText(s *tarnv1.Share) string {
@@ -152,7 +153,7 @@ func (a *app) setKeep(ctx context.Context, r *tarnv1.Replica, policy string, yes
 	if err := checkKeep("--keep", policy); err != nil {
 		return nil, err
 	}
-	if a.willAsk(yes) {
+	if a.WillAsk(yes) {
 		if err := a.confirmKeep(ctx, r, policy); err != nil {
 			return nil, err
 		}
@@ -171,9 +172,9 @@ func (a *app) confirmKeep(ctx context.Context, r *tarnv1.Replica, policy string)
 		switch p := on.GetPreview(); {
 		case on.GetReplicaId() != r.GetId():
 		case p == nil:
-			return a.confirm(ctx, false, "The replica's host does not say which snapshots this policy removes: %s.", printable(on.GetError()))
+			return a.Confirm(ctx, false, "The replica's host does not say which snapshots this policy removes: %s.", command.Printable(on.GetError()))
 		case p.GetGoing() > 0:
-			return a.confirm(ctx, false, "This policy removes %d of the replica's %d snapshots for good.", p.GetGoing(), p.GetTotal())
+			return a.Confirm(ctx, false, "This policy removes %d of the replica's %d snapshots for good.", p.GetGoing(), p.GetTotal())
 		}
 	}
 	return err

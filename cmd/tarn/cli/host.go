@@ -8,6 +8,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -217,7 +218,7 @@ func (c *hostDrain) Run(ctx context.Context, a *app, api *client.Client) error {
 
 func (a *app) awaitDrained(ctx context.Context, flags waitFlags, h *tarnv1.Host) (*tarnv1.Host, error) {
 	total := max(h.GetReplicaCount(), 1)
-	a.setPending("the drain goes on", "`tarn host enable "+h.GetName()+"` stops it, the same command goes on waiting")
+	a.SetPending("the drain goes on", "`tarn host enable "+h.GetName()+"` stops it, the same command goes on waiting")
 	err := a.await(ctx, flags, "drain of "+h.GetName(), func(ctx context.Context) (progress, error) {
 		var err error
 		if h, err = a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: h.GetId()}); err != nil {
@@ -235,7 +236,7 @@ func (a *app) awaitDrained(ctx context.Context, flags waitFlags, h *tarnv1.Host)
 
 type hostRemove struct {
 	hostArg
-	yesFlag
+	command.YesFlag
 }
 
 // confirmForgotten warns and asks for confirmation if the host has orphans or divergent copies. They
@@ -264,8 +265,8 @@ func (c *hostRemove) confirmForgotten(ctx context.Context, a *app, id string) er
 		return nil
 	}
 	fmt.Fprintf(a.stderr, "host %s keeps %s that may be nowhere else, in `tarn host orphans list` and `tarn replica divergent list --all` for as long as it is not removed\n",
-		c.Host, plural(n, "dataset"))
-	return a.confirm(ctx, c.Yes, "This removes the host; what is on its disks stays there.")
+		c.Host, command.Plural(n, "dataset"))
+	return a.Confirm(ctx, c.Yes, "This removes the host; what is on its disks stays there.")
 }
 
 func (c *hostRemove) Run(ctx context.Context, a *app, api *client.Client) error {
@@ -286,7 +287,7 @@ func (c *hostRemove) Run(ctx context.Context, a *app, api *client.Client) error 
 	if err != nil {
 		return err
 	}
-	a.printResult(id, "host %s removed", c.Host)
+	a.PrintResult(id, "host %s removed", c.Host)
 	return nil
 }
 

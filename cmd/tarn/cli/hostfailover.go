@@ -11,13 +11,14 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 type hostFailover struct {
 	hostArg
-	yesFlag
+	command.YesFlag
 	Reason           string         `help:"Reason, which is recorded in the audit log and in each loss report." placeholder:"WHY"`
 	MaxLoss          *time.Duration `help:"Skip shares whose best replica lagged by more than this when the host stopped responding." placeholder:"DURATION"`
 	AttestHostIsDown bool           `help:"Attest that you have made sure that the host is off. This is recorded in the audit log."`
@@ -105,14 +106,14 @@ func failoverLoss(s *tarnv1.ShareFailover) string {
 		text = "what was written after " + stampText(l.GetKeptCreatedAt())
 	}
 	if n := len(s.GetLoss().GetLostSnapshots()); n > 0 {
-		text += ", " + plural(n, "snapshot")
+		text += ", " + command.Plural(n, "snapshot")
 	}
 	return text
 }
 
 func (p *failoverPlan) print(a *app, attested bool) error {
 	name := p.lost.GetHostName()
-	if pools, since := p.lost.GetLostPools(), shortDuration(p.lost.GetSilentFor().AsDuration()); len(pools) > 0 {
+	if pools, since := p.lost.GetLostPools(), command.ShortDuration(p.lost.GetSilentFor().AsDuration()); len(pools) > 0 {
 		fmt.Fprintf(a.stderr, "pool %s of host %s has been gone or suspended for %s", strings.Join(pools, " and "), name, since)
 	} else {
 		fmt.Fprintf(a.stderr, "host %s has not been heard of for %s", name, since)
@@ -122,11 +123,11 @@ func (p *failoverPlan) print(a *app, attested bool) error {
 		return shareFailoverView.printMachineList(a, nil)
 	}
 	if len(p.going) == 0 {
-		fmt.Fprintf(a.stderr, ", and nothing can take its %s over\n", plural(len(p.lost.GetShares()), "share"))
+		fmt.Fprintf(a.stderr, ", and nothing can take its %s over\n", command.Plural(len(p.lost.GetShares()), "share"))
 		return shareFailoverView.printList(a, a.stdout, p.lost.GetShares())
 	}
 	fmt.Fprintf(a.stderr, ". Force takes over %d of its %s %s; what they took after the host was last heard of is lost as well.\n",
-		len(p.going), plural(len(p.lost.GetShares()), "share"), takeoverTime(p.lost, attested))
+		len(p.going), command.Plural(len(p.lost.GetShares()), "share"), takeoverTime(p.lost, attested))
 	return shareFailoverView.printList(a, a.stdout, p.lost.GetShares())
 }
 
@@ -165,17 +166,17 @@ func (c *hostFailover) requireConsent(ctx context.Context, a *app, p *failoverPl
 		return fail(exitRefused, "nothing was done: host %s may still be writing, for nothing on it ends a lease", name).
 			next("switch it off, then `%s --reason WHY --attest-host-is-down`", again)
 	}
-	person := a.willAsk(false)
+	person := a.WillAsk(false)
 	if person && c.Reason == "" {
 		var err error
-		if c.Reason, err = a.ask(ctx, "Why, for the audit log and the loss reports: "); err != nil {
+		if c.Reason, err = a.Ask(ctx, "Why, for the audit log and the loss reports: "); err != nil {
 			return err
 		}
 	}
 	if c.Reason == "" || !c.Yes && !person {
 		return fail(exitRefused, "nothing was done yet").next("`%s --yes --reason WHY` takes the shares over", again)
 	}
-	return a.confirm(ctx, c.Yes, "This takes %s over and loses what is printed above.", plural(len(p.going), "share"))
+	return a.Confirm(ctx, c.Yes, "This takes %s over and loses what is printed above.", command.Plural(len(p.going), "share"))
 }
 
 // promotionsAtOnce limits the number of concurrent PromoteReplica calls.
@@ -184,7 +185,7 @@ const promotionsAtOnce = 16
 // takeOver starts the promotions of the plan and waits until none of them is running.
 func (c *hostFailover) takeOver(ctx context.Context, a *app, p *failoverPlan) error {
 	again := "`tarn host failover " + p.lost.GetHostName() + "` goes on with what is left"
-	a.setPending("the shares that were begun are taken over all the same", again)
+	a.SetPending("the shares that were begun are taken over all the same", again)
 	answers := make([]error, len(p.going))
 	var group errgroup.Group
 	group.SetLimit(promotionsAtOnce)
@@ -201,7 +202,7 @@ func (c *hostFailover) takeOver(ctx context.Context, a *app, p *failoverPlan) er
 	}
 	for i, err := range answers {
 		if err != nil {
-			p.stays[p.going[i].GetShareId()] = errorText(err)
+			p.stays[p.going[i].GetShareId()] = command.ErrorText(err)
 		}
 	}
 	return a.await(ctx, waitFlags{Timeout: c.Timeout}, "failover of "+p.lost.GetHostName(), func(ctx context.Context) (progress, error) {
@@ -258,10 +259,10 @@ func (p *failoverPlan) progress() progress {
 	over := len(p.going) - len(left)
 	out := progress{
 		done: len(running) == 0, fraction: float64(over) / float64(len(p.going)),
-		text: fmt.Sprintf("%d of %s taken over", over, plural(len(p.going), "share")),
+		text: fmt.Sprintf("%d of %s taken over", over, command.Plural(len(p.going), "share")),
 	}
 	if len(running) > 0 {
-		out.text += "; " + printable(running[0].GetShareName()) + " waits for " + running[0].GetWaitingFor()
+		out.text += "; " + command.Printable(running[0].GetShareName()) + " waits for " + running[0].GetWaitingFor()
 	}
 	return out
 }
@@ -269,12 +270,12 @@ func (p *failoverPlan) progress() progress {
 // summarize prints the outcome. It returns an error that lists the shares which were not taken over,
 // if there are any.
 func (p *failoverPlan) summarize(a *app) error {
-	a.left = unfinished{}
+	a.Pending = command.Pending{}
 	var lines []string
 	for _, s := range p.lost.GetShares() {
 		why := cmp.Or(p.stays[s.GetShareId()], s.GetObstacle(),
 			"its promotion ended without a change; `tarn message list --resource "+s.GetReplicaId()+"` says why")
-		lines = append(lines, "  "+printable(truncated((*tarnv1.ShareFailover).GetShareName)(s))+": "+printable(why))
+		lines = append(lines, "  "+command.Printable(truncated((*tarnv1.ShareFailover).GetShareName)(s))+": "+command.Printable(why))
 	}
 	if len(lines) == 0 && len(p.going) == 0 {
 		return nil
@@ -287,14 +288,6 @@ func (p *failoverPlan) summarize(a *app) error {
 		fmt.Fprintf(a.stderr, "host %s serves no share any more; what it has alone is kept aside when it returns\n", p.lost.GetHostName())
 		return nil
 	}
-	return fail(exitRefused, "%s of host %s not taken over:\n%s", plural(len(lines), "share"), p.lost.GetHostName(), strings.Join(lines, "\n")).
+	return fail(exitRefused, "%s of host %s not taken over:\n%s", command.Plural(len(lines), "share"), p.lost.GetHostName(), strings.Join(lines, "\n")).
 		next("the same command tries again; what stays is served again when the host is back")
-}
-
-// plural returns n followed by noun, with an "s" unless n is 1.
-func plural(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
 }

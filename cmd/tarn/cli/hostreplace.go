@@ -9,13 +9,14 @@ import (
 
 	"github.com/google/uuid"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 type hostReplace struct {
 	hostArg
-	yesFlag
+	command.YesFlag
 	By               string        `required:"" help:"Replacement host, as HOST or HOST#POOL." placeholder:"HOST"`
 	AttestHostIsDown bool          `help:"Attest that you have made sure that the host is off. This is recorded in the audit log."`
 	Timeout          time.Duration `help:"How long to wait for each step." default:"24h"`
@@ -45,7 +46,7 @@ func (c *hostReplace) Run(ctx context.Context, a *app, api *client.Client) error
 	if err := a.removeNodeOf(ctx, old, true); err != nil {
 		return err
 	}
-	return (&hostRemove{hostArg{old.GetName()}, c.yesFlag}).Run(ctx, a, api)
+	return (&hostRemove{hostArg{old.GetName()}, c.YesFlag}).Run(ctx, a, api)
 }
 
 // begin asks for confirmation, fails the old host's shares over if it is silent, and disables it. lost
@@ -53,12 +54,12 @@ func (c *hostReplace) Run(ctx context.Context, a *app, api *client.Client) error
 func (c *hostReplace) begin(ctx context.Context, a *app, old *tarnv1.Host) (lost bool, err error) {
 	preview, err := a.api.Hosts.PreviewFailover(ctx, &tarnv1.PreviewFailoverRequest{Id: old.GetId()})
 	if err == nil {
-		err = a.confirm(ctx, c.Yes, "This makes the %s of %s anew on %s, deletes the old ones, and removes %[2]s with its control-plane node.",
-			plural(int(old.GetReplicaCount()), "replica"), old.GetName(), c.By)
+		err = a.Confirm(ctx, c.Yes, "This makes the %s of %s anew on %s, deletes the old ones, and removes %[2]s with its control-plane node.",
+			command.Plural(int(old.GetReplicaCount()), "replica"), old.GetName(), c.By)
 	}
 	reason := "is replaced by " + c.By
 	if err == nil && preview.GetSilent() && len(preview.GetShares()) > 0 {
-		err = (&hostFailover{hostArg: c.hostArg, yesFlag: c.yesFlag, Reason: reason, AttestHostIsDown: c.AttestHostIsDown, Timeout: c.Timeout}).Run(ctx, a, a.api)
+		err = (&hostFailover{hostArg: c.hostArg, YesFlag: c.YesFlag, Reason: reason, AttestHostIsDown: c.AttestHostIsDown, Timeout: c.Timeout}).Run(ctx, a, a.api)
 	}
 	if err == nil {
 		_, err = a.api.Hosts.DisableHost(ctx, &tarnv1.DisableHostRequest{Id: old.GetId(), Reason: reason})
@@ -80,7 +81,7 @@ func (c *hostReplace) moveAll(ctx context.Context, a *app, old, by *tarnv1.Host,
 		}
 	}
 	for i, r := range leaving {
-		a.setPending("the copies are made all the same", "the same command goes on with what is left")
+		a.SetPending("the copies are made all the same", "the same command goes on with what is left")
 		if err := c.move(ctx, a, r, next[i], lost); err != nil {
 			return err
 		}
@@ -131,7 +132,7 @@ func olderHistoryReason(r, successor *tarnv1.Replica) string {
 func (a *app) awaitEmpty(ctx context.Context, h *tarnv1.Host, timeout time.Duration) error {
 	return a.await(ctx, waitFlags{Timeout: timeout}, "host "+h.GetName(), func(ctx context.Context) (progress, error) {
 		now, err := a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: h.GetId()})
-		return progress{done: now.GetReplicaCount() == 0, text: plural(int(now.GetReplicaCount()), "replica") + " left", fraction: -1}, err
+		return progress{done: now.GetReplicaCount() == 0, text: command.Plural(int(now.GetReplicaCount()), "replica") + " left", fraction: -1}, err
 	})
 }
 
@@ -208,13 +209,13 @@ func (c *hostRemove) deleteLostReplicas(ctx context.Context, a *app, id string) 
 }
 
 func (c *hostRemove) confirmLost(ctx context.Context, a *app, replicas []*tarnv1.Replica) error {
-	what := plural(len(replicas), "replica")
+	what := command.Plural(len(replicas), "replica")
 	switch {
 	case slices.ContainsFunc(replicas, func(r *tarnv1.Replica) bool { return r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE }):
 		return fail(exitRefused, "host %s is down, and has active replicas", c.Host).next("`tarn host failover %s` takes their shares over", c.Host)
-	case !c.Yes && !a.willAsk(false):
+	case !c.Yes && !a.WillAsk(false):
 		return fail(exitRefused, "host %s is down, and has %s", c.Host, what).
 			next("`tarn host replace %s --by HOST` makes them anew; `tarn host remove %[1]s --yes` goes on without them", c.Host)
 	}
-	return a.confirm(ctx, c.Yes, "Host %s is down. This forgets its %s, and makes no new ones.", c.Host, what)
+	return a.Confirm(ctx, c.Yes, "Host %s is down. This forgets its %s, and makes no new ones.", c.Host, what)
 }

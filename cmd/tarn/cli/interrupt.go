@@ -9,17 +9,9 @@ import (
 	"github.com/alecthomas/kong"
 	"github.com/google/uuid"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 )
-
-// unfinished describes work that the cluster continues if the command exits first, and the command
-// that follows or stops that work.
-type unfinished struct{ what, next string }
-
-// setPending records the work that the cluster continues if the command is interrupted or times out,
-// and a hint on how to follow or stop it. Both are added to the error message. A completed wait clears
-// them.
-func (a *app) setPending(what, next string) { a.left = unfinished{what, next} }
 
 // mintKey sets the command's idempotency key (the flag with the tag `key`) to a new UUID unless the
 // user gave one. It returns the flag with its value, or "" if the command has no key. Repeating the
@@ -46,7 +38,7 @@ func mintKey(parsed *kong.Context) (flag string) {
 // errors unchanged.
 func (a *app) explainEarlyExit(ctx context.Context, err error) error {
 	stopped := ctx.Err() != nil
-	if !stopped && exitCode(err) != exitUnavailable {
+	if !stopped && command.ExitCode(err) != exitUnavailable {
 		return err
 	}
 	_, asked := errors.AsType[*connect.Error](err)
@@ -61,12 +53,12 @@ func (a *app) explainEarlyExit(ctx context.Context, err error) error {
 		}
 	}
 	switch {
-	case a.left.what != "" && a.key != "":
-		return fail(exitCode(err), "%w; %s", err, a.left.what).next("the same command with %s goes on waiting; %s", a.key, a.left.next)
-	case a.left.what != "":
-		return fail(exitCode(err), "%w; %s", err, a.left.what).next("%s", a.left.next)
+	case a.Pending.Work != "" && a.key != "":
+		return fail(command.ExitCode(err), "%w; %s", err, a.Pending.Work).next("the same command with %s goes on waiting; %s", a.key, a.Pending.Next)
+	case a.Pending.Work != "":
+		return fail(command.ExitCode(err), "%w; %s", err, a.Pending.Work).next("%s", a.Pending.Next)
 	case a.key != "" && asked:
-		return fail(exitCode(err), "%w", err).next("repeat the command with %s: what was begun is then not done twice", a.key)
+		return fail(command.ExitCode(err), "%w", err).next("repeat the command with %s: what was begun is then not done twice", a.key)
 	}
 	return err
 }

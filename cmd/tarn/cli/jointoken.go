@@ -34,7 +34,7 @@ func (c *tokenCreate) Run(ctx context.Context, a *app, api *client.Client) error
 		return err
 	}
 	if a.Output != "table" && c.TokenFile == "" {
-		return printMachine(a, a.stdout, answer)
+		return a.PrintMachine(a.stdout, answer)
 	}
 	if err := c.printSecret(a, answer.GetToken()); err != nil {
 		return err
@@ -76,6 +76,6 @@ func (c *tokenRevoke) Run(ctx context.Context, a *app, api *client.Client) error
 	if _, err := api.Operator.RevokeJoinToken(ctx, &tarnv1.GetRequest{Id: c.ID}); err != nil {
 		return err
 	}
-	a.printResult(c.ID, "join token %s is withdrawn", c.ID)
+	a.PrintResult(c.ID, "join token %s is withdrawn", c.ID)
 	return nil
 }

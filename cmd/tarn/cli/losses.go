@@ -65,7 +65,7 @@ func (c *shareAcknowledgeLoss) Run(ctx context.Context, a *app, api *client.Clie
 			return err
 		}
 		for _, l := range losses {
-			a.printResult(id, "share %s: acknowledged: %s", c.Shares[i], lossText(l))
+			a.PrintResult(id, "share %s: acknowledged: %s", c.Shares[i], lossText(l))
 		}
 	}
 	return nil

@@ -57,7 +57,7 @@ func (c *shareManage) Run(ctx context.Context, a *app, api *client.Client) error
 // replica, so awaitManaged reads them there and shows them as progress.
 func (a *app) awaitManaged(ctx context.Context, flags waitFlags, s *tarnv1.Share) (share *tarnv1.Share, err error) {
 	id, what := s.GetId(), "share "+cmp.Or(s.GetName(), s.GetId())
-	a.setPending("the host takes the dataset over all the same", "`tarn share unmanage "+id+"` gives it back")
+	a.SetPending("the host takes the dataset over all the same", "`tarn share unmanage "+id+"` gives it back")
 	err = a.await(ctx, flags, what, func(ctx context.Context) (progress, error) {
 		if share, err = a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: id}); err != nil {
 			return progress{}, err
@@ -141,10 +141,10 @@ func (c *replicaUnmanage) Run(ctx context.Context, a *app, api *client.Client) e
 // has released the replica's dataset.
 func (a *app) awaitUnmanaged(ctx context.Context, flags waitFlags, what, id string, r *tarnv1.Replica) error {
 	if !flags.Wait {
-		a.printResult(id, "%s is being given back%s", what, releasedNameText(r))
+		a.PrintResult(id, "%s is being given back%s", what, releasedNameText(r))
 		return nil
 	}
-	a.setPending("the dataset is given back all the same", "`tarn replica show "+r.GetId()+"` says how far it is")
+	a.SetPending("the dataset is given back all the same", "`tarn replica show "+r.GetId()+"` says how far it is")
 	err := a.await(ctx, flags, what, func(ctx context.Context) (progress, error) {
 		now, err := a.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: r.GetId()})
 		if connect.CodeOf(err) == connect.CodeNotFound {
@@ -158,7 +158,7 @@ func (a *app) awaitUnmanaged(ctx context.Context, flags waitFlags, what, id stri
 	if err != nil {
 		return err
 	}
-	a.printResult(id, "%s given back%s", what, releasedNameText(r))
+	a.PrintResult(id, "%s given back%s", what, releasedNameText(r))
 	return nil
 }
 
@@ -201,7 +201,7 @@ func (c *snapshotManage) Run(ctx context.Context, a *app, api *client.Client) er
 		return err
 	}
 	if c.Wait {
-		a.setPending("the snapshot is taken over all the same", "`tarn snapshot unmanage "+s.GetId()+"` gives it back")
+		a.SetPending("the snapshot is taken over all the same", "`tarn snapshot unmanage "+s.GetId()+"` gives it back")
 		if s, err = awaitAvailable(ctx, a, c.waitFlags, "snapshot "+cmp.Or(s.GetName(), s.GetId()), s.GetId(), api.Snapshots.GetSnapshot); err != nil {
 			return err
 		}
@@ -223,10 +223,10 @@ func (c *snapshotUnmanage) Run(ctx context.Context, a *app, api *client.Client) 
 		return err
 	}
 	if !c.Wait {
-		a.printResult(id, "snapshot %s is being given back", c.Snapshot)
+		a.PrintResult(id, "snapshot %s is being given back", c.Snapshot)
 		return nil
 	}
-	a.setPending("the snapshot is given back all the same", "`tarn snapshot show "+id+"` says how far it is")
+	a.SetPending("the snapshot is given back all the same", "`tarn snapshot show "+id+"` says how far it is")
 	err = a.await(ctx, c.waitFlags, "snapshot "+c.Snapshot, func(ctx context.Context) (progress, error) {
 		s, err := api.Snapshots.GetSnapshot(ctx, &tarnv1.GetRequest{Id: id})
 		if connect.CodeOf(err) == connect.CodeNotFound {
@@ -240,6 +240,6 @@ func (c *snapshotUnmanage) Run(ctx context.Context, a *app, api *client.Client) 
 	if err != nil {
 		return err
 	}
-	a.printResult(id, "snapshot %s given back", c.Snapshot)
+	a.PrintResult(id, "snapshot %s given back", c.Snapshot)
 	return nil
 }

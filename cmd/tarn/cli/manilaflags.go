@@ -20,12 +20,12 @@ func (f nameFlag) resolveName(argument string) (string, error) {
 
 // usageHint returns the hint for a parse error: tarn's syntax if the command was written in Manila's
 // syntax, otherwise the command's --help.
-func usageHint(err error, command string) string {
+func usageHint(err error, path string) string {
 	switch {
-	case strings.HasPrefix(err.Error(), "unknown flag") && strings.Contains(command, " reset-"):
-		return "the new state is the last argument: tarn " + command + "NAME STATE"
-	case strings.HasPrefix(err.Error(), "unexpected argument") && command == "access allow ":
+	case strings.HasPrefix(err.Error(), "unknown flag") && strings.Contains(path, " reset-"):
+		return "the new state is the last argument: tarn " + path + "NAME STATE"
+	case strings.HasPrefix(err.Error(), "unexpected argument") && path == "access allow ":
 		return "rules are for addresses only: tarn access allow SHARE ADDRESS"
 	}
-	return "tarn " + command + "--help"
+	return "tarn " + path + "--help"
 }

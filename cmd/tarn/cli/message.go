@@ -84,7 +84,7 @@ func (c *messageDelete) Run(ctx context.Context, a *app, api *client.Client) err
 		if _, err := api.Messages.DeleteMessage(ctx, &tarnv1.GetRequest{Id: id}); err != nil {
 			return err
 		}
-		a.printResult(id, "message %s deleted", id)
+		a.PrintResult(id, "message %s deleted", id)
 	}
 	return nil
 }

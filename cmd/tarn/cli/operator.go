@@ -3,15 +3,16 @@ package cli
 import (
 	"context"
 
+	"tarn/cmd/tarn/local"
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 type operatorCmd struct {
-	Raft  raftCmd  `cmd:"" help:"Members of the control plane's Raft cluster."`
-	Token tokenCmd `cmd:"" help:"Join tokens."`
-	State stateCmd `cmd:"" name:"snapshot" help:"Backups of the control plane's state."`
-	Audit auditCmd `cmd:"" help:"The cluster's audit log."`
+	Raft  raftCmd         `cmd:"" help:"Members of the control plane's Raft cluster."`
+	Token tokenCmd        `cmd:"" help:"Join tokens."`
+	State local.BackupCmd `cmd:"" name:"snapshot" help:"Backups of the control plane's state."`
+	Audit auditCmd        `cmd:"" help:"The cluster's audit log."`
 
 	Gossip gossipCmd `cmd:"" help:"The encryption key of the gossip ring."`
 }
@@ -21,7 +22,7 @@ type raftCmd struct {
 	Add    raftAdd    `cmd:"" help:"Add a Raft server. It becomes a voter when it has caught up."`
 	Remove raftRemove `cmd:"" help:"Remove a Raft server."`
 
-	Recover raftRecover `cmd:"" help:"Rebuild the cluster from one stopped, surviving node after the majority is permanently lost."`
+	Recover local.RaftRecoverCmd `cmd:"" help:"Rebuild the cluster from one stopped, surviving node after the majority is permanently lost."`
 }
 
 var raftView = view[*tarnv1.RaftServer]{

@@ -57,7 +57,7 @@ func (c *orphansPurge) Run(ctx context.Context, a *app, api *client.Client) erro
 		return err
 	}
 	if u != nil {
-		err = a.confirm(ctx, c.Yes, "This destroys %s on %s for good: %s of share %s.", u.GetDataset(), u.GetHost(), bytesText(u.GetUsedBytes()), u.GetShareId())
+		err = a.Confirm(ctx, c.Yes, "This destroys %s on %s for good: %s of share %s.", u.GetDataset(), u.GetHost(), bytesText(u.GetUsedBytes()), u.GetShareId())
 		if err != nil {
 			return err
 		}
@@ -79,7 +79,7 @@ func (c *orphansPurge) Run(ctx context.Context, a *app, api *client.Client) erro
 	if err != nil {
 		return err
 	}
-	a.printResult(c.Replica, "purged %s", c.Replica)
+	a.PrintResult(c.Replica, "purged %s", c.Replica)
 	return nil
 }
 

@@ -48,7 +48,7 @@ func (c *policyTest) Run(ctx context.Context, a *app, api *client.Client) error 
 		}
 	}
 	if a.Output != "table" {
-		if err := printMachine(a, a.stdout, answer); err != nil {
+		if err := a.PrintMachine(a.stdout, answer); err != nil {
 			return err
 		}
 	}
@@ -57,27 +57,6 @@ func (c *policyTest) Run(ctx context.Context, a *app, api *client.Client) error 
 	}
 	if a.Output == "table" {
 		fmt.Fprintf(a.stdout, "%s may: %s\n", c.Who, rule)
-	}
-	return nil
-}
-
-// printChanges prints how a policy.yaml differs from the built-in rules.
-func (a *app) printChanges(path string) error {
-	changes, err := controlplane.CheckPolicy(path)
-	if err != nil || a.Output != "table" || a.Quiet {
-		return err
-	}
-	if len(changes) == 0 {
-		fmt.Fprintln(a.stdout, "everybody may do what the built-in rules say")
-	}
-	for _, c := range changes {
-		fmt.Fprintf(a.stdout, "%s: %q, built in is %q\n", c.Action, c.New, c.Old)
-		if len(c.Given) > 0 {
-			fmt.Fprintf(a.stdout, "  gives it to %s\n", strings.Join(c.Given, ", "))
-		}
-		if len(c.Taken) > 0 {
-			fmt.Fprintf(a.stdout, "  takes it from %s\n", strings.Join(c.Taken, ", "))
-		}
 	}
 	return nil
 }

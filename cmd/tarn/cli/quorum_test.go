@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -16,15 +14,5 @@ func TestQuorumCountsVoters(t *testing.T) {
 		if got := strings.Join(quorumLines(s), "\n"); !strings.Contains(got, want) {
 			t.Errorf("%d nodes: %s", i+1, got)
 		}
-	}
-}
-
-func TestConfigurationIsKnownByItsName(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "controlplane.toml")
-	if err := os.WriteFile(file, []byte(`join = ["a:1"]`), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if kind, err := kindOfFile(file); kind != "controlplane" {
-		t.Error(kind, err)
 	}
 }

@@ -52,7 +52,7 @@ func (c *quotaShow) Run(ctx context.Context, a *app, api *client.Client) error {
 
 func (a *app) printQuotaSet(w io.Writer, set *tarnv1.QuotaSet) error {
 	if a.Output != "table" {
-		return printMachine(a, w, set)
+		return a.PrintMachine(w, set)
 	}
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(tw, "LIMIT OF\tLIMIT\tIN USE")
@@ -128,6 +128,6 @@ func (c *quotaReset) Run(ctx context.Context, a *app, api *client.Client) error 
 	if _, err := api.Quotas.ResetQuota(ctx, req); err != nil {
 		return err
 	}
-	a.printResult(req.GetProjectId(), "quota reset to the defaults")
+	a.PrintResult(req.GetProjectId(), "quota reset to the defaults")
 	return nil
 }

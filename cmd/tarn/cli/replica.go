@@ -180,7 +180,7 @@ func (c *replicaCreate) Run(ctx context.Context, a *app, api *client.Client) err
 		return err
 	}
 	if c.Wait {
-		a.setPending("the replica is made all the same", "`tarn replica delete "+r.GetId()+"` takes it back")
+		a.SetPending("the replica is made all the same", "`tarn replica delete "+r.GetId()+"` takes it back")
 		if r, err = a.awaitInSync(ctx, c.waitFlags, r.GetId()); err != nil {
 			return err
 		}

@@ -13,6 +13,7 @@ import (
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -99,7 +100,7 @@ func (c *replicaPromote) Run(ctx context.Context, a *app, api *client.Client) er
 		return replicaView.printOne(a, a.stdout, r)
 	}
 	if c.Wait {
-		a.setPending("the promotion goes on", "`tarn replica cancel-promotion "+r.GetShareId()+"` stops it")
+		a.SetPending("the promotion goes on", "`tarn replica cancel-promotion "+r.GetShareId()+"` stops it")
 		if r, err = a.awaitActive(ctx, c.waitFlags, r, answer.GetOpId()); err != nil {
 			return err
 		}
@@ -121,7 +122,7 @@ func (a *app) awaitActive(ctx context.Context, flags waitFlags, r *tarnv1.Replic
 		}
 		p, err := promotionProgress(share.GetFencing(), r, opID)
 		if errors.Is(err, errPromotionEnded) {
-			a.left = unfinished{}
+			a.Pending = command.Pending{}
 			return p, a.explainCancelled(ctx, r, err)
 		}
 		return p, err
@@ -129,14 +130,14 @@ func (a *app) awaitActive(ctx context.Context, flags waitFlags, r *tarnv1.Replic
 	if err != nil {
 		return nil, err
 	}
-	fmt.Fprintf(a.stderr, "promotion: active under epoch %d after %s\n", share.GetFencing().GetEpoch(), shortDuration(time.Since(start)))
+	fmt.Fprintf(a.stderr, "promotion: active under epoch %d after %s\n", share.GetFencing().GetEpoch(), command.ShortDuration(time.Since(start)))
 	printLoss(a.stderr, share.GetFencing())
 	return r, nil
 }
 
 func promotionProgress(f *tarnv1.Fencing, r *tarnv1.Replica, opID string) (progress, error) {
 	if waits := notableWait(f, opID); waits != "" {
-		return progress{text: "waits for " + printable(waits), fraction: -1}, nil
+		return progress{text: "waits for " + command.Printable(waits), fraction: -1}, nil
 	}
 	if f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING && f.GetOpId() == opID {
 		return progress{text: fencingStep(f), fraction: -1}, nil
@@ -155,7 +156,7 @@ func promotionProgress(f *tarnv1.Fencing, r *tarnv1.Replica, opID string) (progr
 	p, err := statusProgress(r.GetStatus())
 	p.text = enumText(r.GetReplicaState()) + ", " + p.text
 	if e := r.GetObserved().GetError(); e.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_EXPORT_FAILED {
-		p.text += ": " + printable(e.GetMessage())
+		p.text += ": " + command.Printable(e.GetMessage())
 	}
 	return p, err
 }
@@ -188,7 +189,7 @@ func (a *app) explainCancelled(ctx context.Context, r *tarnv1.Replica, ended err
 	last := slices.MaxFunc(answer.GetMessages(), func(a, b *tarnv1.UserMessage) int {
 		return a.GetCreatedAt().AsTime().Compare(b.GetCreatedAt().AsTime())
 	})
-	return fail(exitRefused, "%s", printable(last.GetUserMessage()))
+	return fail(exitRefused, "%s", command.Printable(last.GetUserMessage()))
 }
 
 // fencingStep describes the step of the promotion that is in progress.
@@ -213,7 +214,7 @@ func printLoss(w io.Writer, f *tarnv1.Fencing) {
 	fmt.Fprintf(w, "lost: what was written after that; the old active was last heard of at %s, with %s in no snapshot\n",
 		stampText(loss.GetLastContact()), bytesText(loss.GetLastKnownDirtyBytes()))
 	for _, s := range loss.GetLostSnapshots() {
-		fmt.Fprintf(w, "lost snapshot: %s %s\n", s.GetSnapshotId(), printable(s.GetName()))
+		fmt.Fprintf(w, "lost snapshot: %s %s\n", s.GetSnapshotId(), command.Printable(s.GetName()))
 	}
 }
 
@@ -249,7 +250,7 @@ func (c *replicaResync) Run(ctx context.Context, a *app, api *client.Client) err
 		return err
 	}
 	if c.Wait {
-		a.setPending("the replica is compared and sent what it lacks all the same", "`tarn replica show "+id+"` says how far it is")
+		a.SetPending("the replica is compared and sent what it lacks all the same", "`tarn replica show "+id+"` says how far it is")
 		if r, err = a.awaitInSync(ctx, c.waitFlags, id); err != nil {
 			return err
 		}
@@ -258,7 +259,7 @@ func (c *replicaResync) Run(ctx context.Context, a *app, api *client.Client) err
 }
 
 type replicaSet struct {
-	yesFlag
+	command.YesFlag
 	Replica  string   `arg:"" help:"Replica, as id, SHARE/ZONE or SHARE/HOST."`
 	Property []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata to set; repeatable."`
 	Replace  bool     `help:"Replace all metadata instead of adding to it."`
@@ -331,7 +332,7 @@ func (c *replicaResetReplState) Run(ctx context.Context, a *app, api *client.Cli
 
 type replicaDelete struct {
 	waitFlags
-	yesFlag
+	command.YesFlag
 	Replicas []string `arg:"" help:"Replicas, each as id, SHARE/ZONE or SHARE/HOST."`
 	Force    bool     `help:"Do not wait for the host; operators only."`
 }
@@ -357,7 +358,7 @@ func (c *replicaDelete) Run(ctx context.Context, a *app, api *client.Client) err
 		if err != nil {
 			return err
 		}
-		a.printResult(id, "replica %s %s", ref, deletionText(c.Wait))
+		a.PrintResult(id, "replica %s %s", ref, deletionText(c.Wait))
 		return nil
 	})
 }

@@ -16,14 +16,16 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/agent"
+	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
+	"tarn/cmd/tarn/local"
 	"tarn/controlplane/client"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 type replicateCmd struct {
-	yesFlag
+	command.YesFlag
 	Dataset   string        `arg:"" help:"Full name of the dataset, such as pool/dataset."`
 	To        string        `required:"" help:"Host for the copy, as HOST or HOST#POOL. The pool defaults to the one with the source pool's name, else to the one with most free space." placeholder:"HOST"`
 	From      string        `help:"Host that has the dataset. Defaults to this machine, or to the only other host." placeholder:"HOST"`
@@ -43,7 +45,7 @@ type replicateCmd struct {
 
 // These are the share types that setup and replicate create.
 const (
-	replicatedType = "replicated"
+	replicatedType = local.DefaultShareType
 	unlimitedType  = "replicated-no-quota"
 )
 
@@ -54,7 +56,7 @@ const defaultKeep = "15m:all,2h:5m,48h:1h,30d:1d"
 // ensureType returns the share type replicatedType or unlimitedType, and creates it if it does not
 // exist.
 func (a *app) ensureType(ctx context.Context, name string) (*tarnv1.ShareType, error) {
-	if t, err := a.shareType(ctx, name); exitCode(err) != exitNotFound {
+	if t, err := a.shareType(ctx, name); command.ExitCode(err) != exitNotFound {
 		return t, err
 	}
 	specs, err := typeSpecs(name)
@@ -125,10 +127,10 @@ func (c *replicateCmd) hosts(ctx context.Context, api *client.Client) (from, to 
 	if err != nil {
 		return nil, nil, err
 	}
-	local, _ := agent.LoadConfig(install.AgentFile) // fails if this machine is not a storage host
+	own, _ := agent.LoadConfig(install.AgentFile) // fails if this machine is not a storage host
 	others := slices.DeleteFunc(all.GetHosts(), func(h *tarnv1.Host) bool { return h.GetId() == to.GetId() })
 	for _, h := range others {
-		if name := cmp.Or(c.From, local.Name); name == h.GetName() || name == h.GetId() || name == "" && len(others) == 1 {
+		if name := cmp.Or(c.From, own.Name); name == h.GetName() || name == h.GetId() || name == "" && len(others) == 1 {
 			return h, to, nil
 		}
 	}
@@ -176,7 +178,7 @@ func (c *replicateCmd) manage(ctx context.Context, a *app, from, to *tarnv1.Host
 	if c.printHistoryPlan(a.stderr, c.policy(specs), int(p.GetFinding().GetSnapshots())); c.DryRun {
 		return "", nil
 	}
-	err = a.confirm(ctx, c.Yes, "Stop what replicates it now, such as the cron job of syncoid.")
+	err = a.Confirm(ctx, c.Yes, "Stop what replicates it now, such as the cron job of syncoid.")
 	if err == nil && c.Type == "" {
 		_, err = a.ensureType(ctx, req.GetShareType())
 	}
@@ -204,7 +206,7 @@ func (c *replicateCmd) preview(ctx context.Context, a *app, req *tarnv1.ManageSh
 	}
 	switch found := p.GetFinding(); {
 	case slices.ContainsFunc(client.Violations(err), func(v *tarnv1.FieldViolation) bool { return v.GetField() == "copy_host" }):
-		return nil, fail(exitCode(err), "%w", err).next("name the copy with --copy DATASET, or say --copy none")
+		return nil, fail(command.ExitCode(err), "%w", err).next("name the copy with --copy DATASET, or say --copy none")
 	case err != nil:
 		return nil, err
 	case found.GetObstacle() != "":
@@ -227,7 +229,7 @@ func (c *replicateCmd) previewType(ctx context.Context, a *app) (map[string]stri
 		_, err := a.ensureType(ctx, replicatedType)
 		return nil, err
 	}
-	if _, err := a.shareType(ctx, replicatedType); exitCode(err) != exitNotFound {
+	if _, err := a.shareType(ctx, replicatedType); command.ExitCode(err) != exitNotFound {
 		return nil, err
 	}
 	return typeSpecs(replicatedType)
@@ -249,7 +251,7 @@ func (c *replicateCmd) previewCopy(ctx context.Context, a *app, req *tarnv1.Mana
 func (c *replicateCmd) printPlan(w io.Writer, req *tarnv1.ManageShareRequest, p *tarnv1.ManagePreview) {
 	found := p.GetFinding()
 	fmt.Fprintf(w, "%s on %s (%s, %s) becomes the share %s, of type %s:\n",
-		c.Dataset, req.GetHost(), bytesText(found.GetUsedBytes()), plural(int(found.GetSnapshots()), "snapshot"), req.GetName(), req.GetShareType())
+		c.Dataset, req.GetHost(), bytesText(found.GetUsedBytes()), command.Plural(int(found.GetSnapshots()), "snapshot"), req.GetName(), req.GetShareType())
 	fmt.Fprintf(w, "  it is unmounted, renamed to %s/ID, and mounted at %s; NFS clients have to mount it again\n", found.GetRenamedBelow(), cmp.Or(found.GetMountpoint(), "that name"))
 	if req.GetShareType() == unlimitedType {
 		fmt.Fprintln(w, "  it gets no quota")
@@ -264,7 +266,7 @@ func (c *replicateCmd) printPlan(w io.Writer, req *tarnv1.ManageShareRequest, p 
 		fmt.Fprintf(w, "  their root becomes nobody; `tarn share set %s --squash none` changes that\n", shellWord(req.GetName()))
 	}
 	if by := slices.Concat(found.GetOpenBy(), p.GetCopy().GetOpenBy()); len(by) > 0 {
-		fmt.Fprintf(w, "  nothing of that happens while files are open, as now by %s\n", printable(strings.Join(by, ", ")))
+		fmt.Fprintf(w, "  nothing of that happens while files are open, as now by %s\n", command.Printable(strings.Join(by, ", ")))
 	}
 	if names := found.GetSuspendedProperties(); len(names) > 0 {
 		fmt.Fprintf(w, "  it loses %s until `tarn share unmanage`\n", strings.Join(names, " and "))
@@ -342,8 +344,8 @@ func (c *replicateCmd) serve(ctx context.Context, a *app, id string) error {
 	s, err := a.awaitManaged(ctx, flags, &tarnv1.Share{Id: id, Name: cmp.Or(c.Name, path.Base(c.Dataset))})
 	if err != nil {
 		again := "the same command with --copy " + cmp.Or(c.Copy, "none") + " lets clients in and makes the copy; `tarn share unmanage " + id + "` gives up"
-		a.setPending("the host takes the dataset over all the same", again)
-		return fail(exitCode(err), "%w", err).next("when the cause is gone, %s", again)
+		a.SetPending("the host takes the dataset over all the same", again)
+		return fail(command.ExitCode(err), "%w", err).next("when the cause is gone, %s", again)
 	}
 	if err := c.keepHistory(ctx, a, s); err != nil {
 		return fmt.Errorf("the dataset is a share, and keeps no history yet: %w", err)
@@ -370,7 +372,7 @@ func (c *replicateCmd) copy(ctx context.Context, a *app, id string, to *tarnv1.H
 			return err
 		}
 	}
-	a.setPending("the copy is made all the same", "the same command goes on waiting")
+	a.SetPending("the copy is made all the same", "the same command goes on waiting")
 	_, err = a.awaitInSync(ctx, waitFlags{Timeout: c.Timeout}, r.GetId())
 	return err
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"tarn/cmd/tarn/command"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -203,7 +204,7 @@ func (a *app) replicaBySlash(ctx context.Context, ref string) (*tarnv1.Replica, 
 		switch {
 		case err == nil:
 			shares++
-		case exitCode(err) != exitNotFound:
+		case command.ExitCode(err) != exitNotFound:
 			return nil, err
 		case noShare == nil:
 			noShare = err

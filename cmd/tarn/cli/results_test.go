@@ -51,7 +51,9 @@ func TestResultsForPrograms(t *testing.T) {
 	for _, n := range []int{1, 2, 3} {
 		a, stdout, _ := fake(&fakeReplicas{})
 		code := run(t.Context(), append([]string{"replica", "delete", "-o", "json"}, ids[:n]...), a)
-		var got []result
+		var got []struct {
+			ID string `json:"id"`
+		}
 		if err := json.Unmarshal(stdout.Bytes(), &got); err != nil || len(got) != min(n, 2) || got[0].ID != ids[0] || (code == exitOK) != (n < 3) {
 			t.Errorf("%d deleted: exit code %d, %v: %s", n, code, err, stdout)
 		}

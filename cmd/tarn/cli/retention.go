@@ -38,7 +38,7 @@ func (c *shareRetention) Run(ctx context.Context, a *app, api *client.Client) er
 
 func (c *shareRetention) print(a *app, found *tarnv1.ShareRetention) error {
 	if a.Output != "table" {
-		return printMachine(a, a.stdout, found)
+		return a.PrintMachine(a.stdout, found)
 	}
 	if c.DryRun || a.Quiet {
 		return verdictView.printList(a, a.stdout, verdicts(found, a.Quiet))

@@ -4,13 +4,14 @@ import (
 	"cmp"
 	"context"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 type shareRevert struct {
 	waitFlags
-	yesFlag
+	command.YesFlag
 	Share    string `arg:"" help:"Name or id of the share."`
 	Snapshot string `arg:"" optional:"" help:"Name or id of the share's latest snapshot."`
 	To       moment `help:"Revert to the state at this time instead of a snapshot: RFC 3339, '2026-12-26 14:00' in local time, or '3h ago'." placeholder:"TIME"`
@@ -28,8 +29,8 @@ func (c *shareRevert) Run(ctx context.Context, a *app, api *client.Client) error
 	if err != nil {
 		return err
 	}
-	err = a.confirm(ctx, c.Yes, "Share %s goes back to %s.\nWhat was written since leaves the share, and clients have to mount it again.",
-		printable(cmp.Or(s.GetName(), s.GetId())), target)
+	err = a.Confirm(ctx, c.Yes, "Share %s goes back to %s.\nWhat was written since leaves the share, and clients have to mount it again.",
+		command.Printable(cmp.Or(s.GetName(), s.GetId())), target)
 	if err != nil {
 		return err
 	}
@@ -54,9 +55,9 @@ func (c *shareRevert) request(ctx context.Context, a *app, shareID string) (req 
 	if c.Snapshot != "" {
 		snap, err := a.snapshotOf(ctx, shareID, c.Snapshot)
 		req.SnapshotId = snap.GetId()
-		return req, "snapshot " + printable(cmp.Or(snap.GetName(), snap.GetId())) + ", taken " + stampText(snap.GetTakenAt()), err
+		return req, "snapshot " + command.Printable(cmp.Or(snap.GetName(), snap.GetId())) + ", taken " + stampText(snap.GetTakenAt()), err
 	}
-	if !a.willAsk(c.Yes) {
+	if !a.WillAsk(c.Yes) {
 		return req, "", nil
 	}
 	h, err := a.api.Shares.GetShareHistory(ctx, &tarnv1.GetShareHistoryRequest{Id: shareID, At: req.GetAt()})
@@ -69,7 +70,7 @@ func (c *shareRevert) request(ctx context.Context, a *app, shareID string) (req 
 // await waits for the end of a revert. It fails if the epoch changed meanwhile, because a failover may
 // have undone the revert.
 func (c *shareRevert) await(ctx context.Context, a *app, s *tarnv1.Share) (*tarnv1.Share, error) {
-	a.setPending("the share is reverted all the same", "`tarn share show "+s.GetId()+"` says when")
+	a.SetPending("the share is reverted all the same", "`tarn share show "+s.GetId()+"` says when")
 	a.held = blockingHost{share: s.GetId(), by: isActive}
 	end, err := awaitAvailable(ctx, a, c.waitFlags, "share "+c.Share, s.GetId(), a.api.Shares.GetShare)
 	if err == nil && end.GetFencing().GetEpoch() != s.GetFencing().GetEpoch() {

@@ -8,27 +8,20 @@ import (
 	"unicode"
 
 	"github.com/alecthomas/kong"
-)
 
-// globals are the flags that every command takes.
-type globals struct {
-	Config  string `help:"Client configuration (client.toml)." env:"TARN_CONFIG" placeholder:"FILE"`
-	Project string `help:"Project to work in; operators only." env:"TARN_PROJECT" placeholder:"ID"`
-	Output  string `short:"o" help:"Output format: ${enum}." enum:"table,json,yaml" default:"table"`
-	Because string `help:"Reason for the command, which is recorded in the audit log." placeholder:"TEXT"`
-	Quiet   bool   `short:"q" help:"Print ids only."`
-	Verbose bool   `short:"v" help:"Log each call's attempts to stderr."`
-}
+	"tarn/cmd/tarn/command"
+	"tarn/cmd/tarn/local"
+)
 
 // root is the grammar of the command line.
 type root struct {
-	globals
+	command.Globals
 
-	Setup     setupCmd     `cmd:"" help:"Set this machine up as a server of a new or an existing cluster."`
-	Doctor    doctorCmd    `cmd:"" help:"Check this machine, and print a fix for each problem."`
-	Replicate replicateCmd `cmd:"" help:"Serve an existing dataset, and keep a copy of it on another server."`
-	Takeover  takeoverCmd  `cmd:"" help:"Fail over from a server that is off, as in: tarn takeover --s1-is-off."`
-	Restore   restoreCmd   `cmd:"" help:"Restore the control plane from a backup, on this machine."`
+	Setup     local.SetupCmd   `cmd:"" help:"Set this machine up as a server of a new or an existing cluster."`
+	Doctor    local.DoctorCmd  `cmd:"" help:"Check this machine, and print a fix for each problem."`
+	Replicate replicateCmd     `cmd:"" help:"Serve an existing dataset, and keep a copy of it on another server."`
+	Takeover  takeoverCmd      `cmd:"" help:"Fail over from a server that is off, as in: tarn takeover --s1-is-off."`
+	Restore   local.RestoreCmd `cmd:"" help:"Restore the control plane from a backup, on this machine."`
 
 	ShareType shareTypeCmd `cmd:"" help:"Named sets of extra specs that control placement and replication."`
 	Share     shareCmd     `cmd:"" help:"File shares."`
@@ -53,17 +46,17 @@ type root struct {
 	Status           statusCmd   `cmd:"" help:"Show the health of the cluster, its shares and their replication lag."`
 	Check            checkCmd    `cmd:"" help:"Check the cluster for Nagios, Icinga or cron. Exit codes: 0 (OK), 1 (warning), 2 (critical), 3 (unknown). With -q it prints nothing if all is well."`
 
-	Pki  pkiCmd  `cmd:"" help:"An offline certificate authority."`
-	Join joinCmd `cmd:"" help:"Exchange a join token for certificate files."`
+	Pki  local.PKICmd  `cmd:"" help:"An offline certificate authority."`
+	Join local.JoinCmd `cmd:"" help:"Exchange a join token for certificate files."`
 
-	Controlplane controlplaneCmd `cmd:"" help:"Run a control-plane node."`
-	Agent        agentCmd        `cmd:"" help:"Run the agent of a storage host."`
-	Deadman      deadmanCmd      `cmd:"" hidden:"" help:"Stop serving datasets whose lease has expired. The agent starts this process."`
-	Helper       helperCmd       `cmd:"" help:"Run the root process that performs privileged operations for an unprivileged agent."`
-	Conf         configCmd       `cmd:"" name:"config" help:"Configuration files."`
+	Controlplane local.ControlplaneCmd `cmd:"" help:"Run a control-plane node."`
+	Agent        local.AgentCmd        `cmd:"" help:"Run the agent of a storage host."`
+	Deadman      local.DeadmanCmd      `cmd:"" hidden:"" help:"Stop serving datasets whose lease has expired. The agent starts this process."`
+	Helper       local.HelperCmd       `cmd:"" help:"Run the root process that performs privileged operations for an unprivileged agent."`
+	Conf         local.ConfigCmd       `cmd:"" name:"config" help:"Configuration files."`
 
-	Dev        devCmd        `cmd:"" help:"Run a cluster of real processes on this machine, for experiments."`
-	Demo       demoCmd       `cmd:"" help:"Demonstrate tarn on a local cluster, and verify every step."`
+	Dev        local.DevCmd  `cmd:"" help:"Run a cluster of real processes on this machine, for experiments."`
+	Demo       local.DemoCmd `cmd:"" help:"Demonstrate tarn on a local cluster, and verify every step."`
 	Runbook    runbookCmd    `cmd:"" help:"Print the instructions for handling an alert."`
 	Version    versionCmd    `cmd:"" help:"Print the version; tarn --version does the same."`
 	Completion completionCmd `cmd:"" help:"Print a shell completion script."`
@@ -123,20 +116,20 @@ func run(ctx context.Context, args []string, a *app) int {
 	if err := refuseEmpty(parsed); err != nil {
 		return a.report(err)
 	}
-	a.globals = grammar.globals
+	a.Globals = grammar.Globals
 	a.Because = strings.Join(strings.FieldsFunc(a.Because, unicode.IsControl), " ") // it is sent in an HTTP header
 	a.parser = parser
 	a.key = mintKey(parsed)
 	if verb := parsed.Selected(); verb != nil && (verb.Name == "list" || verb.Name == "show") {
-		a.staleAfter = leaderPatience
+		a.staleAfter = command.LeaderPatience
 	}
 	parsed.BindTo(ctx, (*context.Context)(nil))
 	err = parsed.BindToProvider(a.client)
 	if err == nil {
-		err = parsed.Run(a)
+		err = parsed.Run(a, &local.App{App: a.App, API: localAPI{a}})
 	}
 	// Results are printed even if the command failed halfway.
-	if untold := a.printResults(); err == nil {
+	if untold := a.PrintResults(); err == nil {
 		err = untold
 	}
 	if err != nil {
@@ -173,7 +166,7 @@ func newParser(grammar *root, a *app, exit func(int)) (*kong.Kong, error) {
 		// Parse a negative number as a value, not as a flag: the server decides whether it is valid.
 		kong.WithHyphenPrefixedParameters(true),
 		kong.ConfigureHelp(kong.HelpOptions{Compact: true, NoExpandSubcommands: true, WrapUpperBound: 110}),
-		kong.Resolvers(envResolver(a.env)),
+		kong.Resolvers(envResolver(a.Env)),
 		decimals(),
 	)
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -149,7 +150,7 @@ func (c *shareCreate) Run(ctx context.Context, a *app, api *client.Client) error
 	}
 	a.reportChosenState(c.At, s.GetOrigin().GetTakenAt())
 	if c.Wait {
-		a.setPending("the share is made all the same", "`tarn share delete "+s.GetId()+"` takes it back")
+		a.SetPending("the share is made all the same", "`tarn share delete "+s.GetId()+"` takes it back")
 		if s, err = awaitAvailable(ctx, a, c.waitFlags, "share "+cmp.Or(s.GetName(), s.GetId()), s.GetId(), api.Shares.GetShare); err != nil {
 			return err
 		}
@@ -166,7 +167,7 @@ func awaitAvailable[T interface{ GetStatus() tarnv1.Status }](ctx context.Contex
 		}
 		p, err := statusProgress(record.GetStatus())
 		if s, _ := any(record).(*tarnv1.Share); s.GetServing().GetCause() == tarnv1.ServingCause_SERVING_CAUSE_ERROR {
-			p.text += ": " + printable(s.GetServing().GetReason())
+			p.text += ": " + command.Printable(s.GetServing().GetReason())
 		}
 		return p, err
 	})

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -25,7 +26,7 @@ func (c *resizeArgs) resize(ctx context.Context, a *app, call resizeCall) error 
 		return err
 	}
 	if c.Wait {
-		a.setPending("the size is changed all the same", "`tarn share show "+id+"` says when")
+		a.SetPending("the size is changed all the same", "`tarn share show "+id+"` says when")
 		a.held = blockingHost{share: id, by: isActive}
 		if s, err = awaitAvailable(ctx, a, c.waitFlags, "share "+c.Share, id, a.api.Shares.GetShare); err != nil {
 			return err
@@ -116,7 +117,7 @@ func (c *shareUnset) Run(ctx context.Context, a *app, api *client.Client) error 
 
 type shareDelete struct {
 	waitFlags
-	yesFlag
+	command.YesFlag
 	Shares []string `arg:"" help:"Names or ids of the shares."`
 	Force  bool     `help:"Delete in any status, without waiting for hosts; operators only." xor:"way"`
 	Soft   bool     `help:"Stop serving the shares, but keep all their data for some days. tarn share restore brings them back." xor:"way"`
@@ -146,7 +147,7 @@ func (c *shareDelete) Run(ctx context.Context, a *app, api *client.Client) error
 		if err != nil {
 			return err
 		}
-		a.printResult(id, "share %s %s", ref, deletionText(c.Wait))
+		a.PrintResult(id, "share %s %s", ref, deletionText(c.Wait))
 		return nil
 	})
 }
@@ -163,7 +164,7 @@ func (a *app) awaitGone(ctx context.Context, flags waitFlags, what string, look 
 	if !flags.Wait {
 		return nil
 	}
-	a.setPending(what+" is deleted all the same", "the same command goes on waiting")
+	a.SetPending(what+" is deleted all the same", "the same command goes on waiting")
 	return a.await(ctx, flags, what, func(ctx context.Context) (progress, error) {
 		status, err := look(ctx)
 		if err != nil {

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"tarn/cmd/tarn/command"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -135,9 +136,9 @@ func (a *app) setSpecs(ctx context.Context, req *tarnv1.SetShareSpecsRequest) (*
 		return answer.GetShare(), nil
 	}
 	if a.Output != "table" {
-		return nil, printMachine(a, a.stdout, c)
+		return nil, a.PrintMachine(a.stdout, c)
 	}
-	fmt.Fprintf(a.stdout, "%s\n%s", printable(cmp.Or(c.GetShareName(), c.GetShareId())), changeText(c))
+	fmt.Fprintf(a.stdout, "%s\n%s", command.Printable(cmp.Or(c.GetShareName(), c.GetShareId())), changeText(c))
 	if len(c.GetObstacles()) > 0 {
 		return nil, fail(exitRefused, "the share cannot change in this way")
 	}

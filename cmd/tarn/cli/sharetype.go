@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -168,7 +169,7 @@ func (c *shareTypeSet) Run(ctx context.Context, a *app, api *client.Client) erro
 // apply`.
 func (a *app) printApplyHint(t *tarnv1.ShareType) {
 	if !a.Quiet {
-		fmt.Fprintf(a.stderr, "shares that are there stay as they are: `tarn share-type apply %s --dry-run` says what would change\n", printable(shellWord(t.GetName())))
+		fmt.Fprintf(a.stderr, "shares that are there stay as they are: `tarn share-type apply %s --dry-run` says what would change\n", command.Printable(shellWord(t.GetName())))
 	}
 }
 
@@ -204,7 +205,7 @@ func (c *shareTypeDelete) Run(ctx context.Context, a *app, api *client.Client) e
 		if _, err := api.ShareTypes.DeleteShareType(ctx, &tarnv1.GetRequest{Id: id}); err != nil {
 			return err
 		}
-		a.printResult(id, "share type %s deleted", ref)
+		a.PrintResult(id, "share type %s deleted", ref)
 	}
 	return nil
 }

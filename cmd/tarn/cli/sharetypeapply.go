@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -51,7 +52,7 @@ func (c *shareTypeApply) Run(ctx context.Context, a *app, api *client.Client) er
 // is interrupted, repeating the command continues with the remaining shares.
 func (c *shareTypeApply) applyEach(ctx context.Context, a *app, changes []*tarnv1.ShareSpecsChange) (changed, refused int, err error) {
 	if c.DryRun && a.Output != "table" {
-		err = printMachine(a, a.stdout, asMessages(changes))
+		err = a.PrintMachine(a.stdout, asMessages(changes))
 	}
 	var alike changeGroups
 	defer func() { alike.print(a) }()
@@ -77,7 +78,7 @@ func (c *shareTypeApply) applyEach(ctx context.Context, a *app, changes []*tarnv
 		case a.Output == "table":
 			alike.add(change)
 		case !c.DryRun:
-			a.printResult(change.GetShareId(), "%s", followResult(change))
+			a.PrintResult(change.GetShareId(), "%s", followResult(change))
 		}
 		if n := i + 1; !c.DryRun && (n%progressEvery == 0 || n == len(changes) && n > progressEvery) {
 			meter.show(progress{text: fmt.Sprintf("%d of %d shares", n, len(changes)), fraction: float64(n) / float64(len(changes))})
@@ -96,7 +97,7 @@ type changeGroup struct {
 }
 
 func (g *changeGroups) add(c *tarnv1.ShareSpecsChange) {
-	name, text := printable(cmp.Or(c.GetShareName(), c.GetShareId())), changeText(c)
+	name, text := command.Printable(cmp.Or(c.GetShareName(), c.GetShareId())), changeText(c)
 	for _, group := range *g {
 		if group.text == text {
 			group.shares = append(group.shares, name)
@@ -123,9 +124,9 @@ func (g changeGroups) print(a *app) {
 // returned as an obstacle in the change, not as an error.
 func (a *app) applyType(ctx context.Context, change *tarnv1.ShareSpecsChange, reset bool) (*tarnv1.ShareSpecsChange, error) {
 	answer, err := a.api.Shares.SetShareSpecs(ctx, &tarnv1.SetShareSpecsRequest{Id: change.GetShareId(), FollowType: true, ResetAll: reset})
-	switch exitCode(err) {
+	switch command.ExitCode(err) {
 	case exitRefused, exitNotFound:
-		change.Changes, change.Obstacles = nil, []*tarnv1.FieldViolation{{Rule: errorText(err)}}
+		change.Changes, change.Obstacles = nil, []*tarnv1.FieldViolation{{Rule: command.ErrorText(err)}}
 		return change, nil
 	}
 	if err != nil {

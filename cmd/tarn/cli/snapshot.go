@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -78,7 +79,7 @@ func (c *snapshotCreate) Run(ctx context.Context, a *app, api *client.Client) er
 	}
 	a.reportChosenState(c.At, s.GetTakenAt())
 	if c.Wait {
-		a.setPending("the snapshot is taken all the same", "`tarn snapshot delete "+s.GetId()+"` removes it")
+		a.SetPending("the snapshot is taken all the same", "`tarn snapshot delete "+s.GetId()+"` removes it")
 		a.held = blockingHost{share: shareID, by: isActive}
 		if s, err = awaitAvailable(ctx, a, c.waitFlags, "snapshot "+cmp.Or(s.GetName(), s.GetId()), s.GetId(), api.Snapshots.GetSnapshot); err != nil {
 			return err
@@ -184,7 +185,7 @@ func (f propertyFlags) change() (*tarnv1.MetadataChange, error) {
 
 type snapshotDelete struct {
 	waitFlags
-	yesFlag
+	command.YesFlag
 	Snapshots []string `arg:"" help:"Names or ids of the snapshots."`
 	Force     bool     `help:"Do not wait for hosts; operators only."`
 }
@@ -210,7 +211,7 @@ func (c *snapshotDelete) Run(ctx context.Context, a *app, api *client.Client) er
 		if err != nil {
 			return err
 		}
-		a.printResult(id, "snapshot %s %s", ref, deletionText(c.Wait))
+		a.PrintResult(id, "snapshot %s %s", ref, deletionText(c.Wait))
 		return nil
 	})
 }

@@ -18,7 +18,7 @@ func (a *app) softDelete(ctx context.Context, flags waitFlags, shares []target[*
 		if err := a.awaitRules(ctx, flags, t.ref, s.GetId()); err != nil {
 			return err
 		}
-		a.printResult(s.GetId(), "share %s is deleted softly, %s; tarn share restore %s brings it back", t.ref, deletedText(s), s.GetId())
+		a.PrintResult(s.GetId(), "share %s is deleted softly, %s; tarn share restore %s brings it back", t.ref, deletedText(s), s.GetId())
 	}
 	return nil
 }
@@ -29,7 +29,7 @@ func (a *app) awaitRules(ctx context.Context, flags waitFlags, ref, id string) e
 	if !flags.Wait {
 		return nil
 	}
-	a.setPending("its hosts go on all the same", "`tarn share show "+id+"` says when")
+	a.SetPending("its hosts go on all the same", "`tarn share show "+id+"` says when")
 	return a.await(ctx, flags, "share "+ref, func(ctx context.Context) (progress, error) {
 		s, err := a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: id})
 		done := s.GetAccessRulesStatus() == tarnv1.AccessRulesStatus_ACCESS_RULES_STATUS_ACTIVE
@@ -55,7 +55,7 @@ func (c *shareRestore) Run(ctx context.Context, a *app, api *client.Client) erro
 		if err := a.awaitRules(ctx, c.waitFlags, t.ref, id); err != nil {
 			return err
 		}
-		a.printResult(id, "share %s is back", t.ref)
+		a.PrintResult(id, "share %s is back", t.ref)
 	}
 	return nil
 }

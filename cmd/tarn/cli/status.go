@@ -8,8 +8,8 @@ import (
 	"net"
 	"slices"
 	"strings"
-	"time"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -26,20 +26,17 @@ func (c *statusCmd) Run(ctx context.Context, a *app, api *client.Client) error {
 			return err
 		}
 		if a.Output != "table" {
-			return printMachine(a, w, s)
+			return a.PrintMachine(w, s)
 		}
 		return printStatus(a, w, s)
 	})
 }
 
-// leaderPatience is how long a command waits for the leader before it falls back on any node.
-const leaderPatience = 4 * time.Second
-
 // fetchStatus returns the cluster's status. If no leader answers in time and a node reports that its
 // peer is silent, it fails at once instead of waiting for an election that cannot succeed.
 func (c *statusCmd) fetchStatus(ctx context.Context, api *client.Client) (*tarnv1.ClusterStatus, error) {
 	req := &tarnv1.GetStatusRequest{Consistency: pageFlags{Stale: c.Stale}.consistency()}
-	brief, cancel := context.WithTimeout(ctx, leaderPatience)
+	brief, cancel := context.WithTimeout(ctx, command.LeaderPatience)
 	defer cancel()
 	s, err := api.Operator.GetStatus(brief, req)
 	if err == nil || brief.Err() == nil {
@@ -54,7 +51,7 @@ func (c *statusCmd) fetchStatus(ctx context.Context, api *client.Client) (*tarnv
 // anyNode returns the self-description of any node that answers. It returns nil if none does, or if
 // the caller is not an operator.
 func anyNode(ctx context.Context, api *client.Client) *tarnv1.ControlNode {
-	ctx, cancel := context.WithTimeout(ctx, 2*leaderPatience)
+	ctx, cancel := context.WithTimeout(ctx, 2*command.LeaderPatience)
 	defer cancel()
 	s, _ := api.Operator.GetStatus(ctx, &tarnv1.GetStatusRequest{Consistency: tarnv1.Consistency_CONSISTENCY_STALE})
 	return s.GetNode()
@@ -79,7 +76,7 @@ func printStatus(a *app, w io.Writer, s *tarnv1.ClusterStatus) error {
 		fmt.Fprintf(w, "quorum    %s\n", strings.Join(quorumLines(s), "\n          "))
 	}
 	for _, p := range s.GetProblems() {
-		fmt.Fprintf(w, "problem   %s\n", printable(p))
+		fmt.Fprintf(w, "problem   %s\n", command.Printable(p))
 	}
 	if !machines {
 		return nil
@@ -107,10 +104,10 @@ func quorumLines(s *tarnv1.ClusterStatus) []string {
 		lines = []string{"if " + this + " dies, other servers go on serving their own shares, and nothing can be changed or taken over"}
 	}
 	if n := int(s.GetSharesWithoutCopy()); n > 0 {
-		lines = append(lines, plural(n, "share")+" without a copy cannot be taken over")
+		lines = append(lines, command.Plural(n, "share")+" without a copy cannot be taken over")
 	}
 	if n := int(s.GetShares() - s.GetSharesServedInIsolation()); n > 0 {
-		lines = append(lines, plural(n, "share")+" would stop with the control plane: tarn:on_isolation is stop, or the agent is of an older version")
+		lines = append(lines, command.Plural(n, "share")+" would stop with the control plane: tarn:on_isolation is stop, or the agent is of an older version")
 	}
 	return append(lines, "no automatic failover with fewer than three control-plane nodes; `tarn setup --invite` adds a server or a witness")
 }

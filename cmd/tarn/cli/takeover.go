@@ -11,12 +11,13 @@ import (
 	"strings"
 	"time"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 type takeoverCmd struct {
-	yesFlag
+	command.YesFlag
 	Off     []string      `help:"Attest that you have made sure that this server is off; the same as --NAME-is-off. Repeatable; audited." placeholder:"NAME"`
 	Reason  string        `help:"Reason, which is recorded in the audit log and in each loss report." placeholder:"WHY"`
 	Timeout time.Duration `help:"How long to wait for each step." default:"5m"`
@@ -119,7 +120,7 @@ func (c *takeoverCmd) move(ctx context.Context, a *app, h *tarnv1.Host) error {
 		return err
 	}
 	failover := hostFailover{Reason: cmp.Or(c.Reason, h.GetName()+" is off"), AttestHostIsDown: true, Timeout: c.Timeout}
-	failover.Host, failover.Yes = h.GetName(), !a.willAsk(c.Yes)
+	failover.Host, failover.Yes = h.GetName(), !a.WillAsk(c.Yes)
 	return failover.Run(ctx, a, a.api)
 }
 
@@ -137,7 +138,7 @@ const reportPatience = time.Minute
 // awaitServed waits until every share is served, for at most reportPatience. A share that is not
 // served by then has a problem unrelated to the takeover.
 func (c *takeoverCmd) awaitServed(ctx context.Context, a *app) error {
-	a.setPending("the takeover is complete", "`tarn status` says why the others are not served")
+	a.SetPending("the takeover is complete", "`tarn status` says why the others are not served")
 	return a.await(ctx, waitFlags{Timeout: min(c.Timeout, reportPatience)}, "shares", func(ctx context.Context) (progress, error) {
 		served, all := 0, 0
 		for req := (&tarnv1.ListSharesRequest{AllProjects: true}); ; {

@@ -12,6 +12,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"tarn/cmd/tarn/command"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -21,16 +22,16 @@ func TestExitCodes(t *testing.T) {
 		connect.CodeAlreadyExists: 4, connect.CodeResourceExhausted: 4, connect.CodeUnavailable: 5, connect.CodeDeadlineExceeded: 5,
 		connect.CodePermissionDenied: 6, connect.CodeUnauthenticated: 6, connect.CodeInternal: 1,
 	} {
-		if got := exitCode(fmt.Errorf("wrapped: %w", connect.NewError(code, errors.New("x")))); got != want {
+		if got := command.ExitCode(fmt.Errorf("wrapped: %w", connect.NewError(code, errors.New("x")))); got != want {
 			t.Errorf("%s: exit code %d, want %d", code, got, want)
 		}
 	}
-	if got := exitCode(errors.New("plain")); got != exitFailure {
+	if got := command.ExitCode(errors.New("plain")); got != exitFailure {
 		t.Errorf("plain error: exit code %d", got)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if got := exitCode(interrupted(ctx, errors.New("any"))); got != exitInterrupted {
+	if got := command.ExitCode(interrupted(ctx, errors.New("any"))); got != exitInterrupted {
 		t.Errorf("interrupted: exit code %d", got)
 	}
 }
@@ -77,7 +78,7 @@ func TestHumanUnits(t *testing.T) {
 	for want, got := range map[string]string{
 		"0 B": bytesText(0), "1023 B": bytesText(1023), "1.0 KiB": bytesText(1024), "1.5 MiB": bytesText(3 << 19),
 		"unknown": bytesText(-1),
-		"850ms":   shortDuration(850 * time.Millisecond), "4.2s": shortDuration(4210 * time.Millisecond), "3m12s": shortDuration(192 * time.Second),
+		"850ms":   command.ShortDuration(850 * time.Millisecond), "4.2s": command.ShortDuration(4210 * time.Millisecond), "3m12s": command.ShortDuration(192 * time.Second),
 	} {
 		if got != want {
 			t.Errorf("got %q, want %q", got, want)
@@ -86,7 +87,7 @@ func TestHumanUnits(t *testing.T) {
 }
 
 func TestNamesCannotMoveTheCursor(t *testing.T) {
-	if got := printable("a\x1b[2Jb\tc\x7f"); strings.ContainsAny(got, "\x1b\t\x7f") {
+	if got := command.Printable("a\x1b[2Jb\tc\x7f"); strings.ContainsAny(got, "\x1b\t\x7f") {
 		t.Errorf("control characters survive: %q", got)
 	}
 }
@@ -106,7 +107,7 @@ func TestAwait(t *testing.T) {
 		err = a.await(t.Context(), waitFlags{Timeout: time.Second}, "it", func(context.Context) (progress, error) {
 			return progress{text: "creating", fraction: -1}, nil
 		})
-		if exitCode(err) != exitUnavailable || !strings.Contains(err.Error(), "creating") {
+		if command.ExitCode(err) != exitUnavailable || !strings.Contains(err.Error(), "creating") {
 			t.Errorf("timeout: %v", err)
 		}
 	})
@@ -134,7 +135,7 @@ func TestCollectPages(t *testing.T) {
 			t.Errorf("limit %d gave %v, %v", limit, got, err)
 		}
 	}
-	if _, err := collect(t.Context(), pageFlags{Limit: -1}, fetch); exitCode(err) != exitUsage {
+	if _, err := collect(t.Context(), pageFlags{Limit: -1}, fetch); command.ExitCode(err) != exitUsage {
 		t.Errorf("negative limit: %v", err)
 	}
 }
@@ -150,7 +151,7 @@ func TestPromotionProgressToldByEpochAndOwner(t *testing.T) {
 		t.Errorf("done: %+v, %v", p, err)
 	}
 	cancelled := &tarnv1.Fencing{Phase: tarnv1.FencingPhase_FENCING_PHASE_ACTIVE, OwnerReplicaId: "r1", Epoch: 2}
-	if _, err := promotionProgress(cancelled, r, "op"); exitCode(err) != exitRefused {
+	if _, err := promotionProgress(cancelled, r, "op"); command.ExitCode(err) != exitRefused {
 		t.Errorf("cancelled: %v", err)
 	}
 }

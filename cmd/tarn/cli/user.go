@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -69,7 +70,7 @@ func (c *userCreate) Run(ctx context.Context, a *app, api *client.Client) error 
 
 func (f secretFlags) printUserToken(ctx context.Context, a *app, answer *tarnv1.CreateUserResponse) error {
 	if a.Output != "table" && f.TokenFile == "" {
-		return printMachine(a, a.stdout, answer)
+		return a.PrintMachine(a.stdout, answer)
 	}
 	if err := f.printSecret(a, answer.GetToken()); err != nil {
 		return err
@@ -78,14 +79,14 @@ func (f secretFlags) printUserToken(ctx context.Context, a *app, answer *tarnv1.
 	login, err := a.loginOf(ctx, u, f.TokenFile)
 	if err != nil {
 		// Only warn: the token is valid, and an error would make the user create another one.
-		a.warn(err.Error())
+		a.Warn(err.Error())
 	}
 	if a.Quiet {
 		return nil
 	}
 	of := ""
 	if p := u.GetProjectId(); p != "" {
-		of = " of project " + printable(p)
+		of = " of project " + command.Printable(p)
 	}
 	fmt.Fprintf(a.stderr, "user %s%s until %s; put the token into a file that only its owner can read, and its name into client.toml as token_file\n",
 		u.GetId(), of, stampText(u.GetExpiresAt()))
@@ -132,6 +133,6 @@ func (c *userRevoke) Run(ctx context.Context, a *app, api *client.Client) error 
 	if err != nil {
 		return err
 	}
-	a.printResult(u.GetId(), "%s is revoked", cmp.Or(u.GetName(), u.GetId()))
+	a.PrintResult(u.GetId(), "%s is revoked", cmp.Or(u.GetName(), u.GetId()))
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
 	"tarn/internal/durable"
@@ -49,7 +50,7 @@ func (c *userEnv) Run(ctx context.Context, a *app, api *client.Client) error {
 		for _, v := range variables {
 			all[v[0]] = v[1]
 		}
-		return printMachine(a, a.stdout, all)
+		return a.PrintMachine(a.stdout, all)
 	}
 	// Variables from another cloud's login would be mixed into this one.
 	fmt.Fprintln(a.stdout, "unset OS_CLOUD OS_TOKEN OS_USER_ID OS_USER_DOMAIN_ID OS_PROJECT_DOMAIN_ID OS_TENANT_ID OS_TENANT_NAME OS_DOMAIN_ID OS_DOMAIN_NAME OS_SYSTEM_SCOPE OS_TRUST_ID")
@@ -69,7 +70,7 @@ func (c *userEnv) existingToken(ctx context.Context, a *app, api *client.Client)
 	if path == "" {
 		return "", nil, nil
 	}
-	text, err := a.readSecret(path)
+	text, err := a.ReadSecret(path)
 	if err != nil {
 		return "", nil, err
 	}
@@ -98,7 +99,7 @@ func (c *userEnv) existingToken(ctx context.Context, a *app, api *client.Client)
 // renewToken issues a new token for the user, after confirmation. The cluster does not store tokens,
 // so it cannot return the current one.
 func (c *userEnv) renewToken(ctx context.Context, a *app, api *client.Client) (string, *tarnv1.User, error) {
-	err := a.confirm(ctx, c.Yes, "The cluster keeps no tokens, so %s gets a new one. Programs that use the present one are refused from then on; --token-file FILE takes the present one.", c.User)
+	err := a.Confirm(ctx, c.Yes, "The cluster keeps no tokens, so %s gets a new one. Programs that use the present one are refused from then on; --token-file FILE takes the present one.", c.User)
 	if err != nil {
 		return "", nil, err
 	}
@@ -150,7 +151,7 @@ func (a *app) loginOf(ctx context.Context, u *tarnv1.User, tokenFile string) (lo
 func (f endpoint) pickNode(ctx context.Context) (address string, ca []byte, err error) {
 	var errs []error
 	for _, candidate := range f.addresses {
-		dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: connectTimeout}, Config: f.tls}
+		dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: command.ConnectTimeout}, Config: f.tls}
 		conn, err := dialer.DialContext(ctx, "tcp", candidate)
 		if err != nil {
 			errs = append(errs, err)

@@ -12,7 +12,7 @@ type versionCmd struct{}
 func (versionCmd) Run(a *app) error {
 	version, revision := a.Version, a.Revision
 	if a.Output != "table" {
-		return printMachine(a, a.stdout, map[string]string{
+		return a.PrintMachine(a.stdout, map[string]string{
 			"version": version, "revision": revision, "os": runtime.GOOS, "arch": runtime.GOARCH, "go": runtime.Version(),
 		})
 	}

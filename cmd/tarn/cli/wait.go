@@ -10,6 +10,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"tarn/cmd/tarn/command"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -59,7 +60,7 @@ func (a *app) await(ctx context.Context, flags waitFlags, what string, look func
 		}
 		meter.show(p)
 		if p.done {
-			a.left = unfinished{}
+			a.Pending = command.Pending{}
 			return nil
 		}
 		select {
@@ -88,7 +89,7 @@ type meter struct {
 }
 
 func newMeter(a *app, what string) *meter {
-	return &meter{a: a, what: what, tty: isTerminal(a.stderr), start: time.Now()}
+	return &meter{a: a, what: what, tty: command.IsTerminal(a.stderr), start: time.Now()}
 }
 
 func (m *meter) show(p progress) {
@@ -109,7 +110,7 @@ func (m *meter) show(p progress) {
 		m.drawn = true
 		return
 	}
-	fmt.Fprintf(m.a.stderr, "%s: %s (%s)\n", m.what, line, shortDuration(time.Since(m.start)))
+	fmt.Fprintf(m.a.stderr, "%s: %s (%s)\n", m.what, line, command.ShortDuration(time.Since(m.start)))
 }
 
 func (m *meter) end() {
@@ -126,7 +127,7 @@ func progressBar(p progress) string {
 	full := int(min(max(p.fraction, 0), 1) * width)
 	text := fmt.Sprintf(" [%s%s] %3.0f%%", strings.Repeat("=", full), strings.Repeat(" ", width-full), p.fraction*100)
 	if p.eta > 0 {
-		text += " ETA " + shortDuration(p.eta)
+		text += " ETA " + command.ShortDuration(p.eta)
 	}
 	return text
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"time"
 
+	"tarn/cmd/tarn/command"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -30,7 +31,7 @@ func (a *app) repeat(ctx context.Context, flags watchFlags, render func(context.
 	for {
 		var page bytes.Buffer
 		if err := render(ctx, &page); err != nil {
-			return endOfWatch(ctx, err)
+			return command.EndOfWatch(ctx, err)
 		}
 		if !bytes.Equal(page.Bytes(), last) {
 			a.showPage(page.Bytes(), last != nil)
@@ -44,18 +45,9 @@ func (a *app) repeat(ctx context.Context, flags watchFlags, render func(context.
 	}
 }
 
-// endOfWatch returns nil if ctx was cancelled and err otherwise: Ctrl-C is the normal way to end a
-// watch.
-func endOfWatch(ctx context.Context, err error) error {
-	if ctx.Err() != nil {
-		return nil
-	}
-	return err
-}
-
 func (a *app) showPage(page []byte, again bool) {
 	switch {
-	case isTerminal(a.stdout):
+	case command.IsTerminal(a.stdout):
 		fmt.Fprint(a.stdout, "\x1b[H\x1b[2J")
 	case again:
 		fmt.Fprintln(a.stdout)

@@ -1,4 +1,4 @@
-package cli
+package command
 
 import (
 	"bufio"
@@ -37,9 +37,9 @@ func terminal(t *testing.T) (person, program *os.File) {
 func TestConfirmOnATerminal(t *testing.T) {
 	for answer, goesOn := range map[string]bool{"yes": true, "YES": true, "y": false, "": false, "no": false} {
 		person, program := terminal(t)
-		a := newApp(nil, program, program, program)
+		a := NewApp(nil, program, program, program)
 		done := make(chan error, 1)
-		go func() { done <- a.confirm(t.Context(), false, "This destroys %s.", "web") }()
+		go func() { done <- a.Confirm(t.Context(), false, "This destroys %s.", "web") }()
 		seen := bufio.NewReader(person)
 		line, err := seen.ReadString('\n')
 		if err != nil || strings.TrimSpace(line) != "This destroys web." {
@@ -49,7 +49,7 @@ func TestConfirmOnATerminal(t *testing.T) {
 			t.Fatal(err)
 		}
 		fmt.Fprintln(person, answer)
-		if err := <-done; (err == nil) != goesOn || err != nil && exitCode(err) != exitUsage {
+		if err := <-done; (err == nil) != goesOn || err != nil && ExitCode(err) != ExitUsage {
 			t.Errorf("answer %q: %v", answer, err)
 		}
 	}
@@ -60,7 +60,7 @@ func TestConfirmEndsWithTheCommand(t *testing.T) {
 	_, program := terminal(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if err := newApp(nil, program, program, program).confirm(ctx, false, "This destroys web."); err == nil {
+	if err := NewApp(nil, program, program, program).Confirm(ctx, false, "This destroys web."); err == nil {
 		t.Error("goes on without an answer")
 	}
 }
@@ -71,13 +71,13 @@ func TestScriptsAreNotAsked(t *testing.T) {
 	var text strings.Builder
 	for _, c := range []struct {
 		yes bool
-		a   *app
+		a   *App
 	}{
-		{true, newApp(nil, program, program, program)},
-		{false, newApp(nil, strings.NewReader(""), program, program)},
-		{false, newApp(nil, program, &text, &text)},
+		{true, NewApp(nil, program, program, program)},
+		{false, NewApp(nil, strings.NewReader(""), program, program)},
+		{false, NewApp(nil, program, &text, &text)},
 	} {
-		if err := c.a.confirm(t.Context(), c.yes, "This destroys web."); err != nil {
+		if err := c.a.Confirm(t.Context(), c.yes, "This destroys web."); err != nil {
 			t.Errorf("asked: %v", err)
 		}
 	}

@@ -1,4 +1,4 @@
-package cli
+package local
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/notify"
 )
 
@@ -18,10 +19,10 @@ type daemon interface {
 
 // runSupervised runs d. If systemd started this process, it sends the readiness and watchdog
 // notifications.
-func (a *app) runSupervised(ctx context.Context, d daemon) error {
-	manager, err := notify.FromEnv(a.env)
+func (a *App) runSupervised(ctx context.Context, d daemon) error {
+	manager, err := notify.FromEnv(a.Env)
 	if err != nil {
-		return usage("%w", err)
+		return command.Usage("%w", err)
 	}
 	log := a.daemonLog()
 	watching, stop := context.WithCancel(ctx)
@@ -39,10 +40,10 @@ func (a *app) runSupervised(ctx context.Context, d daemon) error {
 
 // readyNotifier returns a function that notifies systemd of readiness, for a daemon that determines
 // its readiness itself.
-func (a *app) readyNotifier() (func(), error) {
-	manager, err := notify.FromEnv(a.env)
+func (a *App) readyNotifier() (func(), error) {
+	manager, err := notify.FromEnv(a.Env)
 	if err != nil {
-		return nil, usage("%w", err)
+		return nil, command.Usage("%w", err)
 	}
 	return func() {
 		if err := manager.Ready(); err != nil {
@@ -52,4 +53,4 @@ func (a *app) readyNotifier() (func(), error) {
 }
 
 // daemonLog returns a logger to stderr for messages outside the daemon's configured log.
-func (a *app) daemonLog() *slog.Logger { return slog.New(slog.NewTextHandler(a.stderr, nil)) }
+func (a *App) daemonLog() *slog.Logger { return slog.New(slog.NewTextHandler(a.Stderr, nil)) }

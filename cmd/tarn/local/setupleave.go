@@ -1,4 +1,4 @@
-package cli
+package local
 
 import (
 	"cmp"
@@ -12,13 +12,14 @@ import (
 	"time"
 
 	"tarn/agent"
+	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // leave stops tarn on this machine and turns every replica back into a plain dataset. It needs neither
 // a cluster nor a configuration. After a failure the command can be repeated.
-func (c *setupCmd) leave(ctx context.Context, a *app) error {
+func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 	d, _ := readDaemons() // a damaged configuration must not prevent leaving
 	pools, err := d.pools(ctx)
 	if err != nil {
@@ -54,26 +55,26 @@ func withDeparture(ctx context.Context, pools []string, use func(*agent.Departur
 	}
 	d, err := agent.PlanDeparture(ctx, pools)
 	if err != nil {
-		return fail(exitFailure, "%w", err).next("import the pool, or take its [[pool]] out of %s; then repeat the command", install.AgentFile)
+		return command.Fail(command.ExitFailure, "%w", err).Next("import the pool, or take its [[pool]] out of %s; then repeat the command", install.AgentFile)
 	}
 	return errors.Join(use(d), d.Close())
 }
 
 // agreeToLeave prints the plan and asks for confirmation. It fails while programs have files open in
 // the datasets.
-func (c *setupCmd) agreeToLeave(ctx context.Context, a *app, pools []string) error {
+func (c *SetupCmd) agreeToLeave(ctx context.Context, a *App, pools []string) error {
 	err := withDeparture(ctx, pools, func(d *agent.Departure) error {
-		printDeparture(a.stdout, d)
+		printDeparture(a.Stdout, d)
 		open, err := d.OpenBy(ctx)
 		if len(open) > 0 {
-			return fail(exitRefused, "nothing was changed: files are open, by %s", printable(strings.Join(open, ", "))).next("stop these programs, and repeat the command")
+			return command.Fail(command.ExitRefused, "nothing was changed: files are open, by %s", command.Printable(strings.Join(open, ", "))).Next("stop these programs, and repeat the command")
 		}
 		return err
 	})
 	if err != nil || c.DryRun {
 		return err
 	}
-	return a.confirm(ctx, c.Yes, "This ends replication and NFS exports on this machine. If other servers go on with its shares, what is written here stays here.")
+	return a.Confirm(ctx, c.Yes, "This ends replication and NFS exports on this machine. If other servers go on with its shares, what is written here stays here.")
 }
 
 func printDeparture(w io.Writer, d *agent.Departure) {
@@ -101,13 +102,13 @@ func printDeparture(w io.Writer, d *agent.Departure) {
 
 // leaveCluster removes this machine's node from the Raft configuration, so that the other nodes keep
 // their majority. A failure is only printed.
-func (a *app) leaveCluster(ctx context.Context, d daemons) {
+func (a *App) leaveCluster(ctx context.Context, d daemons) {
 	ctx, cancel := context.WithTimeout(ctx, 15*time.Second)
 	defer cancel()
-	api, err := a.client()
+	api, err := a.API.Client()
 	var s *tarnv1.ClusterStatus
 	if err == nil {
-		s, err = (&statusCmd{}).fetchStatus(ctx, api)
+		s, err = a.API.Status(ctx)
 	}
 	if err == nil && d.node != nil && len(s.GetRaftServers()) > 1 {
 		if id := certificateID(d.node.PKIDir); slices.ContainsFunc(s.GetRaftServers(), func(m *tarnv1.RaftServer) bool { return m.GetId() == id }) {
@@ -116,9 +117,9 @@ func (a *app) leaveCluster(ctx context.Context, d daemons) {
 	}
 	switch {
 	case err != nil:
-		fmt.Fprintln(a.stderr, "no cluster was told; if other servers go on, `tarn status` there says what to do about this one")
+		fmt.Fprintln(a.Stderr, "no cluster was told; if other servers go on, `tarn status` there says what to do about this one")
 	case d.agent != nil && s.GetHostsUp()+s.GetHostsDown() > 1:
-		fmt.Fprintf(a.stderr, "on the other servers: `tarn setup --leave`, or to go on without this one `tarn takeover --%s-is-off` and `tarn host remove %[1]s --yes`\n", d.agent.Name)
+		fmt.Fprintf(a.Stderr, "on the other servers: `tarn setup --leave`, or to go on without this one `tarn takeover --%s-is-off` and `tarn host remove %[1]s --yes`\n", d.agent.Name)
 	}
 }
 

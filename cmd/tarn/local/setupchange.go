@@ -1,4 +1,4 @@
-package cli
+package local
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 	"github.com/google/uuid"
 
 	"tarn/agent"
+	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane"
 	"tarn/controlplane/client"
@@ -31,14 +32,14 @@ func readDaemons() (d daemons, err error) {
 	if install.Exists(install.NodeFile) {
 		cfg, err := controlplane.LoadConfig(install.NodeFile)
 		if err != nil {
-			return d, usage("%w", err)
+			return d, command.Usage("%w", err)
 		}
 		d.node = new(cfg.Defaults())
 	}
 	if install.Exists(install.AgentFile) {
 		cfg, err := agent.LoadConfig(install.AgentFile)
 		if err != nil {
-			return d, usage("%w", err)
+			return d, command.Usage("%w", err)
 		}
 		d.agent = new(cfg.Defaults())
 	}
@@ -62,7 +63,7 @@ func nodesSteps(nodes []string) (all []step) {
 
 // rejoin reconnects a machine whose certificate has expired, or whose control-plane node is no longer
 // a member.
-func (c *setupCmd) rejoin(ctx context.Context, a *app, i install.Invitation) error {
+func (c *SetupCmd) rejoin(ctx context.Context, a *App, i install.Invitation) error {
 	d, err := readDaemons()
 	if err == nil {
 		err = d.checkInvitation(i)
@@ -77,7 +78,7 @@ func (c *setupCmd) rejoin(ctx context.Context, a *app, i install.Invitation) err
 	}
 	if i.Returning != "" {
 		steps = append(steps, step{"get a new certificate for host " + i.Returning, func(ctx context.Context) error {
-			err := redeemToken(ctx, joinCmd{Token: i.Host, Address: i.Addresses, Dir: d.agent.PKIDir})
+			err := redeemToken(ctx, JoinCmd{Token: i.Host, Address: i.Addresses, Dir: d.agent.PKIDir})
 			return errors.Join(err, install.Own(d.agent.PKIDir, d.agent.DataDir))
 		}})
 	}
@@ -97,12 +98,12 @@ func (d daemons) checkInvitation(i install.Invitation) error {
 		dir = d.node.PKIDir
 	}
 	if i.Returning != "" && i.Returning != name {
-		return fail(exitRefused, "the token is for host %s, and this machine is %s", i.Returning, name).next(inviteHint)
+		return command.Fail(command.ExitRefused, "the token is for host %s, and this machine is %s", i.Returning, name).Next(inviteHint)
 	}
 	token, err := identity.ParseToken(i.Host)
 	if own, unread := identity.LoadMaterial(dir); err == nil && unread == nil && token.CheckCA(own.CAPEM()) != nil {
-		return fail(exitRefused, "the token is of another authority than %s has", dir).
-			next("take one of this machine's cluster; if its authority was renewed, copy ca.pem from there into that directory")
+		return command.Fail(command.ExitRefused, "the token is of another authority than %s has", dir).
+			Next("take one of this machine's cluster; if its authority was renewed, copy ca.pem from there into that directory")
 	}
 	return err
 }
@@ -148,7 +149,7 @@ func isMember(ctx context.Context, ca *identity.CA, cfg controlplane.Config, nod
 	if err != nil {
 		return false, err
 	}
-	api, err := client.New(client.Config{Addresses: nodes, TLS: m.ClientConfig(identity.RoleControl), Reach: connectTimeout})
+	api, err := client.New(client.Config{Addresses: nodes, TLS: m.ClientConfig(identity.RoleControl), Reach: command.ConnectTimeout})
 	if err != nil {
 		return false, err
 	}
@@ -157,13 +158,13 @@ func isMember(ctx context.Context, ca *identity.CA, cfg controlplane.Config, nod
 }
 
 // newPools returns the steps that add the pools of --pool which the agent does not use yet.
-func (c *setupCmd) newPools(ctx context.Context, a *app) (steps []step, err error) {
+func (c *SetupCmd) newPools(ctx context.Context, a *App) (steps []step, err error) {
 	d, err := readDaemons()
 	if err != nil || len(c.Pool) == 0 {
 		return nil, err
 	}
 	if d.agent == nil {
-		return nil, fail(exitRefused, "this machine is a witness").next("`tarn setup --leave` and `apt purge tarn`, then let it join with --pool")
+		return nil, command.Fail(command.ExitRefused, "this machine is a witness").Next("`tarn setup --leave` and `apt purge tarn`, then let it join with --pool")
 	}
 	for _, pool := range slices.Compact(slices.Sorted(slices.Values(c.Pool))) {
 		if slices.ContainsFunc(d.agent.Pools, func(p agent.PoolConfig) bool { return p.Name == pool }) {
@@ -171,7 +172,7 @@ func (c *setupCmd) newPools(ctx context.Context, a *app) (steps []step, err erro
 		}
 		table, err := install.PoolTable(ctx, pool, d.agent.Pools[0].ReplicationDomain)
 		if err != nil || strings.Contains(pool, "/") {
-			return nil, fail(exitNotFound, "there is no pool %s on this machine", pool).next("`zpool list` has their names")
+			return nil, command.Fail(command.ExitNotFound, "there is no pool %s on this machine", pool).Next("`zpool list` has their names")
 		}
 		steps = append(steps, step{"add pool " + pool + " to " + install.AgentFile + table, func(context.Context) error { return install.Append(install.AgentFile, table) }})
 	}
@@ -183,13 +184,13 @@ func (c *setupCmd) newPools(ctx context.Context, a *app) (steps []step, err erro
 }
 
 // move changes the advertised address of this machine's daemons and restarts them.
-func (c *setupCmd) move(ctx context.Context, a *app) error {
+func (c *SetupCmd) move(ctx context.Context, a *App) error {
 	d, err := readDaemons()
 	if err != nil {
 		return err
 	}
 	if f := install.CheckAddress(c.Address); f.Level != install.OK {
-		return fail(exitRefused, "%s", f.Text).next("give the machine that address first; `ip -brief address` lists what it has")
+		return command.Fail(command.ExitRefused, "%s", f.Text).Next("give the machine that address first; `ip -brief address` lists what it has")
 	}
 	var steps []step
 	if d.node != nil {

@@ -1,4 +1,4 @@
-package cli
+package local
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 	"connectrpc.com/connect"
 	"github.com/google/uuid"
 
+	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane"
 	"tarn/controlplane/client"
@@ -21,7 +22,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-type pkiCmd struct {
+// PKICmd is `tarn pki`, the offline certificate authority.
+type PKICmd struct {
 	Init  pkiInit  `cmd:"" help:"Create a cluster's certificate authority."`
 	Issue pkiIssue `cmd:"" help:"Issue a certificate."`
 	Renew pkiRenew `cmd:"" help:"Extend the certificate authority by ten years. Run this on each control-plane node."`
@@ -32,26 +34,26 @@ type pkiInit struct {
 	Dir     string `help:"Directory to write ca.pem and ca.key to." default:"." type:"path"`
 }
 
-func (c *pkiInit) Run(a *app) error {
+func (c *pkiInit) Run(a *App) error {
 	if old, err := identity.LoadCA(c.Dir); err == nil {
-		return fail(exitRefused, "%s already holds the authority of cluster %s", c.Dir, old.Cluster()).
-			next("choose another --dir; an authority is never overwritten")
+		return command.Fail(command.ExitRefused, "%s already holds the authority of cluster %s", c.Dir, old.Cluster()).
+			Next("choose another --dir; an authority is never overwritten")
 	}
 	// Never overwrite an authority, even one that is incomplete or cannot be read at the moment.
 	for _, name := range []string{identity.CAFile, identity.CAKeyFile} {
 		if _, err := os.Lstat(filepath.Join(c.Dir, name)); !errors.Is(err, fs.ErrNotExist) {
-			return fail(exitRefused, "%s is there already, or cannot be looked for", filepath.Join(c.Dir, name)).
-				next("choose another --dir; an authority is never overwritten")
+			return command.Fail(command.ExitRefused, "%s is there already, or cannot be looked for", filepath.Join(c.Dir, name)).
+				Next("choose another --dir; an authority is never overwritten")
 		}
 	}
 	ca, err := identity.NewCA(c.Cluster)
 	if err != nil {
-		return usage("%w", err)
+		return command.Usage("%w", err)
 	}
 	if err := ca.Save(c.Dir); err != nil {
 		return err
 	}
-	a.printResult(ca.Hash(), "authority of cluster %s in %s\nsha256 %s", ca.Cluster(), c.Dir, ca.Hash())
+	a.PrintResult(ca.Hash(), "authority of cluster %s in %s\nsha256 %s", ca.Cluster(), c.Dir, ca.Hash())
 	return nil
 }
 
@@ -59,10 +61,10 @@ type pkiRenew struct {
 	Dir string `help:"Directory with ca.pem and ca.key." default:"/var/lib/tarn/pki" type:"path"`
 }
 
-func (c *pkiRenew) Run(a *app) error {
+func (c *pkiRenew) Run(a *App) error {
 	ca, err := identity.LoadCA(c.Dir)
 	if err != nil {
-		return usage("%w", err).next("run it as root on a control-plane node, or give --dir")
+		return command.Usage("%w", err).Next("run it as root on a control-plane node, or give --dir")
 	}
 	if ca, err = ca.Extended(); err != nil {
 		return err
@@ -71,7 +73,7 @@ func (c *pkiRenew) Run(a *app) error {
 		return err
 	}
 	end, err := identity.AuthorityEnd(ca.CertPEM())
-	a.printResult(ca.Hash(), "the authority of cluster %s ends on %s\nnext: systemctl restart tarn-controlplane, and both commands on the other nodes; "+
+	a.PrintResult(ca.Hash(), "the authority of cluster %s ends on %s\nnext: systemctl restart tarn-controlplane, and both commands on the other nodes; "+
 		"then `tarn user renew NAME` for each user with a token", ca.Cluster(), end.Format(time.DateOnly))
 	return err
 }
@@ -97,7 +99,7 @@ type idFlags struct {
 func (f idFlags) id() (string, error) {
 	switch {
 	case f.ID != "" && f.DataDir != "":
-		return "", usage("--id and --data-dir: give one of them")
+		return "", command.Usage("--id and --data-dir: give one of them")
 	case f.ID != "":
 		return f.ID, nil
 	case f.DataDir != "":
@@ -114,10 +116,10 @@ func (c *pkiIssue) subject(id string) identity.Subject {
 	return s
 }
 
-func (c *pkiIssue) Run(a *app) error {
+func (c *pkiIssue) Run(a *App) error {
 	ca, err := identity.LoadCA(c.CA)
 	if err != nil {
-		return usage("%w", err).next("create one with `tarn pki init NAME --dir %s`", c.CA)
+		return command.Usage("%w", err).Next("create one with `tarn pki init NAME --dir %s`", c.CA)
 	}
 	id, err := c.id()
 	if err != nil {
@@ -126,16 +128,17 @@ func (c *pkiIssue) Run(a *app) error {
 	subject := c.subject(id)
 	certPEM, keyPEM, err := ca.IssueKey(subject)
 	if err != nil {
-		return usage("%w", err)
+		return command.Usage("%w", err)
 	}
 	if err := identity.SaveNode(c.Dir, ca.CertPEM(), certPEM, keyPEM); err != nil {
 		return err
 	}
-	a.printResult(subject.ID, "%s %s of cluster %s in %s", c.Role, subject.ID, ca.Cluster(), c.Dir)
+	a.PrintResult(subject.ID, "%s %s of cluster %s in %s", c.Role, subject.ID, ca.Cluster(), c.Dir)
 	return nil
 }
 
-type joinCmd struct {
+// JoinCmd is `tarn join`.
+type JoinCmd struct {
 	Token     string   `arg:"" optional:"" help:"Token from tarn operator token create; - reads it from standard input. Other users of the machine can see arguments."`
 	TokenFile string   `help:"Read the token from this file; - is standard input." placeholder:"FILE"`
 	Address   []string `help:"host:port of a control-plane node; repeatable." required:"" placeholder:"HOST:PORT"`
@@ -143,21 +146,22 @@ type joinCmd struct {
 	idFlags
 }
 
-func (c *joinCmd) Run(ctx context.Context, a *app) error {
+// Run exchanges a join token for a certificate, and saves it with its key.
+func (c *JoinCmd) Run(ctx context.Context, a *App) error {
 	text, err := c.token(a)
 	if err != nil {
 		return err
 	}
 	token, err := identity.ParseToken(text)
 	if err != nil {
-		return usage("%w", err)
+		return command.Usage("%w", err)
 	}
 	if c.ID, err = c.id(); err != nil {
 		return err
 	}
-	api, err := client.New(client.Config{Addresses: c.Address, TLS: token.ClientConfig(), Reach: connectTimeout, Logger: a.logger()})
+	api, err := client.New(client.Config{Addresses: c.Address, TLS: token.ClientConfig(), Reach: command.ConnectTimeout, Logger: a.Logger()})
 	if err != nil {
-		return usage("%w", err)
+		return command.Usage("%w", err)
 	}
 	defer api.Close()
 	csr, key, err := identity.NewCSR()
@@ -166,7 +170,7 @@ func (c *joinCmd) Run(ctx context.Context, a *app) error {
 	}
 	answer, err := api.Join.Join(ctx, &tarnv1.JoinRequest{Token: token.Reveal(), Csr: csr, NodeId: c.ID})
 	if connect.CodeOf(err) == connect.CodeUnauthenticated || connect.CodeOf(err) == connect.CodePermissionDenied {
-		return fail(exitNotAllowed, "join: %w", err).next("an operator makes another one: `tarn operator token create ROLE --token-file FILE`")
+		return command.Fail(command.ExitNotAllowed, "join: %w", err).Next("an operator makes another one: `tarn operator token create ROLE --token-file FILE`")
 	}
 	if err != nil {
 		return fmt.Errorf("join: %w", err)
@@ -178,19 +182,19 @@ func (c *joinCmd) Run(ctx context.Context, a *app) error {
 }
 
 // token returns the join token from the argument, the token file or stdin.
-func (c *joinCmd) token(a *app) (string, error) {
+func (c *JoinCmd) token(a *App) (string, error) {
 	switch {
 	case (c.Token == "") == (c.TokenFile == ""):
-		return "", usage("give a token or --token-file, one of them").next("`tarn operator token create ROLE --token-file FILE` makes one")
+		return "", command.Usage("give a token or --token-file, one of them").Next("`tarn operator token create ROLE --token-file FILE` makes one")
 	case c.TokenFile != "":
-		return a.readSecret(c.TokenFile)
+		return a.ReadSecret(c.TokenFile)
 	case c.Token == "-":
-		return a.readSecret("-")
+		return a.ReadSecret("-")
 	}
 	return c.Token, nil
 }
 
-func (c *joinCmd) save(a *app, answer *tarnv1.JoinResponse, keyPEM []byte) error {
+func (c *JoinCmd) save(a *App, answer *tarnv1.JoinResponse, keyPEM []byte) error {
 	if err := identity.SaveNode(c.Dir, answer.GetCa(), answer.GetCertificate(), keyPEM); err != nil {
 		return err
 	}
@@ -202,9 +206,9 @@ func (c *joinCmd) save(a *app, answer *tarnv1.JoinResponse, keyPEM []byte) error
 		return err
 	}
 	who := joined.Identity()
-	a.printResult(who.ID, "%s %s of cluster %s in %s", who.Role, who.ID, answer.GetClusterId(), c.Dir)
+	a.PrintResult(who.ID, "%s %s of cluster %s in %s", who.Role, who.ID, answer.GetClusterId(), c.Dir)
 	for _, address := range answer.GetControlAddresses() {
-		fmt.Fprintln(a.stderr, "control plane:", address)
+		fmt.Fprintln(a.Stderr, "control plane:", address)
 	}
 	return nil
 }

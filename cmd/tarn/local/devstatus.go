@@ -1,4 +1,4 @@
-package cli
+package local
 
 import (
 	"cmp"
@@ -27,7 +27,7 @@ type devProcess struct {
 	Host string `json:"host,omitempty"`
 }
 
-func (c *devStatus) Run(a *app, d *devCmd) error {
+func (c *devStatus) Run(a *App, d *DevCmd) error {
 	cluster, err := d.open(a)
 	if err != nil {
 		return err
@@ -39,13 +39,13 @@ func (c *devStatus) Run(a *app, d *devCmd) error {
 	switch {
 	case a.Quiet:
 		for _, p := range all {
-			fmt.Fprintln(a.stdout, p.Name)
+			fmt.Fprintln(a.Stdout, p.Name)
 		}
 		return nil
 	case a.Output != "table":
-		return printMachine(a, a.stdout, all)
+		return a.PrintMachine(a.Stdout, all)
 	}
-	tw := tabwriter.NewWriter(a.stdout, 0, 0, 2, ' ', 0)
+	tw := tabwriter.NewWriter(a.Stdout, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(tw, "NODE\tSTATE\tPID\tADDRESS\tMETRICS\tNFS\tZONE\tPOOLS")
 	for _, p := range all {
 		pools := strings.Join(p.Pools, ",")

@@ -1,7 +1,6 @@
-package cli
+package local
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -15,6 +14,7 @@ import (
 	"github.com/google/uuid"
 
 	"tarn/agent"
+	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane"
 	"tarn/controlplane/client"
@@ -24,7 +24,7 @@ import (
 
 // installation holds the parameters for setting up a new machine. Each of its steps is idempotent.
 type installation struct {
-	*app
+	*App
 	server     install.Server
 	invitation install.Invitation
 	cluster    string
@@ -53,7 +53,7 @@ func (n *installation) steps(ctx context.Context) ([]step, error) {
 			step{"look for replicas of an earlier installation", recallReplicas}, n.startAgent())
 	}
 	if n.foundsCluster() {
-		all = append(all, step{"make the share type " + replicatedType + ", and lift the quotas of the project default", n.createDefaults})
+		all = append(all, step{"make the share type " + DefaultShareType + ", and lift the quotas of the project default", n.createDefaults})
 	}
 	return append(all, step{"check the result", func(context.Context) error { return os.Remove(install.BegunFile) }}), nil
 }
@@ -79,8 +79,8 @@ func (n *installation) begin() error {
 	token, _ := identity.ParseToken(n.invitation.Host) // there is no token for a new cluster
 	mine := "authority " + token.CAHash + "\n"
 	if before, _ := os.ReadFile(install.BegunFile); string(before) != mine && (hasIdentity(install.NodePKI) || hasIdentity(install.AgentPKI)) {
-		return fail(exitRefused, "this machine has certificates of another set-up").
-			next("repeat the command that made them; or `apt purge tarn` deletes them with all state of tarn, and leaves the pools")
+		return command.Fail(command.ExitRefused, "this machine has certificates of another set-up").
+			Next("repeat the command that made them; or `apt purge tarn` deletes them with all state of tarn, and leaves the pools")
 	}
 	return install.Write(install.BegunFile, mine, 0o644)
 }
@@ -95,19 +95,19 @@ func (n *installation) obtainCertificates(ctx context.Context) error {
 		err = n.createAuthority()
 	}
 	if i := n.invitation; err == nil && n.server.Node && !install.Exists(filepath.Join(install.NodePKI, identity.CAKeyFile)) {
-		err = redeemToken(ctx, joinCmd{Token: i.Node, Address: i.Addresses, Dir: install.NodePKI, idFlags: idFlags{DataDir: install.NodeDir}})
+		err = redeemToken(ctx, JoinCmd{Token: i.Node, Address: i.Addresses, Dir: install.NodePKI, idFlags: idFlags{DataDir: install.NodeDir}})
 	}
 	if i := n.invitation; err == nil && len(n.server.Pools) > 0 && !hasIdentity(install.AgentPKI) {
-		err = redeemToken(ctx, joinCmd{Token: i.Host, Address: i.Addresses, Dir: install.AgentPKI})
+		err = redeemToken(ctx, JoinCmd{Token: i.Host, Address: i.Addresses, Dir: install.AgentPKI})
 	}
 	return errors.Join(err, install.Own(install.NodeDir, install.NodeDir), install.Own(install.AgentDir, install.AgentDir))
 }
 
 // redeemToken runs `tarn join` and discards its output.
-func redeemToken(ctx context.Context, join joinCmd) error {
-	err := join.Run(ctx, newApp(nil, nil, io.Discard, io.Discard))
-	if exitCode(err) == exitNotAllowed {
-		return fail(exitNotAllowed, "the token was used, or is older than an hour").next(inviteHint)
+func redeemToken(ctx context.Context, join JoinCmd) error {
+	err := join.Run(ctx, &App{App: command.NewApp(nil, nil, io.Discard, io.Discard)})
+	if command.ExitCode(err) == command.ExitNotAllowed {
+		return command.Fail(command.ExitNotAllowed, "the token was used, or is older than an hour").Next(inviteHint)
 	}
 	return err
 }
@@ -132,12 +132,12 @@ func (n *installation) grantAccess(ctx context.Context) error {
 	if err := install.GiveAccess(n.server.Nodes()); err != nil || n.foundsCluster() {
 		return err
 	}
-	api, err := n.client()
+	api, err := n.API.Client()
 	if err != nil {
 		return err
 	}
 	if h, err := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: n.server.Name}); err == nil && h.GetId() != certificateID(install.AgentPKI) {
-		return fail(exitRefused, "the cluster has a host %s already, at %s", h.GetName(), h.GetAddress()).next("repeat the command with --name NAME")
+		return command.Fail(command.ExitRefused, "the cluster has a host %s already, at %s", h.GetName(), h.GetAddress()).Next("repeat the command with --name NAME")
 	}
 	_, err = removeStaleNode(ctx, api, certificateID(install.NodePKI), n.server.NodeAddress())
 	return err
@@ -177,11 +177,11 @@ func certificateID(dir string) string {
 // createDefaults creates the default share type and lifts the default project's quotas, so that a
 // first share of any size can be created.
 func (n *installation) createDefaults(ctx context.Context) error {
-	api, err := n.client()
+	api, err := n.API.Client()
 	if err != nil {
 		return err
 	}
-	t, err := n.ensureType(ctx, replicatedType)
+	t, err := n.API.EnsureDefaultShareType(ctx)
 	if err != nil {
 		return err
 	}
@@ -196,17 +196,13 @@ func (n *installation) createDefaults(ctx context.Context) error {
 
 // start returns a step that restarts a systemd unit and waits until it is ready. missing returns the
 // reason why the unit is not ready yet, or "".
-func (a *app) start(unit string, missing func(context.Context) string) step {
+func (a *App) start(unit string, missing func(context.Context) string) step {
 	return step{"start " + unit, func(ctx context.Context) error {
 		if err := install.Start(ctx, unit); err != nil {
 			return err
 		}
-		err := a.await(ctx, waitFlags{Timeout: 90 * time.Second}, unit, func(ctx context.Context) (progress, error) {
-			text := missing(ctx)
-			return progress{done: text == "", text: cmp.Or(text, "ready"), fraction: -1}, nil
-		})
-		if err != nil {
-			return fail(exitFailure, "%w", err).next("`tarn doctor` and `journalctl -e -u %s` say why; then repeat the command", unit)
+		if err := a.API.AwaitReady(ctx, unit, 90*time.Second, missing); err != nil {
+			return command.Fail(command.ExitFailure, "%w", err).Next("`tarn doctor` and `journalctl -e -u %s` say why; then repeat the command", unit)
 		}
 		return nil
 	}}
@@ -214,7 +210,7 @@ func (a *app) start(unit string, missing func(context.Context) string) step {
 
 // startNode returns a step that restarts the control-plane node and waits until it is a voter. Only a
 // voter can take over.
-func (a *app) startNode() step {
+func (a *App) startNode() step {
 	return a.start(install.NodeUnit, func(ctx context.Context) string {
 		cfg, err := controlplane.LoadConfig(install.NodeFile)
 		if err != nil {
@@ -231,7 +227,7 @@ func (a *app) startNode() step {
 		}
 		switch {
 		case err != nil:
-			return errorText(err)
+			return command.ErrorText(err)
 		case node.GetWaitsFor() != "":
 			return "waits for a leader, who has to reach " + cfg.Advertise
 		case !slices.ContainsFunc(node.GetMembers(), votes):
@@ -241,7 +237,7 @@ func (a *app) startNode() step {
 	})
 }
 
-func (a *app) startAgent() step {
+func (a *App) startAgent() step {
 	return a.start(install.AgentUnit, func(ctx context.Context) string {
 		cfg, err := agent.LoadConfig(install.AgentFile)
 		if err != nil {

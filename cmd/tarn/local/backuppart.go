@@ -1,4 +1,4 @@
-package cli
+package local
 
 import (
 	"errors"
@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"tarn/cmd/tarn/command"
 )
 
 // partSuffix is appended to a backup's name while the file is being written.
@@ -26,7 +28,7 @@ func (c *stateSave) openPart() (*os.File, error) {
 		// Other errors mean that the file system has no locks. Then sweepPart cannot lock the file
 		// either, and leaves it alone.
 		if errors.Is(lock(part), unix.EWOULDBLOCK) {
-			err := fail(exitRefused, "%s is being written by another process", path).next("wait for its end, or choose another name")
+			err := command.Fail(command.ExitRefused, "%s is being written by another process", path).Next("wait for its end, or choose another name")
 			return nil, errors.Join(err, part.Close())
 		}
 		if !isAt(part, path) {

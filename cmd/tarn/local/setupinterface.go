@@ -1,4 +1,4 @@
-package cli
+package local
 
 import (
 	"context"
@@ -9,32 +9,33 @@ import (
 	"slices"
 
 	"tarn/agent"
+	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 )
 
 // addInterface adds an [[interface]] table for the new tags to agent.toml, and permits the helper and
 // the dead-man to change the network.
-func (c *setupCmd) addInterface(ctx context.Context, a *app) error {
+func (c *SetupCmd) addInterface(ctx context.Context, a *App) error {
 	d, err := readDaemons()
 	switch {
 	case err != nil:
 		return err
 	case d.agent == nil:
-		return fail(exitRefused, "this machine is no storage host yet").next("`tarn setup --pool POOL` comes first")
+		return command.Fail(command.ExitRefused, "this machine is no storage host yet").Next("`tarn setup --pool POOL` comes first")
 	case c.Interface == "" || len(c.Tag) == 0:
-		return usage("--interface and --tag go together").next("tarn setup --interface eth0 --tag front")
+		return command.Usage("--interface and --tag go together").Next("tarn setup --interface eth0 --tag front")
 	}
 	if _, err := net.InterfaceByName(c.Interface); err != nil {
-		return fail(exitRefused, "there is no interface %q", c.Interface).next("`ip -brief address` lists them")
+		return command.Fail(command.ExitRefused, "there is no interface %q", c.Interface).Next("`ip -brief address` lists them")
 	}
 	steps, err := c.interfaceSteps(*d.agent)
 	if err != nil {
-		return fail(exitRefused, "%w", err).next("correct the flags, or edit %s", install.AgentFile)
+		return command.Fail(command.ExitRefused, "%w", err).Next("correct the flags, or edit %s", install.AgentFile)
 	}
 	return c.runStepsAndDoctor(ctx, a, append(steps, step{"let the helper and the dead-man change the network", install.AllowEndpoints}, a.startAgent()))
 }
 
-func (c *setupCmd) interfaceSteps(cfg agent.Config) ([]step, error) {
+func (c *SetupCmd) interfaceSteps(cfg agent.Config) ([]step, error) {
 	tags := slices.DeleteFunc(slices.Clone(c.Tag), func(tag string) bool {
 		return slices.ContainsFunc(cfg.Interfaces, func(i agent.Interface) bool {
 			return i.Name == c.Interface && slices.Contains(i.Tags, tag) && (i.ShareNetworks || !c.ShareNetworks)

@@ -1,41 +1,43 @@
-package cli
+package local
 
 import (
 	"context"
 	"errors"
 	"fmt"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane"
 )
 
-type raftRecover struct {
+// RaftRecoverCmd is `tarn operator raft recover`.
+type RaftRecoverCmd struct {
 	Config      string `arg:"" name:"config" help:"controlplane.toml of the stopped, surviving node." type:"path"`
 	LostForGood bool   `help:"Confirm that the majority is permanently lost, and that this node has the newest log of all survivors."`
 }
 
 // Run prints the last Raft entry and the members of a stopped node. Only with --lost-for-good does it
 // make that node the sole member.
-func (c *raftRecover) Run(ctx context.Context, a *app) error {
+func (c *RaftRecoverCmd) Run(ctx context.Context, a *App) error {
 	cfg, err := controlplane.LoadConfig(c.Config)
 	if err != nil {
-		return usage("%w", err).next("tarn config check %s", c.Config)
+		return command.Usage("%w", err).Next("tarn config check %s", c.Config)
 	}
-	cfg.Logger = a.logger()
+	cfg.Logger = a.Logger()
 	if !c.LostForGood {
 		return c.inspect(a, cfg)
 	}
 	s, err := controlplane.Recover(ctx, cfg)
 	if errors.Is(err, controlplane.ErrClusterRuns) {
-		return fail(exitRefused, "%w", err).next("stop the other survivors; with a majority of them nothing needs to be recovered")
+		return command.Fail(command.ExitRefused, "%w", err).Next("stop the other survivors; with a majority of them nothing needs to be recovered")
 	}
 	if err != nil {
 		return err
 	}
 	if a.Output != "table" {
-		return printMachine(a, a.stdout, survivorOf(s))
+		return a.PrintMachine(a.Stdout, survivorOf(s))
 	}
-	fmt.Fprintf(a.stdout, "node %s is the only member now, with everything up to entry %d of term %d\n", s.NodeID, s.LastIndex, s.LastTerm)
-	fmt.Fprintf(a.stdout, "next: tarn controlplane %s; then start the others with empty data directories and join = [%q]\n", c.Config, cfg.Advertise)
+	fmt.Fprintf(a.Stdout, "node %s is the only member now, with everything up to entry %d of term %d\n", s.NodeID, s.LastIndex, s.LastTerm)
+	fmt.Fprintf(a.Stdout, "next: tarn controlplane %s; then start the others with empty data directories and join = [%q]\n", c.Config, cfg.Advertise)
 	return nil
 }
 
@@ -60,21 +62,21 @@ func survivorOf(s controlplane.Survivor) survivor {
 	return out
 }
 
-func (c *raftRecover) inspect(a *app, cfg controlplane.Config) error {
+func (c *RaftRecoverCmd) inspect(a *App, cfg controlplane.Config) error {
 	s, err := controlplane.Inspect(cfg)
 	if err != nil {
 		return err
 	}
 	if a.Output != "table" {
-		if err := printMachine(a, a.stdout, survivorOf(s)); err != nil {
+		if err := a.PrintMachine(a.Stdout, survivorOf(s)); err != nil {
 			return err
 		}
 	} else {
-		fmt.Fprintf(a.stdout, "node %s: last entry %d of term %d\n", s.NodeID, s.LastIndex, s.LastTerm)
+		fmt.Fprintf(a.Stdout, "node %s: last entry %d of term %d\n", s.NodeID, s.LastIndex, s.LastTerm)
 		for _, m := range s.Servers {
-			fmt.Fprintf(a.stdout, "member %s at %s\n", m.ID, m.Addr)
+			fmt.Fprintf(a.Stdout, "member %s at %s\n", m.ID, m.Addr)
 		}
 	}
-	return fail(exitRefused, "nothing was changed").next("compare with the other survivors: the highest term, then the highest entry, knows the most; " +
+	return command.Fail(command.ExitRefused, "nothing was changed").Next("compare with the other survivors: the highest term, then the highest entry, knows the most; " +
 		"repeat there with --lost-for-good if the majority never comes back")
 }

@@ -1,4 +1,4 @@
-package cli
+package local
 
 import (
 	"errors"
@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"slices"
 	"time"
+
+	"tarn/cmd/tarn/command"
 )
 
 // regularLayout names the backups of --into by the UTC second in which they started, so that they sort
@@ -20,9 +22,9 @@ var regularName = regexp.MustCompile(`^tarn-\d{8}T\d{6}Z\.backup$`)
 func (c *stateSave) chooseName(now time.Time) error {
 	switch {
 	case (c.File == "") == (c.Into == ""):
-		return fail(exitUsage, "one of FILE and --into DIR is needed").next("tarn operator snapshot save --help")
+		return command.Fail(command.ExitUsage, "one of FILE and --into DIR is needed").Next("tarn operator snapshot save --help")
 	case c.Keep < 0 || c.Keep > 0 && c.Into == "":
-		return fail(exitUsage, "--keep N goes with --into DIR, and N is not negative").next("tarn operator snapshot save --help")
+		return command.Fail(command.ExitUsage, "--keep N goes with --into DIR, and N is not negative").Next("tarn operator snapshot save --help")
 	case c.Into != "":
 		c.File = filepath.Join(c.Into, now.UTC().Format(regularLayout))
 	}

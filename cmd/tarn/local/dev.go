@@ -1,4 +1,4 @@
-package cli
+package local
 
 import (
 	"context"
@@ -10,10 +10,12 @@ import (
 	"syscall"
 	"time"
 
+	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/dev"
 )
 
-type devCmd struct {
+// DevCmd is `tarn dev`, a cluster of processes on this machine.
+type DevCmd struct {
 	State string `help:"Directory of the cluster. Defaults to the directory of TARN_CONFIG if a cluster is there, else to your state directory." env:"TARN_DEV" placeholder:"DIR"`
 
 	Up     devUp     `cmd:"" default:"withargs" help:"Run the cluster in the foreground. Ctrl-C stops it and keeps its data."`
@@ -28,27 +30,27 @@ type devCmd struct {
 
 // stateDir returns the cluster's directory: the value of --state, else the directory of client.toml if
 // a cluster is there, else the user's state directory.
-func (c *devCmd) stateDir(a *app) string {
+func (c *DevCmd) stateDir(a *App) string {
 	if c.State != "" {
 		return c.State
 	}
 	if a.Config != "" && dev.Exists(filepath.Dir(a.Config)) {
 		return filepath.Dir(a.Config)
 	}
-	if dir := a.env["XDG_STATE_HOME"]; dir != "" {
+	if dir := a.Env["XDG_STATE_HOME"]; dir != "" {
 		return filepath.Join(dir, "tarn", "dev")
 	}
-	return filepath.Join(a.env["HOME"], ".local", "state", "tarn", "dev")
+	return filepath.Join(a.Env["HOME"], ".local", "state", "tarn", "dev")
 }
 
-func (c *devCmd) open(a *app) (*dev.Cluster, error) {
+func (c *DevCmd) open(a *App) (*dev.Cluster, error) {
 	binary, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("find own program: %w", err)
 	}
 	dir := c.stateDir(a)
 	if !dev.Exists(dir) {
-		return nil, fail(exitNotFound, "no cluster in %s", dir).next("start one with `tarn dev`, or name it with --state")
+		return nil, command.Fail(command.ExitNotFound, "no cluster in %s", dir).Next("start one with `tarn dev`, or name it with --state")
 	}
 	return dev.Open(dir, binary)
 }
@@ -58,46 +60,46 @@ type devNodes struct {
 	Nodes []string `arg:"" name:"node" help:"Names of nodes, such as control1 or agent2."`
 }
 
-func (n *devNodes) forEachNode(a *app, d *devCmd, did string, do func(*dev.Cluster, string) error) error {
+func (n *devNodes) forEachNode(a *App, d *DevCmd, did string, do func(*dev.Cluster, string) error) error {
 	cluster, err := d.open(a)
 	if err != nil {
 		return err
 	}
 	for _, name := range n.Nodes {
 		if _, err := cluster.Node(name); err != nil {
-			return fail(exitNotFound, "%w", err)
+			return command.Fail(command.ExitNotFound, "%w", err)
 		}
 		if err := do(cluster, name); errors.Is(err, os.ErrProcessDone) {
-			return fail(exitRefused, "%s is down", name).next("tarn dev start %s", name)
+			return command.Fail(command.ExitRefused, "%s is down", name).Next("tarn dev start %s", name)
 		} else if err != nil {
 			return err
 		}
-		a.printResult(name, "%s %s", name, did)
+		a.PrintResult(name, "%s %s", name, did)
 	}
 	return nil
 }
 
 type devStart struct{ devNodes }
 
-func (c *devStart) Run(a *app, d *devCmd) error {
+func (c *devStart) Run(a *App, d *DevCmd) error {
 	return c.forEachNode(a, d, "started", (*dev.Cluster).Start)
 }
 
 type devKill struct{ devNodes }
 
-func (c *devKill) Run(ctx context.Context, a *app, d *devCmd) error {
+func (c *devKill) Run(ctx context.Context, a *App, d *DevCmd) error {
 	return c.forEachNode(a, d, "killed", func(cluster *dev.Cluster, name string) error { return cluster.Kill(ctx, name) })
 }
 
 type devStop struct{ devNodes }
 
-func (c *devStop) Run(a *app, d *devCmd) error {
+func (c *devStop) Run(a *App, d *DevCmd) error {
 	return c.forEachNode(a, d, "stopped", func(cluster *dev.Cluster, name string) error { return cluster.Signal(name, syscall.SIGSTOP) })
 }
 
 type devCont struct{ devNodes }
 
-func (c *devCont) Run(a *app, d *devCmd) error {
+func (c *devCont) Run(a *App, d *DevCmd) error {
 	return c.forEachNode(a, d, "continued", func(cluster *dev.Cluster, name string) error { return cluster.Signal(name, syscall.SIGCONT) })
 }
 
@@ -106,22 +108,22 @@ type devExec struct {
 	Command []string `arg:"" passthrough:"" help:"Program and arguments."`
 }
 
-func (c *devExec) Run(ctx context.Context, a *app, d *devCmd) error {
+func (c *devExec) Run(ctx context.Context, a *App, d *DevCmd) error {
 	cluster, err := d.open(a)
 	if err != nil {
 		return err
 	}
 	if _, err := cluster.Node(c.Node); err != nil {
-		return fail(exitNotFound, "%w", err)
+		return command.Fail(command.ExitNotFound, "%w", err)
 	}
 	cmd := exec.CommandContext(ctx, c.Command[0], c.Command[1:]...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = a.stdin, a.stdout, a.stderr
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = a.Stdin, a.Stdout, a.Stderr
 	return cluster.Command(c.Node, cmd)
 }
 
 type devDown struct{}
 
-func (c *devDown) Run(ctx context.Context, a *app, d *devCmd) error {
+func (c *devDown) Run(ctx context.Context, a *App, d *DevCmd) error {
 	cluster, err := d.open(a)
 	if err != nil {
 		return err
@@ -138,14 +140,14 @@ type devUp struct {
 	Ephemeral bool   `help:"Use a temporary directory and remove it at the end."`
 }
 
-func (c *devUp) Run(ctx context.Context, a *app, d *devCmd) error {
+func (c *devUp) Run(ctx context.Context, a *App, d *DevCmd) error {
 	cluster, err := c.cluster(a, d)
 	if err != nil {
 		return err
 	}
 	release, err := cluster.Lock()
 	if err != nil {
-		return fail(exitRefused, "%w", err).next("use that one, or another --state")
+		return command.Fail(command.ExitRefused, "%w", err).Next("use that one, or another --state")
 	}
 	defer release()
 	err = c.runForeground(ctx, a, cluster)
@@ -158,7 +160,7 @@ func (c *devUp) Run(ctx context.Context, a *app, d *devCmd) error {
 }
 
 // cluster opens the cluster in the state directory, or creates it if there is none.
-func (c *devUp) cluster(a *app, d *devCmd) (*dev.Cluster, error) {
+func (c *devUp) cluster(a *App, d *DevCmd) (*dev.Cluster, error) {
 	binary, err := os.Executable()
 	if err != nil {
 		return nil, fmt.Errorf("find own program: %w", err)
@@ -170,21 +172,21 @@ func (c *devUp) cluster(a *app, d *devCmd) (*dev.Cluster, error) {
 		}
 	}
 	if dev.Exists(dir) {
-		fmt.Fprintf(a.stderr, "continuing the cluster in %s as it was made\n", dir)
+		fmt.Fprintf(a.Stderr, "continuing the cluster in %s as it was made\n", dir)
 		return dev.Open(dir, binary)
 	}
 	cluster, err := dev.Create(dir, binary, dev.Options{
 		Servers: c.Servers, Agents: c.Agents, Zones: c.Zones, Storage: c.Storage, Port: c.Port,
 	})
 	if err != nil {
-		return nil, usage("%w", err)
+		return nil, command.Usage("%w", err)
 	}
 	return cluster, nil
 }
 
 // runForeground starts all nodes, prints how to use the cluster, and reports changes of the nodes'
 // states until ctx ends.
-func (c *devUp) runForeground(ctx context.Context, a *app, cluster *dev.Cluster) error {
+func (c *devUp) runForeground(ctx context.Context, a *App, cluster *dev.Cluster) error {
 	start := time.Now()
 	if err := cluster.StartAll(); err != nil {
 		return err
@@ -192,21 +194,21 @@ func (c *devUp) runForeground(ctx context.Context, a *app, cluster *dev.Cluster)
 	patience, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	if err := cluster.Ready(patience); err != nil {
-		return endOfWatch(ctx, err)
+		return command.EndOfWatch(ctx, err)
 	}
 	printWelcome(a, cluster, time.Since(start))
 	return watchNodes(ctx, a, cluster)
 }
 
-func printWelcome(a *app, cluster *dev.Cluster, took time.Duration) {
-	fmt.Fprintf(a.stdout, "cluster ready after %s; state and logs in %s\n\n", shortDuration(took), cluster.Dir())
-	fmt.Fprintf(a.stdout, "  export TARN_CONFIG=%s\n\n", cluster.ClientConfig())
+func printWelcome(a *App, cluster *dev.Cluster, took time.Duration) {
+	fmt.Fprintf(a.Stdout, "cluster ready after %s; state and logs in %s\n\n", command.ShortDuration(took), cluster.Dir())
+	fmt.Fprintf(a.Stdout, "  export TARN_CONFIG=%s\n\n", cluster.ClientConfig())
 	files := "  tarn replica show web/active        # the mountpoint is a directory: write files there\n"
 	if cluster.Engine() != "" {
 		files = "  tarn replica show web/active        # its host and mountpoint\n" +
 			"  tarn dev exec agent1 zfs list       # or df, or a shell: there the shares are mounted\n"
 	}
-	fmt.Fprint(a.stdout, "then, in another terminal:\n"+
+	fmt.Fprint(a.Stdout, "then, in another terminal:\n"+
 		"  tarn status\n"+
 		"  tarn share-type create gold --replication-type readable --rpo 10s\n"+
 		"  tarn share create web --type gold --size 1 --zone az1 --wait\n"+
@@ -220,13 +222,13 @@ func printWelcome(a *app, cluster *dev.Cluster, took time.Duration) {
 }
 
 // watchNodes prints a line whenever a node goes down, is stopped or comes back, until ctx ends.
-func watchNodes(ctx context.Context, a *app, cluster *dev.Cluster) error {
+func watchNodes(ctx context.Context, a *App, cluster *dev.Cluster) error {
 	tick := time.Tick(500 * time.Millisecond)
 	known := map[string]string{}
 	for {
 		select {
 		case <-ctx.Done():
-			fmt.Fprintln(a.stdout, "\nstopping")
+			fmt.Fprintln(a.Stdout, "\nstopping")
 			return nil
 		case <-tick:
 		}
@@ -237,7 +239,7 @@ func watchNodes(ctx context.Context, a *app, cluster *dev.Cluster) error {
 			if !seen && state == "running" || before == state {
 				continue
 			}
-			fmt.Fprintln(a.stdout, nodeEvent(n.Name, state, pid))
+			fmt.Fprintln(a.Stdout, nodeEvent(n.Name, state, pid))
 		}
 	}
 }

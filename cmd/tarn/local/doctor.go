@@ -1,4 +1,4 @@
-package cli
+package local
 
 import (
 	"cmp"
@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tarn/agent"
+	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane"
 	"tarn/controlplane/client"
@@ -18,11 +19,14 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-type doctorCmd struct{}
+// DoctorCmd is `tarn doctor`.
+type DoctorCmd struct{}
 
-func (c *doctorCmd) Run(ctx context.Context, a *app) error {
+// Run checks the clock, this machine's daemons and their connections to the control plane, and prints
+// the findings.
+func (c *DoctorCmd) Run(ctx context.Context, a *App) error {
 	if !install.Exists(install.NodeFile) && !install.Exists(install.AgentFile) {
-		return fail(exitNotFound, "this machine is not set up: %s has no configuration", install.ConfigDir).next("`tarn setup --pool POOL --dry-run` checks it")
+		return command.Fail(command.ExitNotFound, "this machine is not set up: %s has no configuration", install.ConfigDir).Next("`tarn setup --pool POOL --dry-run` checks it")
 	}
 	if err := needRoot(); err != nil {
 		return err
@@ -38,7 +42,7 @@ func (c *doctorCmd) Run(ctx context.Context, a *app) error {
 
 func needRoot() error {
 	if os.Geteuid() != 0 {
-		return fail(exitNotAllowed, "this needs root").next("repeat it with sudo")
+		return command.Fail(command.ExitNotAllowed, "this needs root").Next("repeat it with sudo")
 	}
 	return nil
 }
@@ -110,7 +114,7 @@ func (e *examination) checkNode(ctx context.Context, address string) install.Fin
 	node, err := askNode(ctx, e.material, []string{address}, e.ids)
 	switch off := time.Since(node.GetNow().AsTime()).Abs(); {
 	case err != nil:
-		return install.Wrong("node", "tarn doctor, there", "%s: %s", address, errorText(err))
+		return install.Wrong("node", "tarn doctor, there", "%s: %s", address, command.ErrorText(err))
 	case len(node.GetUnreached()) > 0:
 		return install.Wrong("address", "start the daemon, and let its port through the firewall", "the node at %s does not reach %s", address, strings.Join(node.GetUnreached(), ", "))
 	case off > time.Minute:
@@ -124,7 +128,7 @@ func (e *examination) checkNode(ctx context.Context, address string) install.Fin
 // askNode calls GetNode on the first node that answers. It authenticates with m, and asks the node to
 // probe the daemons in reachIDs.
 func askNode(ctx context.Context, m *identity.Material, addresses, reachIDs []string) (*tarnv1.ControlNode, error) {
-	api, err := client.New(client.Config{Addresses: addresses, TLS: m.ClientConfig(identity.RoleControl), Reach: connectTimeout, Patience: 2 * leaderPatience})
+	api, err := client.New(client.Config{Addresses: addresses, TLS: m.ClientConfig(identity.RoleControl), Reach: command.ConnectTimeout, Patience: 2 * command.LeaderPatience})
 	if err != nil {
 		return nil, err
 	}
@@ -140,21 +144,21 @@ func addressesOf(servers []*tarnv1.RaftServer) (all []string) {
 }
 
 // printFindings prints the findings, and returns an error if any of them is a problem.
-func (a *app) printFindings(all []install.Finding) error {
+func (a *App) printFindings(all []install.Finding) error {
 	if a.Output == "table" {
-		writeFindings(a.stdout, all)
-	} else if err := printMachine(a, a.stdout, all); err != nil {
+		writeFindings(a.Stdout, all)
+	} else if err := a.PrintMachine(a.Stdout, all); err != nil {
 		return err
 	}
 	if n := len(problemsOf(all)); n > 0 {
-		return fail(exitFailure, "%s found", plural(n, "problem"))
+		return command.Fail(command.ExitFailure, "%s found", command.Plural(n, "problem"))
 	}
 	return nil
 }
 
 // printProblems prints the findings that are problems to stderr, as possible causes of a daemon's
 // failure.
-func (a *app) printProblems(all []install.Finding) { writeFindings(a.stderr, problemsOf(all)) }
+func (a *App) printProblems(all []install.Finding) { writeFindings(a.Stderr, problemsOf(all)) }
 
 func problemsOf(all []install.Finding) []install.Finding {
 	return slices.DeleteFunc(slices.Clone(all), func(f install.Finding) bool { return f.Level != install.Problem })
@@ -162,7 +166,7 @@ func problemsOf(all []install.Finding) []install.Finding {
 
 func writeFindings(w io.Writer, all []install.Finding) {
 	for _, f := range all {
-		fmt.Fprintf(w, "%-8s %-12s %s\n", f.Level, f.Subject, printable(f.Text))
+		fmt.Fprintf(w, "%-8s %-12s %s\n", f.Level, f.Subject, command.Printable(f.Text))
 		if f.Fix != "" {
 			fmt.Fprintf(w, "%21s next: %s\n", "", f.Fix)
 		}

@@ -1,4 +1,4 @@
-package cli
+package local
 
 import (
 	"cmp"
@@ -9,12 +9,14 @@ import (
 	"slices"
 	"strings"
 
+	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane/identity"
 )
 
-type setupCmd struct {
-	yesFlag
+// SetupCmd is `tarn setup`, which installs or changes tarn on this machine.
+type SetupCmd struct {
+	command.YesFlag
 	Pool          []string `xor:"storage" help:"ZFS pool for shares and copies; repeatable. On a server that is already set up, adds the pool." placeholder:"POOL"`
 	Witness       bool     `xor:"storage" help:"With --join: run only a control-plane node, without storage."`
 	Join          string   `xor:"mode" help:"Join the cluster that printed this token; - reads it from standard input." placeholder:"TOKEN"`
@@ -40,10 +42,11 @@ type step struct {
 	do   func(context.Context) error
 }
 
-func (c *setupCmd) Run(ctx context.Context, a *app) error {
+// Run selects the mode from the flags and from the machine's state, and carries it out.
+func (c *SetupCmd) Run(ctx context.Context, a *App) error {
 	if c.Invite || c.Returning != "" || c.Lost != "" {
 		if c.DryRun || !c.Invite {
-			return usage("--invite has no dry run, and --returning and --lost need it")
+			return command.Usage("--invite has no dry run, and --returning and --lost need it")
 		}
 		return c.invite(ctx, a)
 	}
@@ -70,24 +73,24 @@ func (c *setupCmd) Run(ctx context.Context, a *app) error {
 		}
 		return c.runStepsAndDoctor(ctx, a, steps)
 	}
-	fmt.Fprintf(a.stderr, "this machine is set up, by the files in %s; nothing is changed. `tarn setup --invite` adds another\n", install.ConfigDir)
-	return (&doctorCmd{}).Run(ctx, a)
+	fmt.Fprintf(a.Stderr, "this machine is set up, by the files in %s; nothing is changed. `tarn setup --invite` adds another\n", install.ConfigDir)
+	return (&DoctorCmd{}).Run(ctx, a)
 }
 
 // invitation parses the token of --join or --rejoin. It returns the zero value if this machine founds
 // a new cluster.
-func (c *setupCmd) invitation(a *app) (i install.Invitation, err error) {
+func (c *SetupCmd) invitation(a *App) (i install.Invitation, err error) {
 	text := cmp.Or(c.Join, c.Rejoin)
 	if text == "" {
 		return i, nil
 	}
 	if text == "-" {
-		if text, err = a.readSecret(text); err != nil {
+		if text, err = a.ReadSecret(text); err != nil {
 			return i, err
 		}
 	}
 	if i, err = install.ParseInvitation(text); err != nil {
-		return i, usage("%w", err).next(inviteHint)
+		return i, command.Usage("%w", err).Next(inviteHint)
 	}
 	return i, nil
 }
@@ -99,7 +102,7 @@ var serverName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_.-]{0,62}$`)
 
 // server returns the validated settings of this server, from the flags, the invitation and the
 // machine's defaults.
-func (c *setupCmd) server(ctx context.Context, i install.Invitation) (install.Server, error) {
+func (c *SetupCmd) server(ctx context.Context, i install.Invitation) (install.Server, error) {
 	host, _ := os.Hostname() // an empty name fails below, with the hint to give --name
 	host, _, _ = strings.Cut(host, ".")
 	s := install.Server{
@@ -108,19 +111,19 @@ func (c *setupCmd) server(ctx context.Context, i install.Invitation) (install.Se
 	}
 	switch s.Zone = cmp.Or(c.Zone, s.Name); {
 	case len(c.Pool) == 0 && !c.Witness:
-		return s, usage("which pool?").next("give --pool with a name of `zpool list`, or --witness on a machine without storage")
+		return s, command.Usage("which pool?").Next("give --pool with a name of `zpool list`, or --witness on a machine without storage")
 	case c.Witness && i.Node == "":
-		return s, usage("a witness joins a cluster that has fewer than four control-plane nodes").next("`tarn setup --invite` there prints the command")
+		return s, command.Usage("a witness joins a cluster that has fewer than four control-plane nodes").Next("`tarn setup --invite` there prints the command")
 	case !serverName.MatchString(s.Name) || !serverName.MatchString(s.Zone):
-		return s, usage("name %q and zone %q may have up to 63 letters, digits, '.', '_' and '-'", s.Name, s.Zone).next("give --name")
+		return s, command.Usage("name %q and zone %q may have up to 63 letters, digits, '.', '_' and '-'", s.Name, s.Zone).Next("give --name")
 	case !identity.ValidCluster(c.Cluster):
-		return s, usage("--cluster may have lower-case letters, digits, dots and hyphens")
+		return s, command.Usage("--cluster may have lower-case letters, digits, dots and hyphens")
 	}
 	return s, nil
 }
 
 // install sets up a new machine. After a failure, repeating the command resumes the installation.
-func (c *setupCmd) install(ctx context.Context, a *app, i install.Invitation) error {
+func (c *SetupCmd) install(ctx context.Context, a *App, i install.Invitation) error {
 	s, err := c.server(ctx, i)
 	if err != nil {
 		return err
@@ -128,12 +131,12 @@ func (c *setupCmd) install(ctx context.Context, a *app, i install.Invitation) er
 	found := s.Check(ctx)
 	wrong := len(problemsOf(found)) > 0
 	if wrong || c.DryRun { // otherwise the doctor prints the findings at the end
-		writeFindings(a.stderr, found)
+		writeFindings(a.Stderr, found)
 	}
 	if wrong {
-		return fail(exitRefused, "nothing was changed").next("mend the problems above, and repeat the command")
+		return command.Fail(command.ExitRefused, "nothing was changed").Next("mend the problems above, and repeat the command")
 	}
-	steps, err := (&installation{app: a, server: s, invitation: i, cluster: c.Cluster}).steps(ctx)
+	steps, err := (&installation{App: a, server: s, invitation: i, cluster: c.Cluster}).steps(ctx)
 	if err != nil {
 		return err
 	}
@@ -144,23 +147,23 @@ func (c *setupCmd) install(ctx context.Context, a *app, i install.Invitation) er
 }
 
 // runStepsAndDoctor runs the steps and then, unless this is a dry run, the doctor.
-func (c *setupCmd) runStepsAndDoctor(ctx context.Context, a *app, steps []step) error {
+func (c *SetupCmd) runStepsAndDoctor(ctx context.Context, a *App, steps []step) error {
 	if err := c.runSteps(ctx, a, steps); err != nil || c.DryRun {
 		return err
 	}
-	return (&doctorCmd{}).Run(ctx, a)
+	return (&DoctorCmd{}).Run(ctx, a)
 }
 
-func (c *setupCmd) runSteps(ctx context.Context, a *app, steps []step) error {
+func (c *SetupCmd) runSteps(ctx context.Context, a *App, steps []step) error {
 	for _, s := range steps {
 		if c.DryRun {
-			fmt.Fprintln(a.stdout, "would", strings.ReplaceAll(strings.TrimSpace(s.text), "\n", "\n    "))
+			fmt.Fprintln(a.Stdout, "would", strings.ReplaceAll(strings.TrimSpace(s.text), "\n", "\n    "))
 			continue
 		}
 		first, _, _ := strings.Cut(s.text, "\n")
-		fmt.Fprintln(a.stderr, "==", first)
+		fmt.Fprintln(a.Stderr, "==", first)
 		if err := s.do(ctx); err != nil {
-			return fail(exitCode(err), "%w", err).next("%s", cmp.Or(a.nextStep(err), "`tarn doctor` looks for the cause; then repeat the command"))
+			return command.Fail(command.ExitCode(err), "%w", err).Next("%s", cmp.Or(a.API.NextStep(err), "`tarn doctor` looks for the cause; then repeat the command"))
 		}
 	}
 	return nil

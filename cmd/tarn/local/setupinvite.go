@@ -1,4 +1,4 @@
-package cli
+package local
 
 import (
 	"context"
@@ -7,25 +7,26 @@ import (
 	"time"
 
 	"tarn/agent"
+	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // invite prints the setup command for another machine. After a takeover it refuses until the excluded
 // server is back, unless --returning or --lost is given.
-func (c *setupCmd) invite(ctx context.Context, a *app) error {
-	api, err := a.client()
+func (c *SetupCmd) invite(ctx context.Context, a *App) error {
+	api, err := a.API.Client()
 	if err != nil {
 		return err
 	}
-	s, err := (&statusCmd{}).fetchStatus(ctx, api)
+	s, err := a.API.Status(ctx)
 	switch other := s.GetNode().GetOther(); {
 	case other.GetSaidOffAt() == nil || c.Returning != "":
 	case strings.EqualFold(c.Lost, other.GetName()):
 		_, err = api.Operator.RemoveRaftServer(ctx, &tarnv1.RemoveRaftServerRequest{Id: other.GetId()})
 	default:
-		return fail(exitRefused, "no other server can join before %s is back", other.GetName()).
-			next("if it will never run again as it is, add --lost %s; if it was installed anew, --returning %[1]s", other.GetName())
+		return command.Fail(command.ExitRefused, "no other server can join before %s is back", other.GetName()).
+			Next("if it will never run again as it is, add --lost %s; if it was installed anew, --returning %[1]s", other.GetName())
 	}
 	if err != nil {
 		return err
@@ -35,12 +36,12 @@ func (c *setupCmd) invite(ctx context.Context, a *app) error {
 
 // invite creates the join tokens for another machine. It includes a token for a control-plane node
 // unless four nodes are running: a fourth is allowed so that it can replace one of three.
-func (a *app) invite(ctx context.Context, returning string) (i install.Invitation, err error) {
-	api, err := a.client()
+func (a *App) invite(ctx context.Context, returning string) (i install.Invitation, err error) {
+	api, err := a.API.Client()
 	if err != nil {
 		return i, err
 	}
-	s, err := (&statusCmd{}).fetchStatus(ctx, api)
+	s, err := a.API.Status(ctx)
 	if err != nil {
 		return i, err
 	}
@@ -63,7 +64,7 @@ func isSilent(s *tarnv1.RaftServer) bool {
 	return !s.GetLeader() && (s.GetLastContact() == nil || s.GetLastContact().AsDuration() > 10*time.Second)
 }
 
-func (a *app) printInvitation(ctx context.Context, returning string) error {
+func (a *App) printInvitation(ctx context.Context, returning string) error {
 	i, err := a.invite(ctx, returning)
 	if err != nil {
 		return err
@@ -75,11 +76,11 @@ func (a *app) printInvitation(ctx context.Context, returning string) error {
 	const secret = "within an hour; keep the token secret"
 	switch {
 	case returning != "":
-		a.printResult(i.Text(), "\nOn %s, %s. Add --pool if it was installed anew:\n  tarn setup --rejoin %s", i.Returning, secret, i.Text())
+		a.PrintResult(i.Text(), "\nOn %s, %s. Add --pool if it was installed anew:\n  tarn setup --rejoin %s", i.Returning, secret, i.Text())
 	case i.Node != "" && len(i.Addresses) == 2:
-		a.printResult(i.Text(), "\nFor automatic failover, on any third machine, %s. A server takes --pool in place of --witness:\n  tarn setup --join %s --witness", secret, i.Text())
+		a.PrintResult(i.Text(), "\nFor automatic failover, on any third machine, %s. A server takes --pool in place of --witness:\n  tarn setup --join %s --witness", secret, i.Text())
 	default:
-		a.printResult(i.Text(), "\nOn the next server, %s:\n  tarn setup --join %s --pool %s", secret, i.Text(), pool)
+		a.PrintResult(i.Text(), "\nOn the next server, %s:\n  tarn setup --join %s --pool %s", secret, i.Text(), pool)
 	}
 	return nil
 }

@@ -1,4 +1,4 @@
-package cli
+package local
 
 import (
 	"cmp"
@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"tarn/agent"
+	"tarn/cmd/tarn/command"
 	"tarn/cmd/tarn/install"
 	"tarn/controlplane"
 	"tarn/controlplane/backup"
@@ -18,19 +19,22 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-type restoreCmd struct {
-	yesFlag
+// RestoreCmd is `tarn restore`.
+type RestoreCmd struct {
+	command.YesFlag
 	File string `arg:"" help:"Backup file, such as the newest in /var/lib/tarn/backups." type:"path"`
 	CA   string `name:"ca" help:"Directory with ca.pem and ca.key. Defaults to this node's PKI directory." type:"path" placeholder:"DIR"`
 }
 
-func (c *restoreCmd) Run(ctx context.Context, a *app) error {
+// Run restores the node of this machine from a backup, restarts the daemons, and prints how the other
+// machines rejoin.
+func (c *RestoreCmd) Run(ctx context.Context, a *App) error {
 	d, err := readDaemons()
 	if err = cmp.Or(needRoot(), err); err != nil {
 		return err
 	}
 	if d.node == nil {
-		return fail(exitNotFound, "this machine has no %s", install.NodeFile).next("set it up under its former name with `tarn setup --pool POOL`, then repeat the command with --ca")
+		return command.Fail(command.ExitNotFound, "this machine has no %s", install.NodeFile).Next("set it up under its former name with `tarn setup --pool POOL`, then repeat the command with --ca")
 	}
 	if err := c.restore(ctx, a, *d.node); err != nil {
 		return err
@@ -47,17 +51,17 @@ func (c *restoreCmd) Run(ctx context.Context, a *app) error {
 	if err != nil {
 		return err
 	}
-	a.printResult(i.Text(), "Shares are served again when every other machine of the cluster has run:\n  tarn setup --rejoin %s\n"+
+	a.PrintResult(i.Text(), "Shares are served again when every other machine of the cluster has run:\n  tarn setup --rejoin %s\n"+
 		"`tarn host orphans list` then has the shares that are newer than the backup; `tarn share manage DATASET --host HOST` takes one in.", i.Text())
 	return nil
 }
 
 // restore replaces the node's state with the backup and leaves the node stopped. If that fails, it
 // starts the node again.
-func (c *restoreCmd) restore(ctx context.Context, a *app, cfg controlplane.Config) error {
+func (c *RestoreCmd) restore(ctx context.Context, a *App, cfg controlplane.Config) error {
 	ca, err := identity.LoadCA(cmp.Or(c.CA, cfg.PKIDir))
 	if err != nil {
-		return usage("%w", err).next("give --ca with a copy of %s of any control-plane node", install.NodePKI)
+		return command.Usage("%w", err).Next("give --ca with a copy of %s of any control-plane node", install.NodePKI)
 	}
 	f, err := openState(c.File)
 	if err != nil {
@@ -69,32 +73,32 @@ func (c *restoreCmd) restore(ctx context.Context, a *app, cfg controlplane.Confi
 		return stateFailure(c.File, err)
 	}
 	if c.CA == "" && !slices.ContainsFunc(summary.Servers, func(s backup.Server) bool { return s.ID == certificateID(cfg.PKIDir) }) {
-		return usage("the backup does not know this node, so it may be of another authority").next("give --ca with the %s of that cluster, or a copy of it", install.NodePKI)
+		return command.Usage("the backup does not know this node, so it may be of another authority").Next("give --ca with the %s of that cluster, or a copy of it", install.NodePKI)
 	}
-	if err := a.confirm(ctx, c.Yes, "This sets the control plane back to %s. The data of shares stay as they are.", summary.TakenAt.Format(time.RFC3339)); err != nil {
+	if err := a.Confirm(ctx, c.Yes, "This sets the control plane back to %s. The data of shares stay as they are.", summary.TakenAt.Format(time.RFC3339)); err != nil {
 		return err
 	}
 	if err := install.Systemctl(ctx, "stop", install.NodeUnit); err != nil {
 		return err
 	}
-	cfg.Logger = a.logger()
+	cfg.Logger = a.Logger()
 	aside, err := replaceState(ctx, ca, cfg, f)
 	if err != nil {
 		return errors.Join(err, install.Systemctl(context.WithoutCancel(ctx), "start", "--no-block", install.NodeUnit))
 	}
-	fmt.Fprintf(a.stderr, "the state of %s is restored; the one before is in %s\n", summary.TakenAt.Format(time.RFC3339), aside)
+	fmt.Fprintf(a.Stderr, "the state of %s is restored; the one before is in %s\n", summary.TakenAt.Format(time.RFC3339), aside)
 	return nil
 }
 
 // restoreAgent issues the agent a certificate with the host id from the backup, and restarts it with a
 // new session.
-func (a *app) restoreAgent(ctx context.Context, d daemons) error {
-	api, err := a.client()
+func (a *App) restoreAgent(ctx context.Context, d daemons) error {
+	api, err := a.API.Client()
 	if err != nil {
 		return err
 	}
 	h, err := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: d.agent.Name})
-	if err != nil && exitCode(err) != exitNotFound {
+	if err != nil && command.ExitCode(err) != command.ExitNotFound {
 		return err
 	}
 	ca, err := identity.LoadCA(d.node.PKIDir)
@@ -120,7 +124,7 @@ func replaceState(ctx context.Context, ca *identity.CA, cfg controlplane.Config,
 		_, err = controlplane.Restore(ctx, next, f)
 	}
 	if errors.Is(err, controlplane.ErrClusterRuns) {
-		return "", fail(exitRefused, "%w", err).next("`systemctl stop tarn-controlplane` on every other server is enough; then repeat the command")
+		return "", command.Fail(command.ExitRefused, "%w", err).Next("`systemctl stop tarn-controlplane` on every other server is enough; then repeat the command")
 	}
 	if err == nil {
 		aside, err = install.MoveAside(cfg.DataDir)

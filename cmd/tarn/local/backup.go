@@ -1,4 +1,4 @@
-package cli
+package local
 
 import (
 	"context"
@@ -15,6 +15,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane"
 	"tarn/controlplane/backup"
 	"tarn/controlplane/client"
@@ -22,7 +23,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-type stateCmd struct {
+// BackupCmd is `tarn operator snapshot`, which saves, inspects and restores the control plane's state.
+type BackupCmd struct {
 	Save    stateSave    `cmd:"" help:"Save the control plane's whole state to a file."`
 	Inspect stateInspect `cmd:"" help:"Verify a backup and summarize its contents. Needs no cluster."`
 	Restore stateRestore `cmd:"" help:"Restore a lost control plane from a backup, on a stopped node with an empty data directory."`
@@ -36,12 +38,12 @@ type stateSave struct {
 
 // Run writes the backup to a temporary file beside the target, verifies it, and only then links it
 // under its final name.
-func (c *stateSave) Run(ctx context.Context, a *app, api *client.Client) error {
+func (c *stateSave) Run(ctx context.Context, a *App, api *client.Client) error {
 	if err := c.chooseName(time.Now()); err != nil {
 		return err
 	}
 	if _, err := os.Lstat(c.File); err == nil {
-		return fail(exitRefused, "%s exists", c.File).next("choose another name: a backup is never overwritten")
+		return command.Fail(command.ExitRefused, "%s exists", c.File).Next("choose another name: a backup is never overwritten")
 	}
 	// Sweep first, to free space. A failed sweep is reported but does not prevent the backup.
 	swept := c.sweepParts()
@@ -121,7 +123,7 @@ type stateInspect struct {
 	File string `arg:"" help:"Backup file from tarn operator snapshot save." type:"path"`
 }
 
-func (c *stateInspect) Run(a *app) error {
+func (c *stateInspect) Run(a *App) error {
 	f, err := openState(c.File)
 	if err != nil {
 		return err
@@ -137,7 +139,7 @@ func (c *stateInspect) Run(a *app) error {
 func openState(path string) (*os.File, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fail(exitNotFound, "%s does not exist", path)
+		return nil, command.Fail(command.ExitNotFound, "%s does not exist", path)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read saved state: %w", err)
@@ -148,11 +150,11 @@ func openState(path string) (*os.File, error) {
 func stateFailure(path string, err error) error {
 	switch {
 	case errors.Is(err, backup.ErrNewer):
-		return fail(exitRefused, "%s: %w", path, err).next("install the tarn that wrote it, or a newer one, and repeat")
+		return command.Fail(command.ExitRefused, "%s: %w", path, err).Next("install the tarn that wrote it, or a newer one, and repeat")
 	case errors.Is(err, backup.ErrDamaged):
-		return fail(exitRefused, "%s: %w", path, err).next("take an older backup; `tarn operator snapshot inspect` checks it")
+		return command.Fail(command.ExitRefused, "%s: %w", path, err).Next("take an older backup; `tarn operator snapshot inspect` checks it")
 	case errors.Is(err, controlplane.ErrClusterRuns):
-		return fail(exitRefused, "%w", err).next("`tarn runbook restore` has the procedure")
+		return command.Fail(command.ExitRefused, "%w", err).Next("`tarn runbook restore` has the procedure")
 	}
 	return err
 }
@@ -162,12 +164,12 @@ type stateRestore struct {
 	Config string `arg:"" name:"config" help:"controlplane.toml of the node. The node must be stopped and its data directory empty." type:"path"`
 }
 
-func (c *stateRestore) Run(ctx context.Context, a *app) error {
+func (c *stateRestore) Run(ctx context.Context, a *App) error {
 	cfg, err := controlplane.LoadConfig(c.Config)
 	if err != nil {
-		return usage("%w", err).next("tarn config check %s", c.Config)
+		return command.Usage("%w", err).Next("tarn config check %s", c.Config)
 	}
-	cfg.Logger = a.logger()
+	cfg.Logger = a.Logger()
 	f, err := openState(c.File)
 	if err != nil {
 		return err
@@ -181,32 +183,32 @@ func (c *stateRestore) Run(ctx context.Context, a *app) error {
 	case a.Quiet:
 		return printState(a, done.Summary)
 	case a.Output != "table":
-		return printMachine(a, a.stdout, done)
+		return a.PrintMachine(a.Stdout, done)
 	}
-	fmt.Fprintf(a.stdout, "node %s has the state of index %d, of %s\n", done.NodeID, done.Index, done.TakenAt.Format(time.RFC3339))
+	fmt.Fprintf(a.Stdout, "node %s has the state of index %d, of %s\n", done.NodeID, done.Index, done.TakenAt.Format(time.RFC3339))
 	for _, s := range done.Unasked {
-		fmt.Fprintf(a.stdout, "did not answer: %s at %s: it must never run with its old data again\n", s.ID, s.Address)
+		fmt.Fprintf(a.Stdout, "did not answer: %s at %s: it must never run with its old data again\n", s.ID, s.Address)
 	}
-	fmt.Fprintf(a.stdout, "next: tarn controlplane %s; then start the other nodes with empty data directories and join = [%q]\n", c.Config, cfg.Advertise)
+	fmt.Fprintf(a.Stdout, "next: tarn controlplane %s; then start the other nodes with empty data directories and join = [%q]\n", c.Config, cfg.Advertise)
 	return nil
 }
 
-func printState(a *app, s backup.Summary) error {
+func printState(a *App, s backup.Summary) error {
 	if a.Quiet {
-		fmt.Fprintln(a.stdout, s.Index)
+		fmt.Fprintln(a.Stdout, s.Index)
 		return nil
 	}
 	if a.Output != "table" {
-		return printMachine(a, a.stdout, s)
+		return a.PrintMachine(a.Stdout, s)
 	}
-	w := tabwriter.NewWriter(a.stdout, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "cluster\t%s\n", printable(s.Cluster))
-	fmt.Fprintf(w, "taken at\t%s by node %s, tarn %s\n", s.TakenAt.Format(time.RFC3339), printable(s.NodeID), printable(s.Version))
-	fmt.Fprintf(w, "state\tindex %d, term %d, hash %.16s\n", s.Index, s.Term, printable(s.Hash))
+	w := tabwriter.NewWriter(a.Stdout, 0, 0, 2, ' ', 0)
+	fmt.Fprintf(w, "cluster\t%s\n", command.Printable(s.Cluster))
+	fmt.Fprintf(w, "taken at\t%s by node %s, tarn %s\n", s.TakenAt.Format(time.RFC3339), command.Printable(s.NodeID), command.Printable(s.Version))
+	fmt.Fprintf(w, "state\tindex %d, term %d, hash %.16s\n", s.Index, s.Term, command.Printable(s.Hash))
 	fmt.Fprintf(w, "format\t%d, command version %d, %d bytes, checksum right\n", s.Format, s.CommandVersion, s.Size)
 	fmt.Fprintf(w, "records\t%s\n", recordText(s.Records))
 	for _, m := range s.Servers {
-		fmt.Fprintf(w, "server\t%s at %s\n", printable(m.ID), printable(m.Address))
+		fmt.Fprintf(w, "server\t%s at %s\n", command.Printable(m.ID), command.Printable(m.Address))
 	}
 	return w.Flush()
 }

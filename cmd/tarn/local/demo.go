@@ -1,4 +1,4 @@
-package cli
+package local
 
 import (
 	"context"
@@ -8,7 +8,8 @@ import (
 	"tarn/cmd/tarn/demo"
 )
 
-type demoCmd struct {
+// DemoCmd is `tarn demo`.
+type DemoCmd struct {
 	State   string `help:"Empty directory for the cluster's state. Defaults to a temporary directory." type:"path" placeholder:"DIR"`
 	Keep    bool   `help:"Leave the cluster running at the end."`
 	Storage string `help:"Storage engine of the hosts: dir, or zfs for real pools (needs root)." enum:"dir,zfs" default:"dir"`
@@ -16,7 +17,8 @@ type demoCmd struct {
 	Scrape  string `help:"Save the /metrics page of every process in this directory." type:"path" placeholder:"DIR"`
 }
 
-func (c *demoCmd) Run(ctx context.Context, a *app) error {
+// Run runs the demonstration on a new local cluster.
+func (c *DemoCmd) Run(ctx context.Context, a *App) error {
 	binary, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("find own program: %w", err)
@@ -26,5 +28,5 @@ func (c *demoCmd) Run(ctx context.Context, a *app) error {
 			return err
 		}
 	}
-	return demo.Run(ctx, demo.Config{Binary: binary, Dir: c.State, Out: a.stdout, Keep: c.Keep, Scrape: c.Scrape, Storage: c.Storage, Pace: c.Pace})
+	return demo.Run(ctx, demo.Config{Binary: binary, Dir: c.State, Out: a.Stdout, Keep: c.Keep, Scrape: c.Scrape, Storage: c.Storage, Pace: c.Pace})
 }

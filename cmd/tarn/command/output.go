@@ -1,0 +1,136 @@
+package command
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+	"unicode"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"sigs.k8s.io/yaml"
+)
+
+// Printable returns s as one line that is safe for a terminal: control characters, line separators and
+// bidirectional overrides become "?". It returns "-" for an empty string.
+func Printable(s string) string { return PrintableLines(strings.ReplaceAll(s, "\n", " ")) }
+
+// PrintableLines is like Printable but keeps newlines.
+func PrintableLines(s string) string {
+	if s == "" {
+		return "-"
+	}
+	return strings.Map(func(r rune) rune {
+		if r != '\n' && unicode.In(r, unicode.Cc, unicode.Bidi_Control, unicode.Zl, unicode.Zp) {
+			return '?'
+		}
+		return r
+	}, s)
+}
+
+// PrintMachine prints a value as JSON or YAML, as --output selects. Protobuf messages and slices of
+// them use the field names of the .proto files.
+func (a *App) PrintMachine(w io.Writer, value any) error {
+	data, err := encodeJSON(value)
+	if err != nil {
+		return err
+	}
+	if a.Output == "yaml" {
+		if data, err = yaml.JSONToYAML(data); err != nil {
+			return fmt.Errorf("encode yaml: %w", err)
+		}
+		_, err = w.Write(data)
+		return err
+	}
+	var pretty bytes.Buffer
+	if err := json.Indent(&pretty, data, "", "  "); err != nil {
+		return fmt.Errorf("indent json: %w", err)
+	}
+	pretty.WriteByte('\n')
+	_, err = pretty.WriteTo(w)
+	return err
+}
+
+func encodeJSON(value any) ([]byte, error) {
+	if m, ok := value.(proto.Message); ok {
+		return MarshalProto(m)
+	}
+	if many, ok := value.([]proto.Message); ok {
+		return marshalAll(many)
+	}
+	plain, err := json.Marshal(value)
+	if err != nil {
+		return nil, fmt.Errorf("encode json: %w", err)
+	}
+	return plain, nil
+}
+
+func marshalAll(items []proto.Message) ([]byte, error) {
+	raw := make([]json.RawMessage, len(items))
+	for i, item := range items {
+		data, err := MarshalProto(item)
+		if err != nil {
+			return nil, err
+		}
+		raw[i] = data
+	}
+	return json.Marshal(raw)
+}
+
+// MarshalProto encodes a message as JSON, with the field names of the .proto files and with default values.
+func MarshalProto(m proto.Message) ([]byte, error) {
+	data, err := protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}.Marshal(m)
+	if err != nil {
+		return nil, fmt.Errorf("encode json: %w", err)
+	}
+	return data, nil
+}
+
+// result is the JSON or YAML output of a command that has no record to show.
+type result struct {
+	ID     string `json:"id"`
+	Result string `json:"result"`
+}
+
+// PrintResult reports a completed action: the id with --quiet, otherwise the formatted text. For JSON
+// and YAML it buffers the result until PrintResults.
+func (a *App) PrintResult(id, format string, args ...any) {
+	switch {
+	case a.Quiet:
+		fmt.Fprintln(a.Stdout, id)
+	case a.Output != "table":
+		a.results = append(a.results, result{id, fmt.Sprintf(format, args...)})
+	default:
+		fmt.Fprintf(a.Stdout, format+"\n", args...)
+	}
+}
+
+// PrintResults prints the buffered results as one list. It is called once, when the command ends.
+func (a *App) PrintResults() error {
+	if len(a.results) == 0 {
+		return nil
+	}
+	return a.PrintMachine(a.Stdout, a.results)
+}
+
+// ShortDuration formats a duration with a precision that suits its length: 850ms, 4.2s, 3m12s.
+func ShortDuration(d time.Duration) string {
+	switch {
+	case d < time.Second:
+		return d.Round(time.Millisecond).String()
+	case d < time.Minute:
+		return d.Round(100 * time.Millisecond).String()
+	}
+	return d.Round(time.Second).String()
+}
+
+// Plural returns n followed by noun, with an "s" unless n is 1.
+func Plural(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}
