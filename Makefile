@@ -5,11 +5,16 @@ SHELL := bash
 .DEFAULT_GOAL := help
 MAKEFLAGS += --warn-undefined-variables --no-builtin-rules --no-print-directory
 
+# Building, vet, lint and tests use the same flags, so that they share one compilation.
+export CGO_ENABLED := 0
+export GOFLAGS := $(shell go env GOFLAGS) -trimpath
+
 # Pinned tools. They live in .tools/bin and never in go.mod.
 BUF_VERSION         := v1.75.0
 PROTOC_GEN_GO       := v1.36.12
 PROTOC_GEN_CONNECT  := v1.21.1
 STATICCHECK_VERSION := v0.8.2
+GOTESTSUM_VERSION   := v1.13.0
 GOVULNCHECK_VERSION := v1.9.0
 TOOLS := $(CURDIR)/.tools/bin
 TARN  := bin/tarn
@@ -43,29 +48,36 @@ include deploy/release.mk
 demo: build ## Start a cluster of real processes and walk through what tarn does.
 	./$(TARN) demo --storage $(STORAGE) $(if $(KEEP),--keep) $(if $(SCRAPE),--scrape $(SCRAPE)) $(if $(PACE),--pace $(PACE))
 
-# What go test would vet, vet has seen. Tests wait more than they compute, so four runs go side by side,
-# the longest packages first. Without GORACE each process that a test starts sleeps for a second at its end.
-LONGEST := ./zfs ./zfs/dirzfs ./test/adoption ./agent/privsep ./test/deploy
-# The race detector would double the time of these and of agent/replicate. make race has it for them.
-UNRACED := $(LONGEST) ./raftfsm ./controlplane/reconcile ./controlplane/api ./cmd/tarn/cli ./metrics ./test/divergence
-# agent/replicate runs in two halves.
-HALF    := ^Test(Model|CrashesOf)
-GOTEST  := GORACE=atexit_sleep_ms=0 go test -vet=off -timeout 40m $(GOTESTFLAGS)
+# Most tests wait more than they compute, so several packages run on each processor, the longest first.
+# gotestsum prints a line for each package, and the output of failed tests at the end.
+LONGEST  := ./agent/replicate ./zfs ./controlplane ./zfs/dirzfs ./agent/privsep ./test/adoption ./test/deploy ./agent ./agent/lease
+GOTEST   := $(TOOLS)/gotestsum --format standard-quiet --hide-summary skipped
+GOTESTS  := -vet=off -p $$((3 * $$(getconf _NPROCESSORS_ONLN))) -parallel 4 $(GOTESTFLAGS)
+COUNTS   := $$((TESTS_TOTAL - TESTS_FAILED - TESTS_SKIPPED)) passed, $$TESTS_FAILED failed, $$TESTS_SKIPPED skipped
+# These compute on one goroutine, where the race detector costs ten times the time and can find nothing.
+SEQUENTIAL := ./raftfsm ./controlplane/reconcile
+# Half of the time of agent/replicate. They run in a second process, with a zfs-fuse daemon of their own.
+CRASHES  := ^TestCrashesOfA(PlannedMove|Rejoin|FirstReplica|Revert)$$
+
 .PHONY: test
-test: deps vet lint arch $(TOOLS)/nfpm-$(NFPM_VERSION) ## All checks and tests; the race detector for all but the slowest packages.
-	$(GOTEST) -run '$(HALF)' ./agent/replicate & jobs=$$!; \
-	$(GOTEST) -skip '$(HALF)' ./agent/replicate & jobs+=" $$!"; \
-	$(GOTEST) -p $$(($$(getconf _NPROCESSORS_ONLN) + 1)) $(UNRACED) & jobs+=" $$!"; \
-	$(GOTEST) -race $$(go list ./... | grep -v '^tarn/test' | grep -vxF "$$(go list ./agent/replicate $(UNRACED))") & jobs+=" $$!"; \
-	status=0; for job in $$jobs; do wait $$job || status=$$?; done; exit $$status
+test: vet lint $(TOOLS)/gotestsum-$(GOTESTSUM_VERSION) ## vet, lint, and every test that needs only Go. Takes less than 5 minutes.
+	@$(GOTEST) --post-run-command 'sh -c "echo $(COUNTS): make test-all runs the rest"' -- -short $(GOTESTS) $(LONGEST) ./test/model ./...
 
-.PHONY: race
-race: deps $(TOOLS)/nfpm-$(NFPM_VERSION) ## The slowest packages with the race detector: 10 to 25 minutes.
-	$(GOTEST) -race -skip '^TestModel' -p $$((2 * $$(getconf _NPROCESSORS_ONLN))) ./agent/replicate $(UNRACED)
+.PHONY: test-all
+test-all: ## All that CI runs, as root; installs the Debian packages of test/packages. Takes up to an hour.
+	@$(MAKE) test
+	@test/rest
 
-.PHONY: shorttest
-shorttest: ## Tests in short mode, without the race detector.
-	go test -short $(GOTESTFLAGS) ./...
+# Without GORACE, each process that a test starts sleeps for a second when it ends.
+.PHONY: test-race
+test-race: $(TOOLS)/gotestsum-$(GOTESTSUM_VERSION) $(TOOLS)/nfpm-$(NFPM_VERSION) ## The packages' tests with the race detector, real pools and foreign programs.
+	@export GORACE=atexit_sleep_ms=0; status=0; \
+	  CGO_ENABLED=1 $(GOTEST) -- -race -timeout 40m $(GOTESTS) -run '$(CRASHES)' ./agent/replicate & \
+	  CGO_ENABLED=1 $(GOTEST) -- -race -timeout 40m $(GOTESTS) -skip '$(CRASHES)' $(LONGEST) \
+	    $$(go list ./... | grep -vxF "$$(go list ./test/model $(SEQUENTIAL))") || status=1; \
+	  CGO_ENABLED=1 $(GOTEST) -- -race -short $(GOTESTS) $(SEQUENTIAL) || status=1; \
+	  $(GOTEST) -- $(GOTESTS) $(SEQUENTIAL) || status=1; \
+	  wait $$! && exit $$status
 
 .PHONY: test-kernel
 test-kernel: ## The tests of test/vm/suites on a kernel with OpenZFS, in a virtual machine; exports and agents on Linux 6.1, too.
@@ -99,7 +111,7 @@ chaos: build ## Real processes in network namespaces, and every fault at random,
 
 .PHONY: slow
 slow: e2e ## Everything that takes minutes: e2e, then the large property tests.
-	TARN_SLOW=1 go test -count=1 -timeout 45m ./raftfsm/... ./controlplane/... ./zfs/... ./agent/...
+	TARN_SLOW=1 go test -count=1 -timeout 45m ./raftfsm/... ./controlplane/... ./zfs/... ./agent/... ./test/model
 
 .PHONY: fuzz
 fuzz: ## Run each fuzz target for FUZZTIME.
@@ -157,12 +169,6 @@ checkgenerate: generate breaking ## Fail if the generated code is not what the .
 	@test -z "$$(git status --porcelain -- proto)" || { git --no-pager diff --stat -- proto; git status --short -- proto; \
 	  echo "generated code differs: run make generate and commit"; exit 1; }
 
-# The Debian packages that tests use stand in test/packages. What stays missing is
-# skipped by its tests, which say so.
-.PHONY: deps
-deps:
-	@test/install test || true
-
 .PHONY: tools-proto
 tools-proto: $(TOOLS)/buf-$(BUF_VERSION) $(TOOLS)/gen-$(PROTOC_GEN_GO)-$(PROTOC_GEN_CONNECT)
 
@@ -173,6 +179,10 @@ $(TOOLS)/buf-$(BUF_VERSION):
 $(TOOLS)/gen-$(PROTOC_GEN_GO)-$(PROTOC_GEN_CONNECT):
 	GOBIN=$(TOOLS) go install google.golang.org/protobuf/cmd/protoc-gen-go@$(PROTOC_GEN_GO)
 	GOBIN=$(TOOLS) go install connectrpc.com/connect/cmd/protoc-gen-connect-go@$(PROTOC_GEN_CONNECT)
+	@touch $@
+
+$(TOOLS)/gotestsum-$(GOTESTSUM_VERSION):
+	GOBIN=$(TOOLS) go install gotest.tools/gotestsum@$(GOTESTSUM_VERSION)
 	@touch $@
 
 $(TOOLS)/staticcheck:

@@ -153,7 +153,7 @@ func (h *testHost) start() {
 	var err error
 	h.client, err = stream.NewClient(stream.ClientConfig{TLS: func(string) *tls.Config { return h.tls.ClientConfig(identity.RoleAgent) }, StallTimeout: 20 * time.Second})
 	h.c.must(err)
-	log := slog.New(slog.NewTextHandler(testWriter{h.c.t, h.id[:4]}, &slog.HandlerOptions{Level: slog.LevelDebug}))
+	log := slog.New(slog.NewTextHandler(newLogOnFailure(h.c.t, h.id[:4]), &slog.HandlerOptions{Level: slog.LevelDebug}))
 	feed, err := stream.NewFeed(stream.FeedConfig{Client: h.client, Logger: log})
 	h.c.must(err)
 	cadence, err := cadence.New(cadence.Config{Engine: h.fs, Root: h.root(), Board: h.board, Logger: log, Sync: syncOf(h)})
@@ -309,16 +309,28 @@ func (c *cluster) until(what string, ok func() bool) {
 	}
 }
 
-type testWriter struct {
-	t    *testing.T
-	name string
+// logOnFailure collects a host's log, and prints it if the test fails.
+type logOnFailure struct {
+	mu   sync.Mutex
+	text strings.Builder
 }
 
-func (w testWriter) Write(b []byte) (int, error) {
-	if testing.Verbose() {
-		w.t.Logf("%s %s", w.name, strings.TrimSpace(string(b)))
-	}
-	return len(b), nil
+func newLogOnFailure(t *testing.T, host string) *logOnFailure {
+	l := new(logOnFailure)
+	t.Cleanup(func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if t.Failed() {
+			t.Logf("log of host %s:\n%s", host, l.text.String())
+		}
+	})
+	return l
+}
+
+func (l *logOnFailure) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(b)
 }
 
 func (h *testHost) root() string    { return h.pool + "/" + testBase }

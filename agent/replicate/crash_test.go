@@ -159,7 +159,7 @@ func crashesOfAPlannedMove(t *testing.T, on maker, points crashes) {
 // TestCrashesOfARejoin kills the process of a former owner at every storage
 // operation of putting its own history aside and following the new one.
 func TestCrashesOfARejoin(t *testing.T) {
-	t.Parallel() // it waits while the model computes
+	t.Parallel()
 	t.Run("memory", func(t *testing.T) { crashesOfARejoin(t, inMemory, crashes{1, 1, 4}) })
 	t.Run("zfs", func(t *testing.T) {
 		realzfs.Require(t)

@@ -11,6 +11,7 @@ import (
 // TestCrashesOfATakeover kills the process at every storage operation of taking a
 // dataset over, and of giving it back.
 func TestCrashesOfATakeover(t *testing.T) {
+	t.Parallel()
 	crashes{1, 1, 4}.each(t, func(t *testing.T, at crash) *atomic.Bool {
 		c := newCluster(t, 1)
 		a := c.hosts[0]
@@ -40,6 +41,7 @@ func TestCrashesOfATakeover(t *testing.T) {
 }
 
 func TestCrashesOfGivingBack(t *testing.T) {
+	t.Parallel()
 	crashes{1, 1, 4}.each(t, func(t *testing.T, at crash) *atomic.Bool {
 		c := newCluster(t, 2)
 		a, b := c.hosts[0], c.hosts[1]
@@ -67,6 +69,7 @@ func TestCrashesOfGivingBack(t *testing.T) {
 
 // TestCrashesOfACopysTakeover does the same to a copy with data of its own.
 func TestCrashesOfACopysTakeover(t *testing.T) {
+	t.Parallel()
 	crashes{1, 2, 4}.each(t, func(t *testing.T, at crash) *atomic.Bool {
 		c := newCluster(t, 2)
 		a, b := c.hosts[0], c.hosts[1]

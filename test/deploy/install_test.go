@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"tarn/internal/testenv"
 )
 
 // Where clients find the share home on each server.
@@ -19,7 +21,7 @@ func TestInstall(t *testing.T) {
 	if os.Getenv("TARN_E2E") == "" {
 		t.Skip("skipped: takes minutes; run make test-install")
 	}
-	needs(t, "zfs-fuse", "zpool", "ganesha.nfsd", "nfs-cp")
+	testenv.Programs(t, "zfs-fuse", "zpool", "ganesha.nfsd", "nfs-cp")
 	g, deb := readGuide(t), debs(t, "1.0")[0]
 	stories := map[string]func(s *site, s1, s2 *server){"deaths": deaths, "wrong words": wrongWords, "witness": witness, "second day": secondDay, "address": oneAddress, "ways out": waysOut}
 	told := make(chan bool, len(stories))

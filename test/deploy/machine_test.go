@@ -14,6 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"tarn/internal/testenv"
+
 	"github.com/google/uuid"
 )
 
@@ -93,7 +95,7 @@ func newMachine(t *testing.T, first string) *machine {
 	if os.Geteuid() != 0 {
 		t.Skip("skipped: a root of its own needs root")
 	}
-	needs(t, "unshare", "nsenter", "ip", "dpkg", "setpriv", "systemd-sysusers", "systemd-tmpfiles")
+	testenv.Programs(t, "unshare", "nsenter", "ip", "dpkg", "setpriv", "systemd-sysusers", "systemd-tmpfiles")
 	if exec.Command("dpkg", "-s", "tarn").Run() == nil {
 		t.Skip("skipped: this machine has the package tarn: its root is not fresh")
 	}

@@ -9,6 +9,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"tarn/internal/testenv"
 )
 
 const tree = "../.." // of the whole repository
@@ -21,20 +23,6 @@ func run(t *testing.T, name string, args ...string) string {
 		t.Fatalf("%s %s: %v\n%s", name, strings.Join(args, " "), err, out)
 	}
 	return string(out)
-}
-
-// needs skips a test if one of the programs is missing. With TARN_REQUIRE_ALL=1, as root, it fails
-// the test instead.
-func needs(t *testing.T, programs ...string) {
-	t.Helper()
-	for _, p := range programs {
-		if _, err := exec.LookPath(p); err != nil {
-			if os.Getenv("TARN_REQUIRE_ALL") == "1" && os.Geteuid() == 0 {
-				t.Fatalf("TARN_REQUIRE_ALL: %v", err)
-			}
-			t.Skipf("skipped: %v", err)
-		}
-	}
 }
 
 // built is where the packages are put; TestMain removes it.
@@ -56,7 +44,7 @@ func TestMain(m *testing.M) {
 // debs builds the package once per version.
 func debs(t *testing.T, versions ...string) []string {
 	t.Helper()
-	needs(t, "make", "go", "dpkg-deb")
+	testenv.Programs(t, "make", "go", "dpkg-deb")
 	var files []string
 	for _, v := range versions {
 		dir := filepath.Join(built, v)
@@ -187,7 +175,7 @@ func checkUnits(t *testing.T, dir, prefix string) {
 }
 
 func TestMakeInstall(t *testing.T) {
-	needs(t, "make", "go", "dpkg-deb")
+	testenv.Programs(t, "make", "go", "dpkg-deb")
 	root := filepath.Join(t.TempDir(), "a root")
 	run(t, "make", "-C", tree, "install", "VERSION=1.0", "DESTDIR="+root, "PREFIX=/opt/tarn")
 	dir := filepath.Join(root, "opt/tarn")
@@ -205,7 +193,7 @@ func TestMakeInstall(t *testing.T) {
 
 // This test builds only the machine's architecture, because cross-compiling takes minutes.
 func TestMakeDist(t *testing.T) {
-	needs(t, "make", "go", "tar", "sha256sum")
+	testenv.Programs(t, "make", "go", "tar", "sha256sum")
 	dist, dir := t.TempDir(), t.TempDir()
 	run(t, "make", "-C", tree, "dist", "VERSION=1.0", "DIST="+dist, "DIST_ARCHS="+runtime.GOARCH)
 	checked := run(t, "env", "-C", dist, "LC_ALL=C", "sha256sum", "--check", "SHA256SUMS")

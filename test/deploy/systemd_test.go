@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"tarn/docs"
+	"tarn/internal/testenv"
 )
 
 const (
@@ -55,7 +56,7 @@ func numbered(text, n string) string {
 // The units under a systemd that boots for them, with all that they forbid, on real pools:
 // agents of an ordinary user's create, replicate and promote.
 func TestUnitsUnderSystemd(t *testing.T) {
-	needs(t, "zfs-fuse", "zpool", "nft")
+	testenv.Programs(t, "zfs-fuse", "zpool", "nft")
 	m := newMachine(t, underSystemd)
 	packages := m.copyIn(debs(t, "1.0"))
 	m.eventually("systemd is up", "sh", "-c", `case $(systemctl is-system-running) in running|degraded|offline) ;; *) exit 1 ;; esac`)
