@@ -9,7 +9,7 @@ import (
 )
 
 type runbookCmd struct {
-	Topic []string `arg:"" optional:"" help:"Alert, kind of problem, or heading of a procedure. Without it, the headings are listed."`
+	Topic []string `arg:"" optional:"" help:"An alert, a kind of problem, or another heading of the manual; a list of them if left out."`
 }
 
 // Run prints one section of the embedded runbooks, or all headings. It makes no API call, so it
