@@ -53,15 +53,15 @@ func (w *Worker) compareFormer(ctx context.Context) error {
 	return nil
 }
 
-// record stores the dataset's name and properties in its marks, and then marks it with this share and
+// recordFormer stores the dataset's name and properties in its marks, and then marks it with this share and
 // replica. It is the first change that an adoption makes.
-func (w *Worker) record(ctx context.Context) error {
+func (w *Worker) recordFormer(ctx context.Context) error {
 	d := w.s.f.former.ds
-	before, err := before(ctx, w.cfg.Engine, d)
+	before, err := readFormerState(ctx, w.cfg.Engine, d)
 	if err != nil {
 		return err
 	}
-	if w.s.takesOrphan() && before.props[zfs.PropMountpoint] == "" {
+	if w.s.adoptsOrphan() && before.props[zfs.PropMountpoint] == "" {
 		before.path = "" // an orphan's default path is named after a replica that no longer exists
 	}
 	err = w.cfg.Engine.Set(ctx, d.Name, map[string]string{markFrom: d.Name, markWas: before.String()})
@@ -71,9 +71,9 @@ func (w *Worker) record(ctx context.Context) error {
 	return w.cfg.Engine.Set(ctx, d.Name, map[string]string{markShare: w.cfg.ShareID, markReplica: w.cfg.ReplicaID})
 }
 
-// before reads the properties and the mount state of a dataset, as they must be restored when it is
+// readFormerState reads the properties and the mount state of a dataset, as they must be restored when it is
 // given back.
-func before(ctx context.Context, e Properties, d zfs.Dataset) (was, error) {
+func readFormerState(ctx context.Context, e Properties, d zfs.Dataset) (was, error) {
 	out := was{props: map[string]string{}, mounted: d.Mounted, path: d.Mountpoint}
 	native, err := e.Get(ctx, d.Name, managedProps()...)
 	if err != nil {
@@ -114,15 +114,15 @@ func Former(d zfs.Dataset) (name string, assignments []string) {
 	return local(d, markFrom), append(assignments, zfs.PropCanMount+"="+on)
 }
 
-// takeOver completes an adoption: it gives the unmounted dataset this replica's marks and renames it
+// adoptDataset completes an adoption: it gives the unmounted dataset this replica's marks and renames it
 // to the replica's name. The dataset stays unmounted and read-only until the normal rules of its role
 // change that.
-func (w *Worker) takeOver(ctx context.Context) error {
+func (w *Worker) adoptDataset(ctx context.Context) error {
 	d, role := w.s.f.former.ds, rolePrimary
 	if w.s.following() {
 		role = roleReplica
 	}
-	props := resting(w.newMarks(role))
+	props := restingProps(w.newMarks(role))
 	before, err := parseWas(local(d, markWas))
 	if err != nil {
 		return err
@@ -134,7 +134,7 @@ func (w *Worker) takeOver(ctx context.Context) error {
 		return fmt.Errorf("mark dataset: %w", err)
 	}
 	if _, err = w.cfg.Engine.Dataset(ctx, w.l.root()); errors.Is(err, zfs.ErrNotExist) { // checked first, because the root helper refuses to create an existing one
-		err = w.parent(ctx, w.l.root())
+		err = w.ensureParent(ctx, w.l.root())
 	}
 	if err != nil {
 		return fmt.Errorf("make room: %w", err)
@@ -170,11 +170,11 @@ func (w *Worker) adoptSnapshots(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// untie removes tarn's holds, bookmarks and replication snapshots from a dataset that is being given
+// dropHoldsAndSnapshots removes tarn's holds, bookmarks and replication snapshots from a dataset that is being given
 // back. It keeps the snapshots that the retention policy keeps. It also keeps, without holds, the
 // newest snapshot and those that replicas acknowledged last, so that another replication tool can use
 // them as a base.
-func (w *Worker) untie(ctx context.Context) error {
+func (w *Worker) dropHoldsAndSnapshots(ctx context.Context) error {
 	if err := w.listVersions(ctx); err != nil {
 		return err
 	}
@@ -193,7 +193,7 @@ func (w *Worker) untie(ctx context.Context) error {
 		case naming.CursorOwner(v) != "":
 			err = ignore(w.cfg.Engine.DestroyBookmark(ctx, v.FullName()), zfs.ErrNotExist)
 		case v.Kind == zfs.KindSnapshot:
-			err = w.untieSnapshot(ctx, v, staying[v.GUID])
+			err = w.releaseAndPrune(ctx, v, staying[v.GUID])
 		}
 		if err != nil {
 			return err
@@ -203,7 +203,7 @@ func (w *Worker) untie(ctx context.Context) error {
 	return nil
 }
 
-func (w *Worker) untieSnapshot(ctx context.Context, v zfs.Version, stays bool) error {
+func (w *Worker) releaseAndPrune(ctx context.Context, v zfs.Version, stays bool) error {
 	held, err := retention.HoldsOn(ctx, w.cfg.Engine, v)
 	if err != nil {
 		return err

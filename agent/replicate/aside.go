@@ -14,7 +14,7 @@ import (
 // sealHead snapshots and holds data that was written outside the share's lineage, so that the next
 // pull detects the divergence by GUID.
 func (w *Worker) sealHead(ctx context.Context) error {
-	full := w.l.dataset() + "@" + w.unused(naming.DivergentPrefix+strconv.FormatUint(w.s.wroteUnder(w.s.f.marks), 10))
+	full := w.l.dataset() + "@" + w.unusedSnapshotName(naming.DivergentPrefix+strconv.FormatUint(w.s.writtenEpoch(w.s.f.marks), 10))
 	err := w.cfg.Engine.Snapshot(ctx, full)
 	if errors.Is(err, zfs.ErrQuota) { // a dataset that is being put aside needs no quota
 		if err = w.cfg.Engine.Set(ctx, w.l.dataset(), unlimited()); err == nil {
@@ -42,7 +42,7 @@ func (w *Worker) putAside(ctx context.Context) error {
 			return fmt.Errorf("hold diverged snapshot: %w", err)
 		}
 	}
-	if err := w.parent(ctx, w.l.divergents()); err != nil {
+	if err := w.ensureParent(ctx, w.l.divergents()); err != nil {
 		return fmt.Errorf("make room aside: %w", err)
 	}
 	name, err := w.unusedAside(ctx)
@@ -56,17 +56,17 @@ func (w *Worker) putAside(ctx context.Context) error {
 	w.mu.Lock()
 	w.view.clock.reset()
 	w.mu.Unlock()
-	w.log.Warn("diverged data put aside", "dataset", name, "epoch", w.s.wroteUnder(f.marks))
+	w.log.Warn("diverged data put aside", "dataset", name, "epoch", w.s.writtenEpoch(f.marks))
 	if !w.s.reverting() { // a revert is intentional, so it does not count as divergence
 		w.hooks.Diverged(w.cfg.ShareID)
 	}
 	return nil
 }
 
-// wroteUnder returns the epoch in which a dataset's data was written: the last one that this replica
+// writtenEpoch returns the epoch in which a dataset's data was written: the last one that this replica
 // owned. The epoch mark is not enough, because it may have been raised to the new owner's epoch before
 // the divergence was found.
-func (s *state) wroteUnder(m marks) uint64 {
+func (s *state) writtenEpoch(m marks) uint64 {
 	epoch := uint64(0)
 	for _, e := range s.a.GetLineage() {
 		if e.GetOwnerReplicaId() == s.a.GetReplicaId() && e.GetEpoch() <= m.epoch {
@@ -81,7 +81,7 @@ func (s *state) wroteUnder(m marks) uint64 {
 
 func (w *Worker) unusedAside(ctx context.Context) (string, error) {
 	for n := 0; ; n++ {
-		name := w.l.aside(w.s.wroteUnder(w.s.f.marks), n)
+		name := w.l.aside(w.s.writtenEpoch(w.s.f.marks), n)
 		d, err := w.dataset(ctx, name)
 		if err != nil || d == nil {
 			return name, err
@@ -104,7 +104,7 @@ func (w *Worker) rebase(ctx context.Context) error {
 	}
 	m := w.newMarks(roleReplica)
 	m.epoch = max(m.epoch, marksOf(*w.s.f.moved).epoch)
-	props := resting(m)
+	props := restingProps(m)
 	// Copy the marks that still apply: the peers' holds move with the snapshots, the clone shares the
 	// blocks that the stream flags describe, and an adopted dataset must keep its path and the record
 	// for giving it back.
@@ -113,7 +113,7 @@ func (w *Worker) rebase(ctx context.Context) error {
 			props[mark] = value
 		}
 	}
-	return w.carrying(ctx, moved, props, func(props map[string]string) error {
+	return w.withLocalProps(ctx, moved, props, func(props map[string]string) error {
 		return w.cfg.Engine.Clone(ctx, v.FullName(), w.l.dataset(), props)
 	})
 }
@@ -128,7 +128,7 @@ func (w *Worker) finishAside(ctx context.Context) error {
 	}
 	return w.cfg.Engine.Set(ctx, w.s.f.moved.Name, map[string]string{
 		markRole: roleDivergent, markOp: noOp, markSince: time.Now().UTC().Format(time.RFC3339), markBase: w.s.f.common().String(),
-		markEpoch:     strconv.FormatUint(w.s.wroteUnder(marksOf(*w.s.f.moved)), 10),
+		markEpoch:     strconv.FormatUint(w.s.writtenEpoch(marksOf(*w.s.f.moved)), 10),
 		zfs.PropQuota: none, zfs.PropRefQuota: none, zfs.PropReadOnly: on, zfs.PropCanMount: noauto,
 	})
 }

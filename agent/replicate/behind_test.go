@@ -71,15 +71,15 @@ func TestSurveyTellsWhatIsDifferent(t *testing.T) {
 		change(&d, &v)
 		older := catalog.Now()
 		w.catalog.Put(catalog.Now(), head)
-		if w.surveyed(older, v) || w.differs(d, begun.Add(-time.Hour)) {
+		if w.applySurvey(older, v) || w.differs(d, begun.Add(-time.Hour)) {
 			t.Errorf("%s: an older listing counts", name)
 		}
-		if !w.surveyed(catalog.Now(), v) && !w.differs(d, begun) {
+		if !w.applySurvey(catalog.Now(), v) && !w.differs(d, begun) {
 			t.Errorf("%s: not noticed", name)
 		}
 	}
 	w.catalog.Put(catalog.Now(), head)
-	if w.surveyed(catalog.Now(), head) || w.differs(ds, begun) {
+	if w.applySurvey(catalog.Now(), head) || w.differs(ds, begun) {
 		t.Error("nothing is different")
 	}
 }
@@ -163,11 +163,11 @@ func TestFlagsAreTriedByTurns(t *testing.T) {
 	w := &Worker{s: state{a: &tarnv1.Assignment{Role: tarnv1.Role_ROLE_SECONDARY}, f: facts{ds: &zfs.Dataset{}}}}
 	r := pullResult{err: errors.Join(zfs.ErrStreamFlags)}
 	r.step.Flags = "compressed"
-	if !w.cure(r) || w.s.otherFlags == "" {
+	if !w.prepareRetry(r) || w.s.otherFlags == "" {
 		t.Fatalf("no other flags: %q", w.s.otherFlags)
 	}
 	r.step.Flags = w.s.otherFlags
-	if w.cure(r) || w.s.otherFlags != "" {
+	if w.prepareRetry(r) || w.s.otherFlags != "" {
 		t.Errorf("%q for ever", w.s.otherFlags)
 	}
 }

@@ -13,11 +13,11 @@ import (
 )
 
 func (w *Worker) create(ctx context.Context) error {
-	props := resting(w.newMarks(rolePrimary))
+	props := restingProps(w.newMarks(rolePrimary))
 	if size := w.s.a.GetSizeGib(); size > 0 && !w.s.a.GetNoQuota() {
 		props[zfs.PropRefQuota] = strconv.FormatInt(size*gib, 10)
 	}
-	secret, err := w.encryption()
+	secret, err := w.prepareEncryption()
 	if err != nil {
 		return err
 	}
@@ -42,25 +42,25 @@ func (w *Worker) cloneLocal(ctx context.Context) error {
 	if !ok {
 		return &zfs.Error{Op: "clone", Object: from, Class: zfs.ErrNotExist, Text: "no snapshot of GUID " + zfs.GUID(src.GetGuid()).String()}
 	}
-	return w.carrying(ctx, from, resting(w.newMarks(rolePrimary)), func(props map[string]string) error {
+	return w.withLocalProps(ctx, from, restingProps(w.newMarks(rolePrimary)), func(props map[string]string) error {
 		return w.cfg.Engine.Clone(ctx, v.FullName(), w.l.dataset(), props)
 	})
 }
 
-// adoptStaging marks a completely received staging dataset and renames it to the replica's name. The
+// installStaging marks a completely received staging dataset and renames it to the replica's name. The
 // marks come first, so that a dataset of that name always has them. If it replaces an adopted dataset,
 // it inherits that dataset's path and the record for giving it back.
-func (w *Worker) adoptStaging(ctx context.Context) error {
-	props := resting(w.newMarks(roleReplica))
+func (w *Worker) installStaging(ctx context.Context) error {
+	props := restingProps(w.newMarks(roleReplica))
 	maps.Copy(props, w.s.f.managed())
 	set := func(props map[string]string) error { return w.cfg.Engine.Set(ctx, w.l.staging(), props) }
 	props[markReceived] = retention.Always.String()
 	var err error
 	switch replaced := w.s.f.replaced(); {
 	case w.s.a.GetCloneSource() != nil:
-		err = w.withOriginsProperties(ctx, props, set)
+		err = w.withOriginProps(ctx, props, set)
 	case replaced != "":
-		err = w.carrying(ctx, replaced, props, set)
+		err = w.withLocalProps(ctx, replaced, props, set)
 	default:
 		err = set(props)
 	}
@@ -76,9 +76,9 @@ func (w *Worker) adoptStaging(ctx context.Context) error {
 	return w.cfg.Engine.Rename(ctx, w.l.staging(), w.l.dataset())
 }
 
-// withOriginsProperties calls run with props plus the properties of the share from whose snapshot this
+// withOriginProps calls run with props plus the properties of the share from whose snapshot this
 // share is created. It requests them from that share's host.
-func (w *Worker) withOriginsProperties(ctx context.Context, props map[string]string, run func(props map[string]string) error) error {
+func (w *Worker) withOriginProps(ctx context.Context, props map[string]string, run func(props map[string]string) error) error {
 	asked, cancel := context.WithTimeout(ctx, comparePatience)
 	defer cancel()
 	origin, err := w.askProperties(asked, w.request(action{kind: doPullStaging, want: zfs.GUID(w.s.a.GetCloneSource().GetGuid())}))
@@ -89,7 +89,7 @@ func (w *Worker) withOriginsProperties(ctx context.Context, props map[string]str
 	if err != nil {
 		return err
 	}
-	return w.with(properties.Initial(origin.Values, base), props, run)
+	return w.withShareProps(properties.Initial(origin.Values, base), props, run)
 }
 
 // renameCloned renames the snapshot from which a new share was created to a replication snapshot. As a

@@ -18,7 +18,7 @@ func (w *Worker) finalSnapshot(ctx context.Context) error {
 	f := &w.s.f
 	name := w.s.head().Name
 	if !naming.IsFinal(name, w.s.a.GetEpoch()) || f.ds.Written > 0 {
-		name = w.unused(naming.Final(w.s.a.GetEpoch(), time.Now()))
+		name = w.unusedSnapshotName(naming.Final(w.s.a.GetEpoch(), time.Now()))
 		if err := w.cfg.Engine.Snapshot(ctx, w.l.dataset()+"@"+name); err != nil {
 			return err
 		}
@@ -42,8 +42,8 @@ func (w *Worker) finalSnapshot(ctx context.Context) error {
 // mountpoint it can only log a warning.
 func (w *Worker) readLog(ctx context.Context) error {
 	name := w.l.dataset()
-	if !w.s.unread() {
-		if w.s.unseen() {
+	if !w.s.canReplayLog() {
+		if w.s.logUnreplayed() {
 			w.log.Warn("what the intent log may have of before a crash cannot be read without the share's key and a mountpoint", "dataset", name)
 		}
 		return nil

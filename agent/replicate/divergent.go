@@ -255,7 +255,7 @@ func (c Copies) tagsOf(ctx context.Context, d zfs.Dataset, v zfs.Version) (tags 
 	switch {
 	case errors.Is(err, zfs.ErrUnsupported):
 		tags = []string{naming.HoldDivergent, naming.HoldLast + marksOf(d).replica}
-		for _, id := range noted(d) {
+		for _, id := range notedPeers(d) {
 			tags = append(tags, naming.HoldStep+id, naming.HoldLast+id)
 		}
 	case err != nil:

@@ -167,7 +167,7 @@ func TestPurgeGivesUpToOthers(t *testing.T) {
 	from := aside.GetDataset() + "@" + naming.UserPrefix + "1"
 	check(t, a.fs.Snapshot(ctx, from))
 	other := layout{pool: testPool, base: testBase, share: "other", replica: "other"}
-	check(t, a.fs.Clone(ctx, from, other.dataset(), resting(marks{share: "other", replica: "other", role: rolePrimary, epoch: 1})))
+	check(t, a.fs.Clone(ctx, from, other.dataset(), restingProps(marks{share: "other", replica: "other", role: rolePrimary, epoch: 1})))
 	check(t, a.copies().Purge(ctx, orderFor(aside)))
 	if _, _, there := a.fs.Peek(aside.GetDataset()); there {
 		t.Error("the copy is still there")

@@ -33,10 +33,10 @@ const (
 	keyCheck = 10 * time.Minute
 )
 
-// misfit returns an error if the dataset's encryption does not match the share's type. Raw and plain
+// checkEncryption returns an error if the dataset's encryption does not match the share's type. Raw and plain
 // streams cannot be mixed in one history, and an inherited key is damaged by streams that return to
 // their origin.
-func (s *state) misfit() error {
+func (s *state) checkEncryption() error {
 	ds := s.f.ds
 	if ds == nil {
 		return nil
@@ -53,25 +53,25 @@ func (s *state) misfit() error {
 	return errNotEncrypted
 }
 
-// unlocking returns the rules that load the key of an active replica. They are barriers, because no
+// loadKeyRules returns the rules that load the key of an active replica. They are barriers, because no
 // later rule can succeed without the key.
-func unlocking(s *state) []rule {
+func loadKeyRules(s *state) []rule {
 	return []rule{
-		must(s.locked() && s.keyless == nil, do(doLoadKey)),
-		must(s.locked(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_KEY_UNAVAILABLE, s.keyless)),
+		must(s.locked() && s.keyErr == nil, do(doLoadKey)),
+		must(s.locked(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_KEY_UNAVAILABLE, s.keyErr)),
 	}
 }
 
-// fitting returns the rule that refuses a dataset whose encryption does not match the share's type.
-func fitting(s *state) rule {
-	err := s.misfit()
+// encryptionRule returns the rule that refuses a dataset whose encryption does not match the share's type.
+func encryptionRule(s *state) rule {
+	err := s.checkEncryption()
 	return must(err != nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED, err))
 }
 
-// encryption creates the key file of an encrypted share and returns the properties for creating its
+// prepareEncryption creates the key file of an encrypted share and returns the properties for creating its
 // dataset. The key is thus durable before any block is encrypted with it. For an unencrypted share it
 // returns nil.
-func (w *Worker) encryption() (map[string]string, error) {
+func (w *Worker) prepareEncryption() (map[string]string, error) {
 	if !w.s.a.GetEncrypted() {
 		return nil, nil
 	}

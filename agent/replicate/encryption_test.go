@@ -194,11 +194,11 @@ func TestEncryptionMisfits(t *testing.T) {
 	})
 	s := state{a: &tarnv1.Assignment{Encrypted: true}}
 	s.f.ds = &zfs.Dataset{Name: "tank/tarn/r", Encrypted: true, EncryptionRoot: "tank"}
-	if err := s.misfit(); !errors.Is(err, errInherited) {
+	if err := s.checkEncryption(); !errors.Is(err, errInherited) {
 		t.Errorf("an inherited key: %v", err)
 	}
 	s.a.Encrypted = false
-	if err := s.misfit(); err != nil {
+	if err := s.checkEncryption(); err != nil {
 		t.Errorf("a plain share on an encrypted pool: %v", err)
 	}
 }

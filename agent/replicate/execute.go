@@ -45,8 +45,8 @@ func (w *Worker) transform(ctx context.Context, a action) error {
 		return w.create(ctx)
 	case doClone:
 		return w.cloneLocal(ctx)
-	case doAdopt:
-		return w.adoptStaging(ctx)
+	case doInstallStaging:
+		return w.installStaging(ctx)
 	case doAbort:
 		err := w.abort(ctx, w.s.f.ds, w.whyAborted())
 		w.s.deadToken = false
@@ -102,21 +102,21 @@ func (w *Worker) manage(ctx context.Context, a action) error {
 	case doCompare:
 		return w.compareFormer(ctx)
 	case doRecord:
-		return w.record(ctx)
+		return w.recordFormer(ctx)
 	case doFree:
 		if err := w.cfg.Engine.Unmount(ctx, w.s.f.former.ds.Name, false); err != nil {
 			return err
 		}
 		w.s.formerFree = true
 		return nil
-	case doTakeOver:
-		return w.takeOver(ctx)
+	case doAdoptDataset:
+		return w.adoptDataset(ctx)
 	case doPath:
 		return w.keepPath(ctx)
 	case doUnbar:
-		return w.unbar(ctx)
+		return w.unblockMount(ctx)
 	case doUntie:
-		return w.untie(ctx)
+		return w.dropHoldsAndSnapshots(ctx)
 	case doAdoptSnaps:
 		return w.adoptSnapshots(ctx)
 	case doGiveBack:
@@ -163,7 +163,7 @@ func (w *Worker) change(ctx context.Context, a action) error {
 		}
 		w.stale = true
 	case doQuota:
-		return w.quota(ctx, name)
+		return w.setQuota(ctx, name)
 	}
 	return nil
 }
@@ -199,9 +199,9 @@ func (w *Worker) unmount(ctx context.Context, name string) error {
 	return w.cfg.Engine.Unmount(ctx, name, force)
 }
 
-// quota sets the refquota of an active replica to the share's size. It removes the quotas of a
+// setQuota sets the refquota of an active replica to the share's size. It removes the quotas of a
 // secondary, whose older snapshots could otherwise make it reject data that fitted at the source.
-func (w *Worker) quota(ctx context.Context, name string) error {
+func (w *Worker) setQuota(ctx context.Context, name string) error {
 	if w.s.a.GetRole() != tarnv1.Role_ROLE_ACTIVE || w.s.a.GetNoQuota() {
 		if err := w.cfg.Engine.Set(ctx, name, unlimited()); err != nil {
 			return err
@@ -224,7 +224,7 @@ func (w *Worker) quota(ctx context.Context, name string) error {
 // whyAborted returns the reason for aborting a partial receive, as passed to Hooks.Discarded.
 func (w *Worker) whyAborted() string {
 	switch {
-	case w.s.deadToken, w.s.following() && w.s.dead():
+	case w.s.deadToken, w.s.following() && w.s.tokenUnusable():
 		return "dead_token"
 	case w.s.a.GetRole() == tarnv1.Role_ROLE_DELETING, w.s.a.GetRole() == tarnv1.Role_ROLE_RELEASING:
 		return "removed"

@@ -41,10 +41,10 @@ func (f *facts) flags() string {
 	return local(*f.ds, markFlags)
 }
 
-// lighter returns flags without -c and -e, which require the target's pool to support every
+// withoutCompression returns flags without -c and -e, which require the target's pool to support every
 // compression method of the source's blocks. Unlike -L, these flags may change between streams,
 // because they affect only the bytes in transit. It returns "" if flags has neither, or is raw.
-func lighter(flags string) string {
+func withoutCompression(flags string) string {
 	f, err := zfs.ParseStreamFlags(flags)
 	if err != nil || f.Raw || !f.Compressed && !f.Embedded {
 		return ""

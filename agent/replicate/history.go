@@ -114,9 +114,9 @@ func (s *state) extent(now time.Time) *tarnv1.HistoryExtent {
 	return e
 }
 
-// unkept returns the states that a user has asked to keep as snapshots and that are not renamed yet,
+// statesToKeep returns the states that a user has asked to keep as snapshots and that are not renamed yet,
 // keyed by their new names.
-func (s *state) unkept() map[string]zfs.Version {
+func (s *state) statesToKeep() map[string]zfs.Version {
 	var states map[string]zfs.Version
 	for _, x := range s.a.GetSnapshots() {
 		if x.GetManagedFrom() == "" {
@@ -132,11 +132,11 @@ func (s *state) unkept() map[string]zfs.Version {
 	return states
 }
 
-// keepStates renames the states from unkept to users' snapshots, which are sent to every secondary and
+// keepStates renames the states from statesToKeep to users' snapshots, which are sent to every secondary and
 // which no other tool removes.
 func (w *Worker) keepStates(ctx context.Context) error {
 	var errs []error
-	for name, v := range w.s.unkept() {
+	for name, v := range w.s.statesToKeep() {
 		errs = append(errs, w.cfg.Engine.RenameSnapshot(ctx, v.Dataset, v.Name, name))
 	}
 	return errors.Join(errs...)

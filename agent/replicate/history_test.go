@@ -197,12 +197,12 @@ func TestToolsSnapshotOfACopyIsNoState(t *testing.T) {
 	keepOnCopy(a, b, everyState)
 	a.states(1)
 	c.until("in sync", func() bool { return inSync(a, b)() && b.report().GetHeadGuid() == a.head() })
-	c.must(b.worker.between(t.Context(), func(ctx context.Context) {
+	c.must(b.worker.runBetweenRounds(t.Context(), func(ctx context.Context) {
 		if err := errors.Join(b.fs.Snapshot(ctx, b.dataset()+"@hourly"), b.worker.prune(ctx)); err != nil {
 			t.Error(err)
 		}
 	}))
-	c.must(b.worker.between(t.Context(), func(context.Context) {})) // the job before it has ended
+	c.must(b.worker.runBetweenRounds(t.Context(), func(context.Context) {})) // the job before it has ended
 	answer, err := b.worker.History(t.Context(), &tarnv1.HistoryQuestion{At: timestamppb.Now()})
 	if tool := zfs.History(b.snapshots(b.dataset())).Newest(); err != nil || answer.GetStates()[0].GetGuid() != a.head() || tool.Name != "hourly" || tool.UserRefs > 0 {
 		t.Errorf("the newest state is %v, %v; the newest snapshot %v", answer, err, tool)

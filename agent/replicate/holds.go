@@ -12,8 +12,8 @@ import (
 	"tarn/zfs"
 )
 
-// unused returns the first of name, name.1, name.2, ... that no snapshot of the dataset has.
-func (w *Worker) unused(name string) string { return unusedAmong(w.s.f.versions, name) }
+// unusedSnapshotName returns the first of name, name.1, name.2, ... that no snapshot of the dataset has.
+func (w *Worker) unusedSnapshotName(name string) string { return unusedAmong(w.s.f.versions, name) }
 
 func unusedAmong(versions zfs.History, name string) string {
 	for n, try := 1, name; ; n++ {
@@ -74,14 +74,14 @@ func (w *Worker) settleSteps(ctx context.Context) (bool, error) {
 // The oldest IDs are dropped; a share has far fewer replicas at any one time.
 const maxNoted = 20
 
-// noted returns the replica IDs in a dataset's tarn:peers mark, oldest first.
-func noted(d zfs.Dataset) []string {
+// notedPeers returns the replica IDs in a dataset's tarn:peers mark, oldest first.
+func notedPeers(d zfs.Dataset) []string {
 	return strings.FieldsFunc(local(d, markPeers), func(r rune) bool { return r == ',' })
 }
 
-// unnoted returns the peers that are missing from the dataset's tarn:peers mark.
-func unnoted(d zfs.Dataset, peers []string) []string {
-	known := noted(d)
+// unnotedPeers returns the peers that are missing from the dataset's tarn:peers mark.
+func unnotedPeers(d zfs.Dataset, peers []string) []string {
+	known := notedPeers(d)
 	return slices.DeleteFunc(slices.Clone(peers), func(id string) bool { return slices.Contains(known, id) })
 }
 
@@ -89,7 +89,7 @@ func unnoted(d zfs.Dataset, peers []string) []string {
 // engine that cannot list holds.
 func (w *Worker) notePeers(ctx context.Context) error {
 	ds := *w.s.f.ds
-	all := append(noted(ds), unnoted(ds, peerReplicas(w.s.a))...)
+	all := append(notedPeers(ds), unnotedPeers(ds, peerReplicas(w.s.a))...)
 	all = all[max(0, len(all)-maxNoted):]
 	return w.cfg.Engine.Set(ctx, ds.Name, map[string]string{markPeers: strings.Join(all, ",")})
 }
@@ -124,7 +124,7 @@ func (w *Worker) releaseKnown(ctx context.Context, v zfs.Version) error {
 		return fmt.Errorf("look at whose holds there are: %w", err)
 	}
 	tags := []string{naming.HoldLast + w.cfg.ReplicaID, naming.HoldDivergent}
-	for _, id := range append(noted(d), unnoted(d, peerReplicas(w.s.a))...) {
+	for _, id := range append(notedPeers(d), unnotedPeers(d, peerReplicas(w.s.a))...) {
 		tags = append(tags, naming.HoldStep+id, naming.HoldLast+id)
 	}
 	for _, tag := range tags {
@@ -145,23 +145,23 @@ func (w *Worker) nameHolders(ctx context.Context, v zfs.Version, err error) erro
 			tags = append(tags, h.Tag)
 		}
 	}
-	return blocked(err, v.FullName(), tags)
+	return explainHolds(err, v.FullName(), tags)
 }
 
-// blocked turns a zfs.ErrHeld into an error that names the hold tags and the command to release one.
+// explainHolds turns a zfs.ErrHeld into an error that names the hold tags and the command to release one.
 // tarn never releases foreign holds itself. Other errors are returned unchanged.
-func blocked(err error, snapshot string, tags []string) error {
+func explainHolds(err error, snapshot string, tags []string) error {
 	if !errors.Is(err, zfs.ErrHeld) || len(tags) == 0 {
 		return err
 	}
 	return &zfs.Error{
 		Op: "destroy", Object: snapshot, Class: zfs.ErrHeld, Text: "somebody holds it with the tag " + strings.Join(tags, ", "),
-		Next: fmt.Sprintf("`zfs release %s %s` when it is not needed any more", word(tags[0]), word(snapshot)),
+		Next: fmt.Sprintf("`zfs release %s %s` when it is not needed any more", shellQuote(tags[0]), shellQuote(snapshot)),
 	}
 }
 
-// word quotes a name for a shell command if it contains a space.
-func word(name string) string {
+// shellQuote quotes a name for a shell command if it contains a space.
+func shellQuote(name string) string {
 	if strings.Contains(name, " ") {
 		return "'" + name + "'"
 	}

@@ -43,23 +43,23 @@ type Hooks struct {
 
 // withDefaults returns h with every nil hook replaced by a no-op.
 func (h Hooks) withDefaults() Hooks {
-	unset(&h.Step, func(string, string, string, string) {})
-	unset(&h.Phase, func(string, time.Duration) {})
-	unset(&h.Bytes, func(string, string, int64) {})
-	unset(&h.Discarded, func(string, int64) {})
-	unset(&h.Error, func(tarnv1.ReplicaErrorCode) {})
-	unset(&h.Fence, func(string, error) {})
-	unset(&h.Holds, func(string, map[string]int) {})
-	unset(&h.StaleHolds, func(int) {})
-	unset(&h.Pruned, func(string, int) {})
-	unset(&h.PruneFailed, func(string, string) {})
-	unset(&h.Retained, func(string, retention.Retained) {})
-	unset(&h.Diverged, func(string) {})
+	setIfNil(&h.Step, func(string, string, string, string) {})
+	setIfNil(&h.Phase, func(string, time.Duration) {})
+	setIfNil(&h.Bytes, func(string, string, int64) {})
+	setIfNil(&h.Discarded, func(string, int64) {})
+	setIfNil(&h.Error, func(tarnv1.ReplicaErrorCode) {})
+	setIfNil(&h.Fence, func(string, error) {})
+	setIfNil(&h.Holds, func(string, map[string]int) {})
+	setIfNil(&h.StaleHolds, func(int) {})
+	setIfNil(&h.Pruned, func(string, int) {})
+	setIfNil(&h.PruneFailed, func(string, string) {})
+	setIfNil(&h.Retained, func(string, retention.Retained) {})
+	setIfNil(&h.Diverged, func(string) {})
 	return h
 }
 
-// unset sets *field to nothing if it is nil.
-func unset[F any](field *F, nothing F) {
+// setIfNil sets *field to the no-op nothing if it is nil.
+func setIfNil[F any](field *F, nothing F) {
 	if reflect.ValueOf(*field).IsNil() {
 		*field = nothing
 	}

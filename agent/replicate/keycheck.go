@@ -76,6 +76,6 @@ func (w *Worker) keyReport() *tarnv1.ReplicaError {
 	return &tarnv1.ReplicaError{
 		Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_KEY_UNAVAILABLE, Retrying: true,
 		Message: fmt.Sprintf("%s: the key file does not fit, as after `zfs change-key`. Put the share's present key into %s; `zfs load-key -n -L %s %s` tries it",
-			consequence, file, word("file://"+file), w.l.dataset()),
+			consequence, file, shellQuote("file://"+file), w.l.dataset()),
 	}
 }

@@ -66,7 +66,7 @@ func (l Leaving) GiveBack(ctx context.Context, e Engine) error {
 	id, released := strings.CutPrefix(m.replica, releasedPrefix)
 	w := &Worker{cfg: Config{Engine: e, ReplicaID: id}, log: slog.New(slog.DiscardHandler)}
 	if !released && !l.AsBefore {
-		if err := cmp.Or(w.loosen(ctx, d), l.settle(ctx, e)); err != nil {
+		if err := cmp.Or(w.dropHolds(ctx, d), l.settle(ctx, e)); err != nil {
 			return err
 		}
 	}
@@ -87,8 +87,8 @@ func (l Leaving) GiveBack(ctx context.Context, e Engine) error {
 	return w.restore(ctx, d)
 }
 
-// loosen aborts a partial receive and removes tarn's holds and bookmarks.
-func (w *Worker) loosen(ctx context.Context, d zfs.Dataset) error {
+// dropHolds aborts a partial receive and removes tarn's holds and bookmarks.
+func (w *Worker) dropHolds(ctx context.Context, d zfs.Dataset) error {
 	if d.ResumeToken != "" {
 		if err := w.cfg.Engine.AbortReceive(ctx, d.Name); err != nil {
 			return err
@@ -115,7 +115,7 @@ func (l Leaving) settle(ctx context.Context, e Engine) error {
 		return err
 	}
 	if l.Name != local(d, markFrom) { // it is not renamed back, so it keeps its current mountpoint
-		now, err := before(ctx, e, d)
+		now, err := readFormerState(ctx, e, d)
 		if err != nil {
 			return err
 		}

@@ -31,7 +31,7 @@ func (w *Worker) maintain(ctx context.Context) bool {
 	if !pile && now.Sub(w.pruned.at) < w.maintainPause() {
 		return false
 	}
-	if err := w.keepUp(ctx, pile); err != nil {
+	if err := w.runRetention(ctx, pile); err != nil {
 		w.failed(doPrune, err)
 		w.stale = w.stale || errors.Is(err, zfs.ErrNotExist) // the dataset was destroyed or renamed outside tarn
 		return true
@@ -71,9 +71,9 @@ func (w *Worker) measureHistory(ctx context.Context) {
 	}
 }
 
-// keepUp runs retention. Unless snapshots have piled up, it first checks the pool's survey, which all
+// runRetention runs retention. Unless snapshots have piled up, it first checks the pool's survey, which all
 // replicas share, and lists this dataset separately only if there is something to remove.
-func (w *Worker) keepUp(ctx context.Context, pile bool) error {
+func (w *Worker) runRetention(ctx context.Context, pile bool) error {
 	if w.cfg.Survey == nil || pile {
 		return w.prune(ctx)
 	}
@@ -87,7 +87,7 @@ func (w *Worker) keepUp(ctx context.Context, pile bool) error {
 		return nil
 	}
 	w.s.below = seen.Below[w.l.dataset()]
-	if d, listed := seen.Datasets[w.l.dataset()]; listed && (w.surveyed(seen.Asked, versions) || w.remounted(d.Mounted, seen.Begun) || w.differs(d, seen.Begun)) {
+	if d, listed := seen.Datasets[w.l.dataset()]; listed && (w.applySurvey(seen.Asked, versions) || w.remounted(d.Mounted, seen.Begun) || w.differs(d, seen.Begun)) {
 		w.Look()
 	}
 	found, idle, err := w.pruner.Idle(ctx, w.s.a, seen)
@@ -95,7 +95,7 @@ func (w *Worker) keepUp(ctx context.Context, pile bool) error {
 		return err
 	}
 	if idle {
-		w.tell(found)
+		w.reportRetention(found)
 		return nil
 	}
 	return w.prune(ctx)
@@ -107,9 +107,9 @@ func (w *Worker) remounted(mounted bool, begun time.Time) bool {
 	return w.s.f.ds != nil && w.s.f.ds.Mounted != mounted && begun.After(w.s.mountedAt)
 }
 
-// surveyed stores a listing in the catalog, and reports whether the newest snapshot differs from the
+// applySurvey stores a listing in the catalog, and reports whether the newest snapshot differs from the
 // one in the worker's facts although no pull is running.
-func (w *Worker) surveyed(asked catalog.Moment, versions zfs.History) bool {
+func (w *Worker) applySurvey(asked catalog.Moment, versions zfs.History) bool {
 	w.catalog.Put(asked, versions)
 	return !w.s.pulling && w.catalog.Versions().Newest().GUID != w.s.f.versions.Newest().GUID
 }
@@ -133,15 +133,15 @@ func (w *Worker) prune(ctx context.Context) error {
 	}
 	done, err := w.pruner.Run(ctx, w.s.a, w.s.f.versions)
 	w.askCatalog()
-	w.tell(done)
+	w.reportRetention(done)
 	if err == nil {
 		w.phase("prune", begun)
 	}
 	return err
 }
 
-// tell passes the outcome of retention to the hooks.
-func (w *Worker) tell(o retention.Outcome) {
+// reportRetention passes the outcome of retention to the hooks.
+func (w *Worker) reportRetention(o retention.Outcome) {
 	if !o.Retained.At.IsZero() {
 		w.hooks.Holds(w.cfg.ReplicaID, o.Holds)
 		w.hooks.Retained(w.cfg.ReplicaID, o.Retained)
@@ -181,7 +181,7 @@ func (w *Worker) settle(ctx context.Context) error {
 // reports whether there was anything to do.
 func (w *Worker) settleReceipts(ctx context.Context) (bool, error) {
 	switch {
-	case w.s.a.GetRole() == tarnv1.Role_ROLE_SECONDARY && w.s.unheld() && !w.s.mayBeTail():
+	case w.s.a.GetRole() == tarnv1.Role_ROLE_SECONDARY && w.s.headUnheld() && !w.s.mayBeTail():
 		return true, w.holdLast(ctx)
 	case w.s.heldOlder:
 		return true, w.releaseReceipts(ctx)

@@ -24,10 +24,10 @@ func refuseManaging(u unmanageable) action {
 	return refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_NOT_MANAGEABLE, u)
 }
 
-// takesOver reports whether the replica must still adopt an existing dataset. Adoption happens only
+// mustAdopt reports whether the replica must still adopt an existing dataset. Adoption happens only
 // once: if the replica has been available, a missing dataset is an error, and an adopted dataset that
 // was put aside is replaced like any other.
-func (s *state) takesOver() bool {
+func (s *state) mustAdopt() bool {
 	return s.a.GetManagedFrom() != "" && !s.a.GetEstablished() && s.f.ds == nil && len(s.f.asides) == 0
 }
 
@@ -37,28 +37,28 @@ func (s *state) marked(m marks) bool {
 	return m.replica == id || m.replica == releasedPrefix+id
 }
 
-// recorded reports whether record has completed on the dataset that is to be adopted.
+// recorded reports whether recordFormer has completed on the dataset that is to be adopted.
 func (s *state) recorded() bool {
 	f := s.f.former
 	return f.marks.share == s.a.GetShareId() && f.marks.replica == s.a.GetReplicaId() && local(f.ds, markWas) != ""
 }
 
-// takeover returns the rules that adopt an existing dataset: compare it with the source, record its
+// adoptionRules returns the rules that adopt an existing dataset: compare it with the source, record its
 // properties, unmount it, and only then mark and rename it. Every change before the rename can be
 // undone from the record.
-func takeover(s *state) []rule {
+func adoptionRules(s *state) []rule {
 	f := s.f.former
 	if f == nil {
 		return []rule{must(true, refuseManaging(nothingThere(s.a.GetManagedFrom())))}
 	}
-	unfit := s.unfit()
+	unfit := s.adoptionObstacle()
 	return []rule{
 		must(unfit != "", refuseManaging(unfit)),
 		must(s.following() && s.a.GetSource() == nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoSource)),
 		must(s.following() && !s.compared, do(doCompare)),
 		must(!s.recorded(), do(doRecord)),
 		must(f.ds.Mounted || !s.formerFree, do(doFree)),
-		must(true, do(doTakeOver)),
+		must(true, do(doAdoptDataset)),
 	}
 }
 
@@ -66,18 +66,18 @@ func nothingThere(name string) unmanageable {
 	return unfitf("dataset %s does not exist on this host: name one that does, or unmanage this", name)
 }
 
-// unfit returns the reason why the dataset cannot be adopted, or "" if it can.
-func (s *state) unfit() unmanageable {
+// adoptionObstacle returns the reason why the dataset cannot be adopted, or "" if it can.
+func (s *state) adoptionObstacle() unmanageable {
 	f, root := s.f.former, s.l.root()
 	d := &f.ds
 	switch {
 	case !strings.HasPrefix(d.Name, s.l.pool+"/"):
 		return unfitf("dataset %s is not on pool %s: name a dataset below the pool", d.Name, s.l.pool)
-	case d.Name == root || strings.HasPrefix(d.Name, root+"/") && !s.takesOrphan():
+	case d.Name == root || strings.HasPrefix(d.Name, root+"/") && !s.adoptsOrphan():
 		return unfitf("dataset %s is where tarn keeps its own: rename it to a place outside of %s first", d.Name, root)
 	case strings.HasPrefix(root, d.Name+"/"):
 		return unfitf("dataset %s contains %s, where tarn keeps its own: take over one that does not", d.Name, root)
-	case f.marks.replica != "" && !s.marked(f.marks) && !s.takesOrphan():
+	case f.marks.replica != "" && !s.marked(f.marks) && !s.adoptsOrphan():
 		return unfitf("dataset %s carries the marks of replica %s: unmanage that one, or remove its tarn: properties", d.Name, f.marks.replica)
 	case f.volume:
 		return unfitf("%s is no file system: tarn shares file systems, volumes it leaves alone", d.Name)
@@ -91,25 +91,25 @@ func (s *state) unfit() unmanageable {
 		return unfitf("dataset %s is mounted from /etc/fstab or by hand (mountpoint=legacy): unmount it (umount) and take it out of there", d.Name)
 	case d.ResumeToken != "":
 		return unfitf("dataset %s is half received: finish that, or drop it (zfs receive -A)", d.Name)
-	case s.unfitKey() != "":
-		return s.unfitKey()
+	case s.keyObstacle() != "":
+		return s.keyObstacle()
 	case s.unrelated:
 		return unfitf("dataset %s has no snapshot in common with the share's active replica: replicate it first, or create the replica without it", d.Name)
 	}
 	return s.tooSmall()
 }
 
-// takesOrphan reports whether the dataset to adopt belongs to a replica that the cluster does not
+// adoptsOrphan reports whether the dataset to adopt belongs to a replica that the cluster does not
 // know, as after a restore of the control plane.
-func (s *state) takesOrphan() bool {
+func (s *state) adoptsOrphan() bool {
 	f := s.f.former
 	return s.a.GetTakesOrphan() && path.Dir(f.ds.Name) == s.l.root() && f.marks.replica != "" && (f.marks.replica == path.Base(f.ds.Name) || s.marked(f.marks))
 }
 
-// unfitKey returns the reason why the dataset's encryption prevents its adoption, or "". The
+// keyObstacle returns the reason why the dataset's encryption prevents its adoption, or "". The
 // encryption must match the share's type, and an encrypted dataset must be its own encryption root,
 // because one that inherits its key cannot be renamed out of that root.
-func (s *state) unfitKey() unmanageable {
+func (s *state) keyObstacle() unmanageable {
 	f, encrypted := s.f.former, s.a.GetEncrypted()
 	switch {
 	case f.keyRoot == "" && encrypted:
@@ -133,9 +133,9 @@ func (s *state) tooSmall() unmanageable {
 		d.Name, ceilGiB(d.Used), size)
 }
 
-// releasing returns the rules that give a replica's dataset back: unexport and unmount it, remove
+// releaseRules returns the rules that give a replica's dataset back: unexport and unmount it, remove
 // tarn's holds, rename it to its former name, and restore its properties.
-func releasing(s *state) []rule {
+func releaseRules(s *state) []rule {
 	f, from := &s.f, s.a.GetManagedFrom()
 	mine := f.ds != nil && s.marked(f.marks)
 	under := f.former != nil && s.marked(f.former.marks)

@@ -296,7 +296,7 @@ func TestUnfit(t *testing.T) {
 		s := takeoverState(tarnv1.Role_ROLE_ACTIVE, nil)
 		s.l.base = "up/tarn"
 		c.edit(s, s.f.former)
-		if got := s.unfit().Error(); got != c.says && (c.says == "" || !strings.Contains(got, c.says)) {
+		if got := s.adoptionObstacle().Error(); got != c.says && (c.says == "" || !strings.Contains(got, c.says)) {
 			t.Errorf("%s: %q, want %q", c.what, got, c.says)
 		}
 	}

@@ -53,14 +53,14 @@ func (w *Worker) keepPath(ctx context.Context) error {
 	return e.Set(ctx, name, map[string]string{zfs.PropMountpoint: "/" + name})
 }
 
-// barred reports whether a property would make a mount fail, or would let ZFS mount the dataset by
+// mountBlocked reports whether a property would make a mount fail, or would let ZFS mount the dataset by
 // itself: with canmount=on, a booting host mounts it before the agent has a lease.
-func (s *state) barred() bool {
+func (s *state) mountBlocked() bool {
 	does := s.f.ds.CanMount
 	return does == on || does == off || len(s.f.ds.Bars) > 0
 }
 
-func (w *Worker) unbar(ctx context.Context) error {
+func (w *Worker) unblockMount(ctx context.Context) error {
 	props := map[string]string{zfs.PropCanMount: noauto}
 	for _, name := range w.s.f.ds.Bars {
 		props[name] = map[string]string{zfs.PropOverlay: on, zfs.PropZoned: off}[name]

@@ -91,9 +91,9 @@ func (w *Worker) lostMount(lasted time.Duration) {
 	}
 }
 
-// postFrozen publishes the final snapshot of a demoted owner on the board, so that its secondaries
+// publishFinal publishes the final snapshot of a demoted owner on the board, so that its secondaries
 // pull it. For any other replica it withdraws the board's entry.
-func (w *Worker) postFrozen() {
+func (w *Worker) publishFinal() {
 	a, n := w.s.a, w.s.head()
 	if !w.s.acked() || n.GUID == 0 {
 		w.cfg.Board.Withdraw(w.cfg.ReplicaID)
@@ -126,7 +126,7 @@ func (w *Worker) followSource() {
 	w.s.props.hear(seen.Properties)
 	if seen.GUID != w.s.news {
 		w.s.news = seen.GUID
-		if f := w.failures[doPullStaging]; f != nil && quiet(f.err) {
+		if f := w.failures[doPullStaging]; f != nil && isExpected(f.err) {
 			f.until = time.Time{}
 		}
 		// Pull for an older head too, because the source may have been rolled back.

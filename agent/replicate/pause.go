@@ -14,9 +14,9 @@ import (
 // pausePatience is how long Pause waits for the worker to finish its current round.
 const pausePatience = 30 * time.Second
 
-// between hands job to the worker's goroutine, which runs it between two rounds. It does not wait for
+// runBetweenRounds hands job to the worker's goroutine, which runs it between two rounds. It does not wait for
 // the job to finish.
-func (w *Worker) between(ctx context.Context, job func(run context.Context)) error {
+func (w *Worker) runBetweenRounds(ctx context.Context, job func(run context.Context)) error {
 	select {
 	case w.jobs <- job:
 		return nil
@@ -30,7 +30,7 @@ func (w *Worker) Pause(ctx context.Context) error {
 	done := make(chan error, 1)
 	waiting, cancel := context.WithTimeout(ctx, pausePatience)
 	defer cancel()
-	err := w.between(waiting, func(run context.Context) {
+	err := w.runBetweenRounds(waiting, func(run context.Context) {
 		var err error
 		if w.s.a != nil && w.s.mounted() {
 			if err = w.execute(run, do(doUnexport)); err == nil {

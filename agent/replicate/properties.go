@@ -44,9 +44,9 @@ func limited(size int64) map[string]string {
 	return map[string]string{zfs.PropQuota: none, zfs.PropRefQuota: strconv.FormatInt(size, 10)}
 }
 
-// resting returns the marks m together with readonly=on and canmount=noauto. Every dataset starts with
+// restingProps returns the marks m together with readonly=on and canmount=noauto. Every dataset starts with
 // these, so that a booting host serves no writes.
-func resting(m marks) map[string]string {
+func restingProps(m marks) map[string]string {
 	props := m.properties()
 	props[zfs.PropReadOnly], props[zfs.PropCanMount] = on, noauto
 	return props

@@ -22,11 +22,11 @@ func (w *Worker) startPull(ctx context.Context, a action) error {
 	target := w.l.dataset()
 	if staging {
 		target = w.l.staging()
-		if err := w.parent(ctx, w.l.root()+"/"+stagingDir); err != nil {
+		if err := w.ensureParent(ctx, w.l.root()+"/"+stagingDir); err != nil {
 			return fmt.Errorf("make staging area: %w", err)
 		}
 	}
-	if !staging && w.crowding() {
+	if !staging && w.mustLeaveSpace() {
 		return errCrowding
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -125,7 +125,7 @@ func (w *Worker) transfer(ctx context.Context, job pullJob) (r pullResult) {
 // wait for this work. It returns the share's properties if the job asks for them.
 func (w *Worker) beforePull(ctx context.Context, job pullJob, receive *zfs.ReceiveRequest) (share *stream.Properties, err error) {
 	if w.cfg.Lacks.ReceiveChecks && len(job.req.Have) > 0 {
-		if receive.Have, err = w.present(ctx, job.target, job.known); err != nil {
+		if receive.Have, err = w.currentVersions(ctx, job.target, job.known); err != nil {
 			return nil, err
 		}
 	}
@@ -161,16 +161,16 @@ func (w *Worker) receive(ctx context.Context, job pullJob, r pullResult, p *stre
 // finish ends a pull and returns the sender's error. If the receive failed for a local reason, finish
 // closes the stream and returns nil, so that the failure is reported without waiting for the source.
 func finish(p *stream.Pull, received error) error {
-	if received != nil && !broken(received) {
+	if received != nil && !streamBroke(received) {
 		p.Close()
 		return nil
 	}
 	return p.Finish()
 }
 
-// present returns the versions of target. It avoids a listing by returning known if the newest of
+// currentVersions returns the versions of target. It avoids a listing by returning known if the newest of
 // those still exists; zfs receive itself detects a newer snapshot made by another tool.
-func (w *Worker) present(ctx context.Context, target string, known []zfs.Version) ([]zfs.Version, error) {
+func (w *Worker) currentVersions(ctx context.Context, target string, known []zfs.Version) ([]zfs.Version, error) {
 	if newest := zfs.History(known).Newest(); newest.GUID != 0 {
 		found, err := w.cfg.Engine.Named(ctx, target+"@"+newest.Name)
 		if err == nil && found[0].GUID == newest.GUID {
@@ -210,24 +210,24 @@ func (w *Worker) verify(ctx context.Context, target string, r pullResult, known 
 		r.err = fmt.Errorf("receive ended well but snapshot %s is not there: %w", r.step.To, zfs.ErrStreamCorrupt)
 	case received == nil && sent == nil:
 		r.err = fmt.Errorf("read received snapshot back: %w", err)
-	case sent != nil && (received == nil || broken(received)):
+	case sent != nil && (received == nil || streamBroke(received)):
 		// The sender's error explains more than the receiver's truncated stream.
 		r.err = sent
 	default:
-		r.err = fmt.Errorf("receive %s: %w", r.step.ToName, w.noRoom(ctx, target, received))
+		r.err = fmt.Errorf("receive %s: %w", r.step.ToName, w.explainQuota(ctx, target, received))
 	}
 	return r
 }
 
-// broken reports whether a receive failed only because its stream was interrupted.
-func broken(err error) bool {
+// streamBroke reports whether a receive failed only because its stream was interrupted.
+func streamBroke(err error) bool {
 	return errors.Is(err, zfs.ErrStreamTruncated) || errors.Is(err, stream.ErrUnreachable) ||
 		errors.Is(err, stream.ErrStalled) || errors.Is(err, context.Canceled)
 }
 
-// noRoom adds the name of a parent dataset with a quota to a receive's out-of-space error. ZFS reports
+// explainQuota adds the name of a parent dataset with a quota to a receive's out-of-space error. ZFS reports
 // only that there is no space when such a quota is reached, although the pool may have plenty.
-func (w *Worker) noRoom(ctx context.Context, target string, err error) error {
+func (w *Worker) explainQuota(ctx context.Context, target string, err error) error {
 	if !errors.Is(err, zfs.ErrNoSpace) && !errors.Is(err, zfs.ErrQuota) {
 		return err
 	}

@@ -10,11 +10,11 @@ import (
 	"tarn/zfs"
 )
 
-// pulled updates the worker's state with the result of a finished pull.
-func (w *Worker) pulled(r pullResult) {
+// handlePull updates the worker's state with the result of a finished pull.
+func (w *Worker) handlePull(r pullResult) {
 	w.pull.cancel()
 	w.pull, w.s.pulling, w.s.changedAt = nil, false, time.Now()
-	w.count(r)
+	w.countStep(r)
 	if p := &w.s.props; r.properties != nil {
 		p.take(*r.properties, r.source, cmp.Or(r.askedAgain, r.begun))
 	} else if r.err != nil {
@@ -31,10 +31,10 @@ func (w *Worker) pulled(r pullResult) {
 	if r.staging {
 		w.stale = true
 	} else {
-		w.took(r)
+		w.recordReceived(r)
 	}
 	w.s.wantPull = w.s.wantPull || r.step.Behind > 1 || r.staging
-	w.arrived(r)
+	w.updateLag(r)
 	if !w.s.wantPull {
 		w.s.caughtUp = true
 		if !w.compare {
@@ -43,8 +43,8 @@ func (w *Worker) pulled(r pullResult) {
 	}
 }
 
-// took updates the catalog and the facts with the snapshot that a pull has received.
-func (w *Worker) took(r pullResult) {
+// recordReceived updates the catalog and the facts with the snapshot that a pull has received.
+func (w *Worker) recordReceived(r pullResult) {
 	if w.s.f.ds == nil { // the last refresh found it renamed, and it has been renamed back
 		w.stale = true
 		return
@@ -60,15 +60,15 @@ func (w *Worker) took(r pullResult) {
 	w.s.f.versions, w.s.f.ds.ResumeToken = w.catalog.Versions(), ""
 }
 
-// arrived updates the lag after a successful pull.
-func (w *Worker) arrived(r pullResult) {
+// updateLag updates the lag after a successful pull.
+func (w *Worker) updateLag(r pullResult) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.view.clock.saw(r.step.To, stepAsOf(r.step, r.begun))
+	w.view.clock.recordSource(r.step.To, stepAsOf(r.step, r.begun))
 	w.view.behind = max(0, r.step.Behind-1)
 }
 
-func (w *Worker) count(r pullResult) {
+func (w *Worker) countStep(r pullResult) {
 	kind := r.step.Kind
 	if kind == "" || r.step.UpToDate() {
 		return
@@ -80,7 +80,7 @@ func (w *Worker) count(r pullResult) {
 	w.hooks.Step(w.cfg.ShareID, w.cfg.ReplicaID, kind, result)
 }
 
-// pullFailed records a failed pull. The first retry is immediate if cure expects it to succeed;
+// pullFailed records a failed pull. The first retry is immediate if prepareRetry expects it to succeed;
 // otherwise the pull backs off.
 func (w *Worker) pullFailed(r pullResult) {
 	w.s.wantPull, w.stale = true, true
@@ -88,7 +88,7 @@ func (w *Worker) pullFailed(r pullResult) {
 	if r.staging {
 		k, w.s.bareStream = doPullStaging, w.s.bareStream || r.step.To != 0 && refusedValue(r.err)
 	}
-	cured := w.cure(r)
+	cured := w.prepareRetry(r)
 	if _, forked := commonOf(r); forked && w.s.diverged == nil { // not a failure: a tail must be removed, or the source was rolled back
 		delete(w.failures, k)
 		return
@@ -102,9 +102,9 @@ func (w *Worker) pullFailed(r pullResult) {
 	}
 }
 
-// cure updates the state so that the next actions remove the cause of a failed pull. It reports
+// prepareRetry updates the state so that the next actions remove the cause of a failed pull. It reports
 // whether an immediate retry is worthwhile.
-func (w *Worker) cure(r pullResult) bool {
+func (w *Worker) prepareRetry(r pullResult) bool {
 	switch common, forked := commonOf(r); {
 	case forked:
 		w.forked(common, r.err)
@@ -119,11 +119,11 @@ func (w *Worker) cure(r pullResult) bool {
 	case errors.Is(r.err, zfs.ErrTokenInvalid), errors.Is(r.err, zfs.ErrBaseMissing):
 		w.s.deadToken = w.s.token() || w.s.stagingToken()
 		return w.s.deadToken
-	case errors.Is(r.err, zfs.ErrUnsupported) && lighter(r.step.Flags) != "":
-		w.s.lighter = lighter(r.step.Flags)
+	case errors.Is(r.err, zfs.ErrUnsupported) && withoutCompression(r.step.Flags) != "":
+		w.s.lighter = withoutCompression(r.step.Flags)
 		return true
 	case errors.Is(r.err, zfs.ErrStreamFlags) && !r.staging && w.s.f.flags() == "" && w.s.otherFlags == "":
-		w.s.otherFlags = largeBlocks(r.step.Flags)
+		w.s.otherFlags = toggleLargeBlocks(r.step.Flags)
 		return w.s.otherFlags != ""
 	case errors.Is(r.err, zfs.ErrStreamFlags) && !r.staging:
 		w.s.otherFlags = "" // both variants failed; start over, as either host may be repaired
@@ -146,9 +146,9 @@ func commonOf(r pullResult) (common zfs.GUID, forked bool) {
 	return 0, errors.Is(r.err, stream.ErrNoCommon) && !r.staging
 }
 
-// largeBlocks returns flags with -L inverted, or "" if they are raw or invalid. It provides the second
+// toggleLargeBlocks returns flags with -L inverted, or "" if they are raw or invalid. It provides the second
 // guess for an adopted copy, for which the flags of earlier streams are unknown.
-func largeBlocks(flags string) string {
+func toggleLargeBlocks(flags string) string {
 	f, err := zfs.ParseStreamFlags(flags)
 	if err != nil || f.Raw {
 		return ""

@@ -17,13 +17,13 @@ func TestLagClock(t *testing.T) {
 		t.Error("a lag without any knowledge")
 	}
 	c.holds(1)
-	c.saw(1, now.Add(-3*time.Second))
-	c.saw(2, now.Add(-time.Second))
+	c.recordSource(1, now.Add(-3*time.Second))
+	c.recordSource(2, now.Add(-time.Second))
 	c.holds(1)
 	if d, ok := c.lag(now); !ok || d != 3*time.Second {
 		t.Errorf("lag %v %v", d, ok)
 	}
-	c.saw(1, now.Add(-5*time.Second))
+	c.recordSource(1, now.Add(-5*time.Second))
 	c.holds(1)
 	if d, _ := c.lag(now); d != 3*time.Second {
 		t.Errorf("older news made the lag %v", d)
@@ -33,7 +33,7 @@ func TestLagClock(t *testing.T) {
 		t.Errorf("lag %v after a minute of silence", d)
 	}
 	for g := range 10 * knownHeads {
-		c.saw(zfs.GUID(g+10), now)
+		c.recordSource(zfs.GUID(g+10), now)
 	}
 	if len(c.known) > knownHeads || len(c.order) > knownHeads {
 		t.Errorf("%d heads remembered", len(c.known))
@@ -149,7 +149,7 @@ func TestStep(t *testing.T) {
 		{"news", stateFor(secondary, 3, replica, func(s *state) { s.wantPull = true }), doPull},
 		{"one pull at a time", stateFor(secondary, 3, replica, func(s *state) { s.wantPull, s.pulling = true, true }), doIdle},
 		{"missing: everything", stateFor(secondary, 3, replica, func(s *state) { s.f = facts{} }), doPullStaging},
-		{"arrived: adopt", stateFor(secondary, 3, replica, func(s *state) { s.f = facts{staging: &zfs.Dataset{}, arrived: 1} }), doAdopt},
+		{"arrived: adopt", stateFor(secondary, 3, replica, func(s *state) { s.f = facts{staging: &zfs.Dataset{}, arrived: 1} }), doInstallStaging},
 		{"demotion: out of reach", stateFor(fenced, 3, primary, func(s *state) { s.export = nil; s.f.ds.Mounted = true }), doUnexport},
 		{"demotion: unmount", stateFor(fenced, 3, primary, func(s *state) { s.f.ds.Mounted = true }), doUnmount},
 		{"demotion: read-only", stateFor(fenced, 3, primary, func(s *state) { s.f.ds.ReadOnly = false }), doReadOnly},
@@ -172,7 +172,7 @@ func TestStep(t *testing.T) {
 		{"takeover: out of reach", takeoverState(active, func(s *state) { s.record(); s.f.former.ds.Mounted, s.formerFree = true, true }), doFree},
 		{"takeover: mounted by hand", takeoverState(active, func(s *state) { s.f.former.ds.Mounted, s.f.former.ds.Mountpoint = true, "" }), doRefuse},
 		{"takeover: handles may be open", takeoverState(active, (*state).record), doFree},
-		{"takeover: marked and renamed", takeoverState(active, func(s *state) { s.record(); s.formerFree = true }), doTakeOver},
+		{"takeover: marked and renamed", takeoverState(active, func(s *state) { s.record(); s.formerFree = true }), doAdoptDataset},
 		{"takeover: a missing dataset of an old share is missing", takeoverState(active, func(s *state) { s.a.Established = true }), doRefuse},
 		{"takeover: a received record is none", takeoverState(active, func(s *state) {
 			s.record()

@@ -18,9 +18,9 @@ func (w *Worker) readFacts(ctx context.Context, l layout) (facts, error) {
 	var f facts
 	var err error
 	if f.ds, err = w.dataset(ctx, l.dataset()); err == nil && f.ds == nil {
-		f.ds, f.away, err = w.surelyMissing(ctx, l)
+		f.ds, f.away, err = w.confirmMissing(ctx, l)
 	} else if err != nil {
-		f.ds, err = w.unmeasured(ctx, l, err)
+		f.ds, err = w.readUnmeasured(ctx, l, err)
 	}
 	if err != nil {
 		return f, err
@@ -31,7 +31,7 @@ func (w *Worker) readFacts(ctx context.Context, l layout) (facts, error) {
 		if f.versions, err = w.catalog.Read(ctx, w.cfg.Engine, l.dataset()); err != nil {
 			return f, err
 		}
-		f.base = w.baseOfHalf(ctx, f.ds.ResumeToken)
+		f.base = w.tokenBase(ctx, f.ds.ResumeToken)
 	}
 	if err := w.readStaging(ctx, l, &f); err != nil {
 		return f, err
@@ -65,9 +65,9 @@ func (w *Worker) askCatalog() {
 	w.s.f.versions = list
 }
 
-// baseOfHalf returns the base snapshot of the partial receive that a resume token describes. It
+// tokenBase returns the base snapshot of the partial receive that a resume token describes. It
 // returns 0 for an undecodable token, which the source will reject.
-func (w *Worker) baseOfHalf(ctx context.Context, token string) zfs.GUID {
+func (w *Worker) tokenBase(ctx context.Context, token string) zfs.GUID {
 	if token == "" {
 		return 0
 	}
@@ -78,17 +78,17 @@ func (w *Worker) baseOfHalf(ctx context.Context, token string) zfs.GUID {
 	return info.FromGUID
 }
 
-// surelyMissing double-checks a dataset that was not found. It fails if the pool is not imported,
+// confirmMissing double-checks a dataset that was not found. It fails if the pool is not imported,
 // because the dataset must then be neither recreated nor reported as removed. away is the dataset's
 // new name if it was renamed outside tarn.
-func (w *Worker) surelyMissing(ctx context.Context, l layout) (ds *zfs.Dataset, away string, err error) {
+func (w *Worker) confirmMissing(ctx context.Context, l layout) (ds *zfs.Dataset, away string, err error) {
 	// Probe with Versions, because Dataset would add up the space of the whole pool.
 	_, err = w.cfg.Engine.Versions(ctx, l.pool)
 	if errors.Is(err, zfs.ErrNotExist) {
 		err = &zfs.Error{Op: "get", Object: l.pool, Class: zfs.ErrPoolUnavailable, Text: "the pool is not imported"}
 	}
 	if err == nil {
-		away, err = w.whereabouts(ctx, l)
+		away, err = w.findRenamed(ctx, l)
 	}
 	if err != nil || away != "" {
 		return nil, away, err
@@ -108,10 +108,10 @@ func (r renamedAway) Error() string {
 		"or, to go on without it, take tarn's mark off with `zfs inherit %s %s`", r.now, r.now, r.name, markReplica, r.now)
 }
 
-// whereabouts searches the pool for a dataset with this replica's marks under another name, and
+// findRenamed searches the pool for a dataset with this replica's marks under another name, and
 // returns that name or "". It searches only if the dataset existed before: once, and then again as
 // long as the search succeeds.
-func (w *Worker) whereabouts(ctx context.Context, l layout) (string, error) {
+func (w *Worker) findRenamed(ctx context.Context, l layout) (string, error) {
 	if !w.seek || w.s.a.GetRole() == tarnv1.Role_ROLE_DELETING {
 		return "", nil
 	}
@@ -121,7 +121,7 @@ func (w *Worker) whereabouts(ctx context.Context, l layout) (string, error) {
 	}
 	w.seek = false
 	for _, d := range list {
-		if strayed(d, l) {
+		if isRenamed(d, l) {
 			w.seek = true
 			return d.Name, nil
 		}
@@ -129,9 +129,9 @@ func (w *Worker) whereabouts(ctx context.Context, l layout) (string, error) {
 	return "", nil
 }
 
-// strayed reports whether d is the replica's dataset under another name. Staging datasets and
+// isRenamed reports whether d is the replica's dataset under another name. Staging datasets and
 // divergent copies have the same marks, but do not count.
-func strayed(d zfs.Dataset, l layout) bool {
+func isRenamed(d zfs.Dataset, l layout) bool {
 	m := marksOf(d)
 	dir := path.Dir(d.Name)
 	return d.Name != l.dataset() && m.replica == l.replica && m.share == l.share && m.role != roleDivergent && m.role != "" &&
@@ -149,11 +149,11 @@ func (w *Worker) dataset(ctx context.Context, name string) (*zfs.Dataset, error)
 	return &d, nil
 }
 
-// unmeasured is the fallback when reading the dataset failed with the error why, for example because a
+// readUnmeasured is the fallback when reading the dataset failed with the error why, for example because a
 // full pool kept the engine from measuring the bytes written. If the role does not depend on that
 // number, it returns the dataset without it: an owner must keep serving, and a secondary's retention
 // or removal may free the space. Otherwise it returns why.
-func (w *Worker) unmeasured(ctx context.Context, l layout, why error) (*zfs.Dataset, error) {
+func (w *Worker) readUnmeasured(ctx context.Context, l layout, why error) (*zfs.Dataset, error) {
 	list, err := w.cfg.Engine.Datasets(ctx, l.dataset())
 	if err != nil {
 		return nil, why
@@ -263,12 +263,12 @@ func lookFormer(ctx context.Context, e Engine, from string) (*former, error) {
 			f.below = d.Name
 		}
 	}
-	return f, f.lookDeeper(ctx, e)
+	return f, f.readDetails(ctx, e)
 }
 
-// lookDeeper adds the facts that a listing of filesystems lacks: child volumes and the encryption
+// readDetails adds the facts that a listing of filesystems lacks: child volumes and the encryption
 // root.
-func (f *former) lookDeeper(ctx context.Context, e Properties) error {
+func (f *former) readDetails(ctx context.Context, e Properties) error {
 	children, err := getKnown(ctx, e, f.ds.Name, propChildren)
 	if err != nil {
 		return err

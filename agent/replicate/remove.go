@@ -108,7 +108,7 @@ func (w *Worker) yield(ctx context.Context, dataset string) error {
 			return w.yieldTo(ctx, d, dataset)
 		default:
 			e.Text = fmt.Sprintf("somebody made the clone %s of %s", d.Name, d.Origin)
-			e.Next = fmt.Sprintf("`zfs promote %s` if it is to stay, else `zfs destroy %s`", word(d.Name), word(d.Name))
+			e.Next = fmt.Sprintf("`zfs promote %s` if it is to stay, else `zfs destroy %s`", shellQuote(d.Name), shellQuote(d.Name))
 		}
 	}
 	return e

@@ -62,7 +62,7 @@ func (w *Worker) describe(r *tarnv1.ReplicaReport) {
 		r.Mountpoint = f.ds.Mountpoint
 	}
 	if w.s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE {
-		if !w.s.unrooted() {
+		if !w.s.rootPending() {
 			r.AppliedRootRevision = w.s.a.GetRoot().GetRevision()
 		}
 		r.Idle = w.idleSincePreparing(n.GUID)
@@ -220,7 +220,7 @@ func (w *Worker) problem() *tarnv1.ReplicaError {
 	var worst *failure
 	var of kind
 	for k, f := range w.failures {
-		if !f.normal() && (worst == nil || f.since.Before(worst.since)) {
+		if !f.tolerated() && (worst == nil || f.since.Before(worst.since)) {
 			worst, of = f, k
 		}
 	}
@@ -281,7 +281,7 @@ func (w *Worker) childReport() *tarnv1.ReplicaError {
 	return &tarnv1.ReplicaError{
 		Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED, Retrying: true,
 		Message: fmt.Sprintf("dataset %s was made below the share's: no other replica gets what is in it, and while it is mounted some NFS servers cannot list the share. "+
-			"Take it out with `zfs rename %s %s`, then copy its files into the share, or make it a share of its own with `tarn share manage`", below, word(below), word(out)),
+			"Take it out with `zfs rename %s %s`, then copy its files into the share, or make it a share of its own with `tarn share manage`", below, shellQuote(below), shellQuote(out)),
 	}
 }
 

@@ -195,12 +195,12 @@ func TestUpkeepOfIdleReplicas(t *testing.T) {
 			all = append(all, w)
 		}
 		for _, w := range all {
-			check(t, w.keepUp(t.Context(), false))
+			check(t, w.runRetention(t.Context(), false))
 		}
 		time.Sleep(maintainEvery)
 		ops := counted(fs)
 		for _, w := range all {
-			check(t, w.keepUp(t.Context(), false))
+			check(t, w.runRetention(t.Context(), false))
 		}
 		total := 0
 		for _, n := range ops {

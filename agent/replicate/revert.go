@@ -13,8 +13,8 @@ import (
 // copied or destroyed. Until the active replica has done that, no secondary may pull from it, because
 // its dataset is still the old one, or missing.
 
-// reverts returns the snapshot to which the assignment's epoch reverts, or 0 if it is not a revert.
-func reverts(a *tarnv1.Assignment) zfs.GUID {
+// revertTarget returns the snapshot to which the assignment's epoch reverts, or 0 if it is not a revert.
+func revertTarget(a *tarnv1.Assignment) zfs.GUID {
 	if l := a.GetLineage(); len(l) > 0 && l[len(l)-1].GetReverted() && l[len(l)-1].GetEpoch() == a.GetEpoch() {
 		return zfs.GUID(l[len(l)-1].GetBaseGuid())
 	}
@@ -22,22 +22,22 @@ func reverts(a *tarnv1.Assignment) zfs.GUID {
 }
 
 // reverting reports whether the epoch began with a revert that the dataset has not completed yet.
-func (s *state) reverting() bool { return reverts(s.a) != 0 && s.f.marks.epoch < s.a.GetEpoch() }
+func (s *state) reverting() bool { return revertTarget(s.a) != 0 && s.f.marks.epoch < s.a.GetEpoch() }
 
 // forked returns the newest snapshot that the dataset has in common with the share's history, if the
 // dataset is known to have diverged after it. Otherwise it returns nil.
 func (s *state) forked() *zfs.GUID {
-	base := reverts(s.a)
+	base := revertTarget(s.a)
 	if _, here := s.f.versions.Find(base); s.reverting() && here && s.head().GUID != base {
 		return &base
 	}
 	return s.diverged
 }
 
-// parting returns the rules that bring a dataset back into the share's history. They unexport and
+// rejoinRules returns the rules that bring a dataset back into the share's history. They unexport and
 // unmount a former owner or a diverged dataset, snapshot any unreplicated writes, and put diverged
 // data aside.
-func parting(s *state) []rule {
+func rejoinRules(s *state) []rule {
 	f, forked := &s.f, s.forked()
 	former := f.marks.role != roleReplica
 	_, rebasing := f.marks.rebase()
@@ -51,12 +51,12 @@ func parting(s *state) []rule {
 		must(leave && s.reachable(), do(doUnexport)),
 		must(leave && s.mounted() || former && s.open(), do(doUnmount)),
 		must(!f.ds.ReadOnly, do(doReadOnly)),
-		may(s.barred(), do(doUnbar)),
-		may(!s.barred() && s.misplaced(), do(doPath)),
-		must(f.marks.role == rolePrimary && !rebasing && s.unread(), do(doReadLog)),
+		may(s.mountBlocked(), do(doUnbar)),
+		may(!s.mountBlocked() && s.misplaced(), do(doPath)),
+		must(f.marks.role == rolePrimary && !rebasing && s.canReplayLog(), do(doReadLog)),
 		must(dirty && !rebasing, do(doSealHead)),
 		must(s.following() && s.unexamined(), do(doExamineTail)),
-		must(s.dead(), do(doAbort)),
+		must(s.tokenUnusable(), do(doAbort)),
 		must(rebasing, do(doPutAside)),
 		must(forked != nil, s.rebaseTo(forked)),
 	}

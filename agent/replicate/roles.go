@@ -21,60 +21,60 @@ var (
 	errNoOrigin   = errors.New("no replica has the snapshot that the share is made from: repair one that should have it, or delete the share")
 )
 
-// active returns the rules for the active replica. The rules that stop serving without a lease come
+// activeRules returns the rules for the active replica. The rules that stop serving without a lease come
 // before all rules that need one.
-func active(s *state) []rule {
+func activeRules(s *state) []rule {
 	f, epoch := &s.f, s.a.GetEpoch()
 	switch {
-	case s.takesOver():
-		return takeover(s)
+	case s.mustAdopt():
+		return adoptionRules(s)
 	case f.ds == nil:
-		return creating(s)
+		return createRules(s)
 	}
 	suspended := !s.lease
 	ro := f.ds.ReadOnly
 	var rules []rule
 	if s.reverting() {
-		rules = append(parting(s), must(!s.hasBase(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DIVERGED, errNoRevert)))
+		rules = append(rejoinRules(s), must(!s.hasBase(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DIVERGED, errNoRevert)))
 	}
 	rules = append(rules,
 		must(suspended && s.reachable(), do(doUnexport)),
 		must(suspended && s.open(), do(doUnmount)),
 		must(suspended && !ro, do(doReadOnly)),
 		must(s.token(), do(doAbort)),
-		fitting(s),
+		encryptionRule(s),
 		must(f.marks.role != rolePrimary && !s.hasBase(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DIVERGED, errNoBase)),
 		must(f.marks.role != rolePrimary || f.marks.epoch < epoch, s.marksFor(rolePrimary, epoch, "")),
-		may(s.unlisted && len(unnoted(*f.ds, peerReplicas(s.a))) > 0, do(doNotePeers)),
-		may(s.resize(), do(doQuota)),
+		may(s.unlisted && len(unnotedPeers(*f.ds, peerReplicas(s.a))) > 0, do(doNotePeers)),
+		may(s.needsResize(), do(doQuota)),
 	)
-	return append(append(rules, unlocking(s)...), serving(s)...)
+	return append(append(rules, loadKeyRules(s)...), serveRules(s)...)
 }
 
-// serving returns the rules that make an active replica writable, mounted and exported.
-func serving(s *state) []rule {
+// serveRules returns the rules that make an active replica writable, mounted and exported.
+func serveRules(s *state) []rule {
 	f := &s.f
 	return []rule{
 		must(s.lease && f.ds.ReadOnly, do(doWritable)),
 		// Otherwise clients would write into the directory underneath the mountpoint.
-		must(s.reachable() && !f.ds.Mounted || s.elsewhere(), do(doUnexport)),
+		must(s.reachable() && !f.ds.Mounted || s.exportedElsewhere(), do(doUnexport)),
 		// This precedes doPath: with canmount=on, ZFS mounts a dataset itself when it leaves
 		// mountpoint=legacy.
-		must(s.lease && s.barred(), do(doUnbar)),
+		must(s.lease && s.mountBlocked(), do(doUnbar)),
 		must(s.lease && s.misplaced(), do(doPath)),
 		must(s.lease && !f.ds.Mounted, do(doMount)),
 		// Set the root directory's owner and mode before the first client connects.
-		may(s.lease && s.unrooted(), do(doRoot)),
+		may(s.lease && s.rootPending(), do(doRoot)),
 		may(s.lease && !s.exported(false), action{kind: doExport}),
-		may(len(s.unkept()) > 0, do(doKeepStates)),
+		may(len(s.statesToKeep()) > 0, do(doKeepStates)),
 		may(s.unadopted(), do(doAdoptSnaps)),
-		may(s.unwanted(), do(doRetire)),
+		may(s.hasRemovedSnapshot(), do(doRetire)),
 	}
 }
 
-// resize reports whether the quota differs from the assigned size, unless ZFS has already rejected
+// needsResize reports whether the quota differs from the assigned size, unless ZFS has already rejected
 // that size.
-func (s *state) resize() bool {
+func (s *state) needsResize() bool {
 	if s.a.GetNoQuota() {
 		return s.f.ds.RefQuota != 0 || s.f.ds.Quota != 0
 	}
@@ -94,72 +94,72 @@ func (s *state) hasBase() bool {
 	return true
 }
 
-// creating returns the rules for an active replica without a dataset. They create one only for a new
+// createRules returns the rules for an active replica without a dataset. They create one only for a new
 // replica, because a lost dataset must not be replaced by an empty share.
-func creating(s *state) []rule {
+func createRules(s *state) []rule {
 	src := s.a.GetCloneSource()
 	want := zfs.GUID(src.GetGuid())
 	complete := s.f.arrived != 0
-	return append(vanished(s), []rule{
+	return append(missingRules(s), []rule{
 		must(s.a.GetEstablished() || s.a.GetEpoch() > 1, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING, errMissing)),
 		must(s.a.GetEncrypted() && src != nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED, errKeyedClone)),
-		must(s.a.GetEncrypted() && !s.keyed, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED, errNoKeys)),
+		must(s.a.GetEncrypted() && !s.hasKeyDir, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED, errNoKeys)),
 		must(src != nil && src.GetSource() == nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoOrigin)),
 		must(s.deadToken && s.stagingToken(), do(doAbortStaging)),
-		must(s.junk(), do(doDropStaging)),
-		must(src != nil && complete, do(doAdopt)),
+		must(s.stagingUnusable(), do(doDropStaging)),
+		must(src != nil && complete, do(doInstallStaging)),
 		must(src != nil && src.GetSamePool(), do(doClone)),
 		must(src != nil && !s.pulling, action{kind: doPullStaging, want: want}),
 		must(src == nil, do(doCreate)),
 	}...)
 }
 
-// vanished returns the rules for a missing dataset: remove the export of its former path, and refuse
+// missingRules returns the rules for a missing dataset: remove the export of its former path, and refuse
 // to recreate or pull a dataset that was only renamed.
-func vanished(s *state) []rule {
+func missingRules(s *state) []rule {
 	return []rule{
 		must(s.exposed(), do(doUnexport)),
 		must(s.f.away != "", refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING, renamedAway{s.f.away, s.l.dataset()})),
 	}
 }
 
-// secondary returns the rules for a replica that follows another one.
-func secondary(s *state) []rule {
+// secondaryRules returns the rules for a replica that follows another one.
+func secondaryRules(s *state) []rule {
 	f, epoch := &s.f, s.a.GetEpoch()
-	if s.takesOver() {
-		return takeover(s)
+	if s.mustAdopt() {
+		return adoptionRules(s)
 	}
 	if f.ds == nil {
-		return append(vanished(s), []rule{
+		return append(missingRules(s), []rule{
 			must(s.a.GetSource() == nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoSource)),
 			must(s.deadToken && s.stagingToken(), do(doAbortStaging)),
-			must(s.junk(), do(doDropStaging)),
-			must(f.arrived != 0, do(doAdopt)),
+			must(s.stagingUnusable(), do(doDropStaging)),
+			must(f.arrived != 0, do(doInstallStaging)),
 			may(!s.pulling, do(doPullStaging)),
 		}...)
 	}
 	empty := f.versions.Newest().GUID == 0 && !s.pulling && f.ds.ResumeToken == ""
-	rules := append(parting(s),
+	rules := append(rejoinRules(s),
 		must(empty, s.rebaseTo(new(zfs.GUID))),
 		must(f.marks.role != roleReplica || f.marks.epoch < epoch || !f.received.Lasting(), s.marksFor(roleReplica, epoch, "")),
-		must(s.unheld() && s.promised(), do(doHoldLast)),
-		fitting(s),
+		must(s.headUnheld() && s.headIsFinal(), do(doHoldLast)),
+		encryptionRule(s),
 	)
-	return append(append(rules, leftover(s)...), following(s)...)
+	return append(append(rules, leftoverRules(s)...), followRules(s)...)
 }
 
-// leftover returns the rules that discard a staging dataset although the replica has its dataset. That
+// leftoverRules returns the rules that discard a staging dataset although the replica has its dataset. That
 // happens when the dataset was renamed away and has been renamed back.
-func leftover(s *state) []rule {
+func leftoverRules(s *state) []rule {
 	return []rule{
 		may(s.stagingToken() && !s.pulling, do(doAbortStaging)),
 		may(s.f.staging != nil && !s.stagingToken() && !s.pulling, do(doDropStaging)),
 	}
 }
 
-// promised reports whether the head is the final snapshot of a promotion, which must be held at once.
+// headIsFinal reports whether the head is the final snapshot of a promotion, which must be held at once.
 // Otherwise retention holds the last received snapshot before it removes anything.
-func (s *state) promised() bool {
+func (s *state) headIsFinal() bool {
 	final := zfs.GUID(s.a.GetFinalGuid())
 	return final != 0 && s.head().GUID == final
 }
@@ -176,47 +176,47 @@ func (s *state) rebaseTo(common *zfs.GUID) action {
 	return s.marksFor(s.f.marks.role, s.f.marks.epoch, rebasePrefix+g.String())
 }
 
-// following returns the rules for the steady state of a secondary: export it read-only if it is
+// followRules returns the rules for the steady state of a secondary: export it read-only if it is
 // readable, copy the share's properties, and pull.
-func following(s *state) []rule {
+func followRules(s *state) []rule {
 	differs := len(s.differing()) > 0
 	show := s.readable() && !s.locked() && !differs
 	return []rule{
 		may(s.f.ds.Quota != 0 || s.f.ds.RefQuota != 0, do(doQuota)),
-		may(s.locked() && s.keyless == nil, do(doLoadKey)),
+		may(s.locked() && s.keyErr == nil, do(doLoadKey)),
 		// Otherwise clients would see the directory underneath the mountpoint.
-		may(s.reachable() && !s.f.ds.Mounted || s.elsewhere(), do(doUnexport)),
+		may(s.reachable() && !s.f.ds.Mounted || s.exportedElsewhere(), do(doUnexport)),
 		may(!show && s.reachable(), do(doUnexport)),
 		may(!show && s.f.ds.Mounted, do(doUnmount)),
 		may(s.props.outdated, do(doAskProperties)),
 		may(s.propertiesDue(), do(doProperties)),
 		may(show && s.confirmed && s.propertiesRead() && !s.f.ds.Mounted && !s.reachable(), do(doMount)),
 		may(show && s.confirmed && s.propertiesRead() && s.f.ds.Mounted && !s.exported(true), action{kind: doExport, readOnly: true}),
-		may(len(s.unkept()) > 0, do(doKeepStates)),
-		may(s.unwanted(), do(doRetire)),
+		may(len(s.statesToKeep()) > 0, do(doKeepStates)),
+		may(s.hasRemovedSnapshot(), do(doRetire)),
 		may(s.a.GetSource() == nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoSource)),
 		// Do not receive on top of damaged data.
 		may(s.damage != nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED, s.damage)),
-		may(!s.pulling && s.flags != "" && (s.f.flags() == "" || s.flags == lighter(s.f.flags())), do(doKeepFlags)),
+		may(!s.pulling && s.flags != "" && (s.f.flags() == "" || s.flags == withoutCompression(s.f.flags())), do(doKeepFlags)),
 		must(s.tailInTheWay(), do(doClearTail)),
 		may(s.wantPull && !s.pulling, do(doPull)),
 	}
 }
 
-// fenced returns the rules for an owner that is being demoted, and for the target of a forced
+// fencedRules returns the rules for an owner that is being demoted, and for the target of a forced
 // promotion, which is sealed against the old epoch. The result of each action is checked before the
 // next one.
-func fenced(s *state) []rule {
+func fencedRules(s *state) []rule {
 	f := &s.f
 	if f.ds == nil {
-		return vanished(s)
+		return missingRules(s)
 	}
 	floor := s.marksFor(roleFenced, s.a.GetEpoch()+1, s.a.GetOpId())
 	if s.a.GetSeal() {
 		return []rule{
 			must(s.token(), do(doAbort)),
 			may(s.unexamined(), do(doExamineTail)),
-			must(!s.floored(), floor),
+			must(!s.markedFenced(), floor),
 			may(s.reachable(), do(doUnexport)),
 			may(f.ds.Mounted, do(doUnmount)),
 		}
@@ -225,9 +225,9 @@ func fenced(s *state) []rule {
 		must(s.reachable(), do(doUnexport)),
 		must(s.open(), do(doUnmount)),
 		must(!f.ds.ReadOnly, do(doReadOnly)),
-		may(s.floored() && s.unexamined(), do(doExamineTail)),
+		may(s.markedFenced() && s.unexamined(), do(doExamineTail)),
 		must(!s.final(), do(doFinal)),
-		must(!s.floored(), floor),
+		must(!s.markedFenced(), floor),
 	}
 }
 
@@ -243,13 +243,13 @@ func (s *state) acked() bool {
 		return false
 	}
 	if s.a.GetSeal() {
-		return s.f.ds == nil && s.f.away == "" || s.floored() && !s.token()
+		return s.f.ds == nil && s.f.away == "" || s.markedFenced() && !s.token()
 	}
-	return s.f.ds != nil && !s.reachable() && !s.open() && s.f.ds.ReadOnly && s.final() && s.floored()
+	return s.f.ds != nil && !s.reachable() && !s.open() && s.f.ds.ReadOnly && s.final() && s.markedFenced()
 }
 
-// deleting returns the rules that remove a replica from this host. Divergent copies are kept.
-func deleting(s *state) []rule {
+// deleteRules returns the rules that remove a replica from this host. Divergent copies are kept.
+func deleteRules(s *state) []rule {
 	f := &s.f
 	mine := f.ds != nil && s.own()
 	return []rule{

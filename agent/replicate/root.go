@@ -7,8 +7,8 @@ import (
 	"tarn/zfs"
 )
 
-// unrooted reports whether the assigned owner and mode of the root directory are not applied yet.
-func (s *state) unrooted() bool {
+// rootPending reports whether the assigned owner and mode of the root directory are not applied yet.
+func (s *state) rootPending() bool {
 	wish := s.a.GetRoot().GetRevision()
 	return wish != 0 && wish != s.rooted && local(*s.f.ds, markRoot) != strconv.FormatUint(wish, 10)
 }

@@ -23,14 +23,14 @@ func (w *Worker) Run(ctx context.Context) error {
 	for {
 		lease := w.cfg.Lease.Changed()
 		w.round(ctx)
-		timer.Reset(w.idle(time.Now()))
+		timer.Reset(w.sleepTime(time.Now()))
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-w.wake:
 		case <-lease:
 		case r := <-w.pullDone():
-			w.pulled(r)
+			w.handlePull(r)
 		case job := <-w.jobs:
 			job(ctx)
 		case <-timer.C:
@@ -51,7 +51,7 @@ func (w *Worker) round(ctx context.Context) {
 	begun := time.Now()
 	w.begun = begun
 	for ctx.Err() == nil {
-		w.adopt()
+		w.loadAssignment()
 		if w.s.a == nil {
 			return
 		}
@@ -66,13 +66,13 @@ func (w *Worker) round(ctx context.Context) {
 		if w.cfg.Damage != nil {
 			w.s.damage = w.cfg.Damage(w.l.dataset())
 		}
-		w.tellNeighbours()
+		w.updateNeighbours()
 		w.finishResync()
 		act := step(&w.s)
 		if act.kind == doIdle || act.kind == doRefuse {
-			w.rest(act)
+			w.recordRefusal(act)
 			w.lookForUsers(ctx)
-			w.forget(begun)
+			w.dropOldFailures(begun)
 			w.report()
 			// Retention runs after the report, so that it does not delay news of a received snapshot.
 			if w.maintain(ctx) {
@@ -84,8 +84,8 @@ func (w *Worker) round(ctx context.Context) {
 	}
 }
 
-// adopt makes the newest assignment the current one, and picks up the requests of Look and Reexport.
-func (w *Worker) adopt() {
+// loadAssignment makes the newest assignment the current one, and picks up the requests of Look and Reexport.
+func (w *Worker) loadAssignment() {
 	w.mu.Lock()
 	a := w.assigned
 	w.stale, w.changed = w.stale || w.changed, false
@@ -99,9 +99,9 @@ func (w *Worker) adopt() {
 		return
 	}
 	w.s.a, w.s.l = a, w.l
-	w.s.backoff, w.s.keyed = w.backingOff, w.cfg.Keys != nil
-	if starts(a, old) {
-		w.begin(old)
+	w.s.backoff, w.s.hasKeyDir = w.backingOff, w.cfg.Keys != nil
+	if startsEpisode(a, old) {
+		w.beginEpisode(old)
 	}
 	if a.GetPreparingOpId() != old.GetPreparingOpId() {
 		w.preparing = time.Now()
@@ -131,9 +131,9 @@ func (s *state) mayCome(old *tarnv1.Assignment) bool {
 	return false
 }
 
-// begin starts a new episode. It stops the previous episode's pull and subscription, and resets its
+// beginEpisode starts a new episode. It stops the previous episode's pull and subscription, and resets its
 // state.
-func (w *Worker) begin(old *tarnv1.Assignment) {
+func (w *Worker) beginEpisode(old *tarnv1.Assignment) {
 	w.stopPull()
 	w.unfollow()
 	w.s.episode = episode{wantPull: true}
@@ -183,12 +183,12 @@ func (w *Worker) keyDue(now time.Time) bool {
 	return w.s.a.GetEncrypted() && w.s.f.ds != nil && !w.s.pulling && now.Sub(w.keySeen) > keyCheck
 }
 
-// lookForKey sets state.keyless to the reason why a locked dataset's key cannot be loaded, or to nil.
+// lookForKey sets state.keyErr to the reason why a locked dataset's key cannot be loaded, or to nil.
 // It keeps the old error value if the text is the same, so that the refusal is logged only once.
 func (w *Worker) lookForKey() {
 	err := w.keyTrouble()
-	if err == nil || w.s.keyless == nil || w.s.keyless.Error() != err.Error() {
-		w.s.keyless = err
+	if err == nil || w.s.keyErr == nil || w.s.keyErr.Error() != err.Error() {
+		w.s.keyErr = err
 	}
 }
 
@@ -205,15 +205,15 @@ func (w *Worker) keyTrouble() error {
 	return nil
 }
 
-// tellNeighbours updates the components that depend on the replica's role: the cadence that takes its
+// updateNeighbours updates the components that depend on the replica's role: the cadence that takes its
 // snapshots, the board that its secondaries read, and the feed of its source's heads.
-func (w *Worker) tellNeighbours() {
+func (w *Worker) updateNeighbours() {
 	if t, ok := w.tracked(); ok {
 		w.cfg.Cadence.Set(t)
 		w.noticeTracking()
 	} else {
 		w.cfg.Cadence.Remove(w.cfg.ReplicaID)
-		w.postFrozen()
+		w.publishFinal()
 	}
 	if w.s.a.GetRole() == tarnv1.Role_ROLE_SECONDARY && w.s.a.GetSource() != nil {
 		w.followSource()
@@ -230,7 +230,7 @@ func (w *Worker) act(ctx context.Context, a action) {
 	err := w.execute(ctx, a)
 	w.s.changedAt = time.Now()
 	if ctx.Err() == nil {
-		w.fenced(a.kind, err)
+		w.reportFence(a.kind, err)
 	}
 	if err != nil {
 		w.stale = true
@@ -245,17 +245,17 @@ func (w *Worker) act(ctx context.Context, a action) {
 	w.log.Debug("did", "action", string(a.kind))
 }
 
-// fenced calls Hooks.Fence if an action has completed a suspension, demotion or seal, or has failed as
+// reportFence calls Hooks.Fence if an action has completed a suspension, demotion or seal, or has failed as
 // part of one.
-func (w *Worker) fenced(k kind, err error) {
-	if name := fencing(w.s.a, k, err != nil); name != "" {
+func (w *Worker) reportFence(k kind, err error) {
+	if name := fenceName(w.s.a, k, err != nil); name != "" {
 		w.hooks.Fence(name, err)
 	}
 }
 
-// fencing returns the name that Hooks.Fence receives for the outcome of an action, or "" if the hook
+// fenceName returns the name that Hooks.Fence receives for the outcome of an action, or "" if the hook
 // is not to be called.
-func fencing(a *tarnv1.Assignment, k kind, failed bool) string {
+func fenceName(a *tarnv1.Assignment, k kind, failed bool) string {
 	part := k == doUnexport || k == doUnmount || k == doReadOnly || k == doFinal || k == doMark
 	switch {
 	case a.GetRole() == tarnv1.Role_ROLE_ACTIVE && (k == doReadOnly || failed && (k == doUnexport || k == doUnmount)):
@@ -268,8 +268,8 @@ func fencing(a *tarnv1.Assignment, k kind, failed bool) string {
 	return "demote"
 }
 
-// rest ends a round's actions: it records the refusal in a, or clears the last one if a is doIdle.
-func (w *Worker) rest(a action) {
+// recordRefusal ends a round's actions: it records the refusal in a, or clears the last one if a is doIdle.
+func (w *Worker) recordRefusal(a action) {
 	if a.kind == doIdle {
 		w.refusal = nil
 		return
@@ -305,10 +305,10 @@ func (w *Worker) obstructed() bool {
 	return unfit || renamed
 }
 
-// forget drops the failures whose backoff had expired when the round began and whose action was no
+// dropOldFailures drops the failures whose backoff had expired when the round began and whose action was no
 // longer needed. The failure of a pull is kept while a pull is running, since its result is still
 // open.
-func (w *Worker) forget(begun time.Time) {
+func (w *Worker) dropOldFailures(begun time.Time) {
 	for k, f := range w.failures {
 		running := w.s.pulling && (k == doPull || k == doPullStaging)
 		if f.until.Before(begun) && !running && k != doPrune { // retention runs after this function
@@ -317,8 +317,8 @@ func (w *Worker) forget(begun time.Time) {
 	}
 }
 
-// idle returns how long the worker may sleep unless an event wakes it.
-func (w *Worker) idle(now time.Time) time.Duration {
+// sleepTime returns how long the worker may sleep unless an event wakes it.
+func (w *Worker) sleepTime(now time.Time) time.Duration {
 	wait := min(maintainEvery, w.untilKeyTry(now))
 	if w.obstructed() || w.early.untold != nil {
 		wait = min(wait, lookAgain)

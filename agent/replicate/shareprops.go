@@ -260,9 +260,9 @@ func (w *Worker) publishProperties(own zfs.Properties) (stream.Properties, int) 
 	return w.cfg.Board.SetProperties(w.cfg.ReplicaID, values), beyond
 }
 
-// tellProperties reads the share's properties for a secondary's request. It may be called concurrently
+// serveProperties reads the share's properties for a secondary's request. It may be called concurrently
 // with Run.
-func (w *Worker) tellProperties(ctx context.Context) (stream.Properties, error) {
+func (w *Worker) serveProperties(ctx context.Context) (stream.Properties, error) {
 	own, err := allProperties(ctx, w.cfg.Engine, w.l.dataset())
 	if err != nil {
 		return stream.Properties{}, err

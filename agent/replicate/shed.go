@@ -27,7 +27,7 @@ type earlyPruning struct{ told, untold *tarnv1.EarlyPruning }
 // number. It waits for the worker to finish its current round.
 func (w *Worker) Shed(ctx context.Context, rank retention.Rank) int {
 	done := make(chan int, 1)
-	_ = w.between(ctx, func(run context.Context) { done <- w.shed(run, rank) }) // it fails only when ctx ends
+	_ = w.runBetweenRounds(ctx, func(run context.Context) { done <- w.shed(run, rank) }) // it fails only when ctx ends
 	select {
 	case n := <-done:
 		return n
@@ -55,7 +55,7 @@ func (w *Worker) shed(ctx context.Context, rank retention.Rank) int {
 	}
 	if len(gone) > 0 {
 		w.early.add(rank, gone)
-		w.tell(retention.Outcome{Destroyed: len(gone)})
+		w.reportRetention(retention.Outcome{Destroyed: len(gone)})
 		w.log.Warn("the pool is short of space: snapshots were removed early", "count", len(gone), "oldest", gone[0].Name, "newest", gone[len(gone)-1].Name)
 	}
 	return len(gone)
@@ -97,9 +97,9 @@ func (e *earlyPruning) current(now time.Time) *tarnv1.EarlyPruning {
 // shares.
 var errCrowding = fmt.Errorf("the pool's last space is left to the shares that are written there: %w", zfs.ErrNoSpace)
 
-// crowding reports whether the secondary must stop receiving with errCrowding. It never blocks a
+// mustLeaveSpace reports whether the secondary must stop receiving with errCrowding. It never blocks a
 // promotion.
-func (w *Worker) crowding() bool {
+func (w *Worker) mustLeaveSpace() bool {
 	a := w.s.a
 	return w.cfg.Crowded != nil && w.cfg.Crowded() && a.GetKeep() != nil && a.GetOpId() == "" && w.s.f.ds != nil && w.s.f.ds.SnapshotsUsed > 0
 }

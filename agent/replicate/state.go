@@ -49,13 +49,13 @@ type state struct {
 	below string
 	// damage describes data of the dataset that the pool cannot read, or is nil.
 	damage error
-	// keyed means that this host has a key directory, so it can create encrypted shares.
-	keyed bool
-	// keyless is the reason why a locked dataset's key cannot be loaded, or nil if loading can be
+	// hasKeyDir means that this host has a key directory, so it can create encrypted shares.
+	hasKeyDir bool
+	// keyErr is the reason why a locked dataset's key cannot be loaded, or nil if loading can be
 	// tried.
-	keyless error
-	props   shareProperties
-	tail    tail
+	keyErr error
+	props  shareProperties
+	tail   tail
 	// backoff reports whether an action has failed recently and must not be retried yet.
 	backoff func(kind) bool
 }
@@ -106,8 +106,8 @@ type episode struct {
 	untied bool
 }
 
-// starts reports whether the assignment a, following old, begins a new episode.
-func starts(a, old *tarnv1.Assignment) bool {
+// startsEpisode reports whether the assignment a, following old, begins a new episode.
+func startsEpisode(a, old *tarnv1.Assignment) bool {
 	return old == nil || old.GetRole() != a.GetRole() || old.GetEpoch() != a.GetEpoch() || old.GetOpId() != a.GetOpId() ||
 		old.GetSource().GetReplicaId() != a.GetSource().GetReplicaId() || old.GetSeal() != a.GetSeal()
 }
@@ -126,10 +126,10 @@ func (s *state) own() bool {
 	return s.f.marks.share == s.a.GetShareId() && s.f.marks.replica == s.a.GetReplicaId()
 }
 
-// ahead reports whether the dataset is marked with a later epoch than the assignment's, which must
+// epochAhead reports whether the dataset is marked with a later epoch than the assignment's, which must
 // then be refused. The promotion that raised the mark is exempt, since it runs under the epoch that it
 // ends.
-func (s *state) ahead() bool {
+func (s *state) epochAhead() bool {
 	m, epoch := s.f.marks, s.a.GetEpoch()
 	if s.a.GetRole() == tarnv1.Role_ROLE_FENCED && m.role == roleFenced && m.op == s.a.GetOpId() {
 		return m.epoch > epoch+1
@@ -154,10 +154,10 @@ func (s *state) open() bool { return s.f.ds != nil && (s.f.ds.Mounted || !s.rele
 
 func (s *state) token() bool { return s.f.ds != nil && s.f.ds.ResumeToken != "" }
 
-// dead reports whether a partial receive can never complete: the source cannot resume it, or its base
+// tokenUnusable reports whether a partial receive can never complete: the source cannot resume it, or its base
 // is no longer the newest snapshot. ZFS detects the second case only at the end of the stream, on
 // every attempt.
-func (s *state) dead() bool {
+func (s *state) tokenUnusable() bool {
 	stranded := s.f.base != 0 && s.f.versions.Newest().GUID != s.f.base && !s.pulling && !s.onlyTailAfter(s.f.base)
 	return s.token() && (s.deadToken || stranded)
 }
@@ -165,20 +165,20 @@ func (s *state) dead() bool {
 // stagingToken reports whether the staging dataset holds a partial receive.
 func (s *state) stagingToken() bool { return s.f.staging != nil && s.f.staging.ResumeToken != "" }
 
-// junk reports whether a staging dataset exists that is neither resumable nor complete.
-func (s *state) junk() bool {
+// stagingUnusable reports whether a staging dataset exists that is neither resumable nor complete.
+func (s *state) stagingUnusable() bool {
 	return s.f.staging != nil && s.f.staging.ResumeToken == "" && s.f.arrived == 0 && !s.pulling
 }
 
 // exported reports whether the assigned access rules are in force at the current mountpoint.
 func (s *state) exported(readOnly bool) bool {
 	e := s.export
-	return e != nil && e.active && !e.lapsed && e.readOnly == readOnly && e.revision == s.a.GetExports().GetRevision() && !s.elsewhere()
+	return e != nil && e.active && !e.lapsed && e.readOnly == readOnly && e.revision == s.a.GetExports().GetRevision() && !s.exportedElsewhere()
 }
 
-// elsewhere reports whether the export is at an earlier mountpoint of the dataset, where clients would
+// exportedElsewhere reports whether the export is at an earlier mountpoint of the dataset, where clients would
 // now see other files.
-func (s *state) elsewhere() bool {
+func (s *state) exportedElsewhere() bool {
 	return s.exposed() && s.f.ds != nil && s.export.at != "" && s.export.at != s.f.ds.Mountpoint
 }
 
@@ -197,24 +197,26 @@ func (s *state) readable() bool {
 // locked reports whether the dataset is encrypted and its key is not loaded.
 func (s *state) locked() bool { return s.a.GetEncrypted() && s.f.ds != nil && !s.f.ds.KeyLoaded }
 
-// unread reports whether the intent log may hold writes that are in no snapshot, and readLog can
+// canReplayLog reports whether the intent log may hold writes that are in no snapshot, and readLog can
 // replay it.
-func (s *state) unread() bool { return s.unseen() && !s.locked() && s.f.ds.Mountpoint != "" }
+func (s *state) canReplayLog() bool {
+	return s.logUnreplayed() && !s.locked() && s.f.ds.Mountpoint != ""
+}
 
-// unseen reports whether the intent log may not have been replayed: the dataset has not been mounted
+// logUnreplayed reports whether the intent log may not have been replayed: the dataset has not been mounted
 // since this process started, and its demotion is not complete.
-func (s *state) unseen() bool { return !s.opened && !s.floored() }
+func (s *state) logUnreplayed() bool { return !s.opened && !s.markedFenced() }
 
-// unheld reports whether the head still needs the tarn.last hold. A snapshot of diverged data never
+// headUnheld reports whether the head still needs the tarn.last hold. A snapshot of diverged data never
 // does, because it was not received.
-func (s *state) unheld() bool {
+func (s *state) headUnheld() bool {
 	n := s.head()
 	return n.GUID != 0 && n.GUID != s.heldLast && !strings.HasPrefix(n.Name, naming.DivergentPrefix)
 }
 
-// floored reports whether the running promotion has marked the dataset as fenced with the next epoch,
+// markedFenced reports whether the running promotion has marked the dataset as fenced with the next epoch,
 // so that it refuses the epoch that ends.
-func (s *state) floored() bool {
+func (s *state) markedFenced() bool {
 	m := s.f.marks
 	return m.role == roleFenced && m.epoch == s.a.GetEpoch()+1 && m.op == s.a.GetOpId()
 }
@@ -228,13 +230,13 @@ func (s *state) conforms() bool {
 	case tarnv1.Role_ROLE_SECONDARY:
 		return m.role == roleReplica && m.epoch == a.GetEpoch() && m.op == ""
 	case tarnv1.Role_ROLE_FENCED:
-		return s.floored()
+		return s.markedFenced()
 	}
 	return a.GetRole() == tarnv1.Role_ROLE_DELETING || a.GetRole() == tarnv1.Role_ROLE_RELEASING
 }
 
-// unwanted reports whether the dataset has a user's snapshot that the assignment lists as removed.
-func (s *state) unwanted() bool {
+// hasRemovedSnapshot reports whether the dataset has a user's snapshot that the assignment lists as removed.
+func (s *state) hasRemovedSnapshot() bool {
 	for _, r := range s.a.GetRemovedSnapshots() {
 		if _, ok := s.f.versions.Named(naming.UserPrefix + r.GetSnapshotId()); ok && !keepsName(r) {
 			return true

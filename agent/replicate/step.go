@@ -13,32 +13,32 @@ func step(s *state) action {
 	}
 	switch s.a.GetRole() {
 	case tarnv1.Role_ROLE_ACTIVE:
-		return first(s, append(guard(s), active(s)...))
+		return firstAction(s, append(guardRules(s), activeRules(s)...))
 	case tarnv1.Role_ROLE_SECONDARY:
-		return first(s, append(guard(s), secondary(s)...))
+		return firstAction(s, append(guardRules(s), secondaryRules(s)...))
 	case tarnv1.Role_ROLE_FENCED:
-		return first(s, append(guard(s), fenced(s)...))
+		return firstAction(s, append(guardRules(s), fencedRules(s)...))
 	case tarnv1.Role_ROLE_DELETING:
-		return first(s, deleting(s))
+		return firstAction(s, deleteRules(s))
 	case tarnv1.Role_ROLE_RELEASING:
-		return first(s, append(unfinished(s), releasing(s)...))
+		return firstAction(s, append(rebaseRules(s), releaseRules(s)...))
 	case tarnv1.Role_ROLE_UNSPECIFIED:
 	}
 	return refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED, errRole)
 }
 
-// guard returns the rules that precede those of the active, secondary and fenced roles. They complete
+// guardRules returns the rules that precede those of the active, secondary and fenced roles. They complete
 // an interrupted rebase, and refuse a dataset that has foreign marks or a later epoch.
-func guard(s *state) []rule {
+func guardRules(s *state) []rule {
 	f := &s.f
-	return append(unfinished(s),
+	return append(rebaseRules(s),
 		must(f.ds != nil && !s.own(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PERMISSION_DENIED, errForeign)),
-		must(f.ds != nil && s.ahead(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errEpochAhead)),
+		must(f.ds != nil && s.epochAhead(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errEpochAhead)),
 	)
 }
 
-// unfinished returns the rules that complete a rebase after the dataset was put aside.
-func unfinished(s *state) []rule {
+// rebaseRules returns the rules that complete a rebase after the dataset was put aside.
+func rebaseRules(s *state) []rule {
 	f := &s.f
 	cloneOf := f.ds != nil && f.moved != nil && strings.HasPrefix(f.ds.Origin, f.moved.Name+"@")
 	return []rule{
@@ -48,9 +48,9 @@ func unfinished(s *state) []rule {
 	}
 }
 
-// first returns the action of the first rule that applies and is not backing off. It returns doIdle if
+// firstAction returns the action of the first rule that applies and is not backing off. It returns doIdle if
 // there is none, or if a barrier is backing off.
-func first(s *state, rules []rule) action {
+func firstAction(s *state, rules []rule) action {
 	for _, r := range rules {
 		if !r.when {
 			continue

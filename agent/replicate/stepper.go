@@ -120,7 +120,7 @@ func (st Stepper) Assignment() *tarnv1.Assignment { return st.w.s.a }
 // Assign makes the worker follow a.
 func (st Stepper) Assign(a *tarnv1.Assignment) {
 	st.w.assigned = a
-	st.w.adopt()
+	st.w.loadAssignment()
 }
 
 // Next returns the worker's next action. A non-nil falsify may change the premises of this one decision.
@@ -143,7 +143,7 @@ func (st Stepper) MarkAsOwner() Action {
 func (st Stepper) Execute(ctx context.Context, a Action) error { return st.w.execute(ctx, a.act) }
 
 // Fenced reports whether the dataset is marked with an epoch above the assignment's.
-func (st Stepper) Fenced() bool { return st.w.s.f.ds != nil && st.w.s.ahead() }
+func (st Stepper) Fenced() bool { return st.w.s.f.ds != nil && st.w.s.epochAhead() }
 
 // Done reports whether the worker has finished its part of a promotion.
 func (st Stepper) Done() bool { return st.w.s.acked() }
@@ -171,11 +171,11 @@ func (st Stepper) Pulled(step stream.Step, versions []zfs.Version, err error) zf
 		r.asked = catalog.Now()
 	}
 	st.w.pull = &running{cancel: func() {}}
-	st.w.pulled(r)
+	st.w.handlePull(r)
 	return st.w.s.heldLast
 }
 
 // RestingProperties returns the properties of an unmounted dataset with the given marks.
 func RestingProperties(share, replica, role string, epoch uint64) map[string]string {
-	return resting(marks{share: share, replica: replica, role: role, epoch: epoch})
+	return restingProps(marks{share: share, replica: replica, role: role, epoch: epoch})
 }

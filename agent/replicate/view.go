@@ -33,7 +33,7 @@ func (v *view) measure() (seen stream.Seen, ok bool) {
 		seen, ok = v.follow.Seen()
 	}
 	if ok {
-		v.clock.saw(seen.GUID, seen.AsOf)
+		v.clock.recordSource(seen.GUID, seen.AsOf)
 	}
 	v.clock.holds(v.head)
 	return seen, ok
@@ -65,8 +65,8 @@ type lagClock struct {
 // reset clears the clock, for a new source or a new history.
 func (c *lagClock) reset() { *c = lagClock{} }
 
-// saw records that the source's live data equaled the snapshot head at the time asOf.
-func (c *lagClock) saw(head zfs.GUID, asOf time.Time) {
+// recordSource records that the source's live data equaled the snapshot head at the time asOf.
+func (c *lagClock) recordSource(head zfs.GUID, asOf time.Time) {
 	if head == 0 || asOf.IsZero() {
 		return
 	}

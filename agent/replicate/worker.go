@@ -271,8 +271,8 @@ func (w *Worker) Grant(peerHostID string) (stream.Grant, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	g := stream.Grant{Dataset: w.l.dataset(), Epoch: w.assigned.GetEpoch(), Raw: w.assigned.GetEncrypted(), Flags: w.view.flags}
-	g.Past, g.Properties = w.past, w.tellProperties
-	if said := w.view.report; reverts(w.assigned) != 0 && (!said.GetReady() || said.GetObservedEpoch() != g.Epoch) {
+	g.Past, g.Properties = w.past, w.serveProperties
+	if said := w.view.report; revertTarget(w.assigned) != 0 && (!said.GetReady() || said.GetObservedEpoch() != g.Epoch) {
 		g.Epoch-- // the revert is not complete, so the data is still that of the previous epoch
 	}
 	for _, p := range w.assigned.GetPeers() {
@@ -340,12 +340,12 @@ func (w *Worker) failed(k kind, err error) {
 	if latest := f.last.Add(lookAgain); k == doExport && HasEndpoint(w.s.a.GetExports()) && f.until.After(latest) {
 		f.until = latest // clients are waiting, and no event signals a repaired network
 	}
-	if k == doPullStaging && w.follow != nil && w.s.news == 0 && f.normal() {
+	if k == doPullStaging && w.follow != nil && w.s.news == 0 && f.tolerated() {
 		f.until = f.last.Add(feedPatience) // followSource ends the backoff when a head is announced
 	}
 	code, sentence := explain(k, err)
 	w.hooks.Error(code)
-	if f.normal() {
+	if f.tolerated() {
 		w.log.Debug("waiting", "action", string(k), "err", err)
 		return
 	}
@@ -354,8 +354,8 @@ func (w *Worker) failed(k kind, err error) {
 
 func (w *Worker) phase(name string, begun time.Time) { w.hooks.Phase(name, time.Since(begun)) }
 
-// parent creates a container dataset, such as the base or .staging, unless it exists.
-func (w *Worker) parent(ctx context.Context, name string) error {
+// ensureParent creates a container dataset, such as the base or .staging, unless it exists.
+func (w *Worker) ensureParent(ctx context.Context, name string) error {
 	props := map[string]string{zfs.PropCanMount: off, zfs.PropReadOnly: on}
 	return ignore(w.cfg.Engine.Create(ctx, name, props, true), zfs.ErrExists)
 }

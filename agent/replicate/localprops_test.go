@@ -70,7 +70,7 @@ func TestRefusedPropertiesStopNobody(t *testing.T) {
 	own := map[string]string{zfs.PropReadOnly: on}
 	for _, class := range []error{zfs.ErrInvalid, zfs.ErrUnsupported, zfs.ErrPermission} {
 		tries := 0
-		err := a.worker.carrying(t.Context(), a.dataset(), own, func(props map[string]string) error {
+		err := a.worker.withLocalProps(t.Context(), a.dataset(), own, func(props map[string]string) error {
 			if tries++; props[zfs.PropATime] != "" {
 				return &zfs.Error{Op: "clone", Class: class}
 			}
@@ -80,7 +80,7 @@ func TestRefusedPropertiesStopNobody(t *testing.T) {
 			t.Errorf("%v: %d tries, %v", class, tries, err)
 		}
 	}
-	busy := a.worker.carrying(t.Context(), a.dataset(), own, func(map[string]string) error { return zfs.ErrBusy })
+	busy := a.worker.withLocalProps(t.Context(), a.dataset(), own, func(map[string]string) error { return zfs.ErrBusy })
 	if !errors.Is(busy, zfs.ErrBusy) || len(own) != 1 {
 		t.Errorf("%v; asked for %v", busy, own)
 	}

@@ -16,7 +16,7 @@ import (
 const (
 	firstPause = 100 * time.Millisecond
 	longPause  = 30 * time.Second
-	// shortPause is the limit for errors that usually clear quickly; see soon.
+	// shortPause is the limit for errors that usually clear quickly; see clearsSoon.
 	shortPause = time.Second
 	// feedPatience is how long a new secondary waits for the feed to announce the source's first
 	// snapshot. Thousands of secondaries that kept retrying would prevent the source from taking it.
@@ -39,22 +39,22 @@ func (f *failure) add(err error, now time.Time) {
 	f.count++
 	f.err, f.last = err, now
 	limit := longPause
-	if soon(err) {
+	if clearsSoon(err) {
 		limit = shortPause
 	}
 	d := min(firstPause<<min(f.count-1, 16), limit)
 	f.until = now.Add(d/2 + rand.N(d/2+1))
 }
 
-// soon reports whether err usually clears within moments, as when a peer has yet to catch up.
-func soon(err error) bool {
+// clearsSoon reports whether err usually clears within moments, as when a peer has yet to catch up.
+func clearsSoon(err error) bool {
 	return errors.Is(err, stream.ErrNothing) || errors.Is(err, stream.ErrEpoch) || errors.Is(err, stream.ErrDenied) ||
 		errors.Is(err, zfs.ErrBusy) || errors.Is(err, zfs.ErrNotExist)
 }
 
-// quiet reports whether err is expected in normal operation, for example because the source has not
+// isExpected reports whether err is expected in normal operation, for example because the source has not
 // yet received the assignment that this host has.
-func quiet(err error) bool {
+func isExpected(err error) bool {
 	return errors.Is(err, stream.ErrNothing) || errors.Is(err, stream.ErrEpoch) || errors.Is(err, stream.ErrDenied) ||
 		errors.Is(err, context.Canceled) || errors.Is(err, errOvertaken)
 }
@@ -62,8 +62,8 @@ func quiet(err error) bool {
 // quietFor is how long such errors may persist before they are reported.
 const quietFor = 10 * time.Second
 
-// normal reports whether the failure is an expected error that has lasted less than quietFor.
-func (f *failure) normal() bool { return quiet(f.err) && time.Since(f.since) < quietFor }
+// tolerated reports whether the failure is an expected error that has lasted less than quietFor.
+func (f *failure) tolerated() bool { return isExpected(f.err) && time.Since(f.since) < quietFor }
 
 type coded struct {
 	err  error

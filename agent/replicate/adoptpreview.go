@@ -39,12 +39,12 @@ func Foresee(ctx context.Context, e Engine, root string, unprivileged bool, q *t
 		return &tarnv1.ManageFinding{Obstacle: fmt.Sprintf("dataset %s does not exist on this host: name one that does", name)}, nil
 	}
 	d := s.f.former.ds
-	like, err := before(ctx, e, d)
+	like, err := readFormerState(ctx, e, d)
 	if err != nil {
 		return nil, err
 	}
 	out := &tarnv1.ManageFinding{
-		Obstacle: s.unfit().Error(), UsedBytes: d.Used, SizeGib: q.GetSizeGib(), Mounted: d.Mounted, Mountpoint: d.Mountpoint,
+		Obstacle: s.adoptionObstacle().Error(), UsedBytes: d.Used, SizeGib: q.GetSizeGib(), Mounted: d.Mounted, Mountpoint: d.Mountpoint,
 		RenamedBelow: path.Join(pool, base), SwitchedOff: like.exports(), HasQuota: d.Quota != 0 || d.RefQuota != 0,
 	}
 	if out.SizeGib == 0 {
@@ -54,12 +54,12 @@ func Foresee(ctx context.Context, e Engine, root string, unprivileged bool, q *t
 	if err != nil {
 		return nil, fmt.Errorf("list snapshots: %w", err)
 	}
-	if err := tellAccess(ctx, e, name, unprivileged, out); err != nil {
+	if err := addAccess(ctx, e, name, unprivileged, out); err != nil {
 		return nil, err
 	}
-	tellSnapshots(out, versions)
+	addSnapshots(out, versions)
 	if !q.GetSecondary() {
-		tellBookmarks(out, versions)
+		addBookmarks(out, versions)
 	}
 	if q.GetSecondary() && out.GetSnapshots() == 0 && out.GetObstacle() == "" {
 		out.Obstacle = unfitf("dataset %s has no snapshot: there is nothing to go on from", name).Error()
@@ -67,7 +67,7 @@ func Foresee(ctx context.Context, e Engine, root string, unprivileged bool, q *t
 	return out, nil
 }
 
-func tellSnapshots(out *tarnv1.ManageFinding, versions zfs.History) {
+func addSnapshots(out *tarnv1.ManageFinding, versions zfs.History) {
 	for _, g := range versions.GUIDs() {
 		if out.Snapshots++; len(out.Guids) < maxForeseen {
 			out.Guids = append(out.Guids, uint64(g))
@@ -78,9 +78,9 @@ func tellSnapshots(out *tarnv1.ManageFinding, versions zfs.History) {
 	}
 }
 
-// tellBookmarks adds the GUIDs of bookmarks to out. A copy may be based on a snapshot of which only a
+// addBookmarks adds the GUIDs of bookmarks to out. A copy may be based on a snapshot of which only a
 // bookmark remains here, as is usual after zrepl.
-func tellBookmarks(out *tarnv1.ManageFinding, versions zfs.History) {
+func addBookmarks(out *tarnv1.ManageFinding, versions zfs.History) {
 	for _, v := range slices.Backward(versions) {
 		if v.Kind != zfs.KindSnapshot && len(out.Guids) < maxForeseen && !slices.Contains(out.Guids, uint64(v.GUID)) {
 			out.Guids = append(out.Guids, uint64(v.GUID))
@@ -88,9 +88,9 @@ func tellBookmarks(out *tarnv1.ManageFinding, versions zfs.History) {
 	}
 }
 
-// tellAccess adds to out the properties that control access to the files (sharenfs, acltype, setuid
+// addAccess adds to out the properties that control access to the files (sharenfs, acltype, setuid
 // and devices), including inherited ones.
-func tellAccess(ctx context.Context, e Properties, name string, unprivileged bool, out *tarnv1.ManageFinding) error {
+func addAccess(ctx context.Context, e Properties, name string, unprivileged bool, out *tarnv1.ManageFinding) error {
 	shared, err := getKnown(ctx, e, name, propShareNFS)
 	if v := shared[propShareNFS].Value; v != "" && v != off && v != "-" && !slices.Contains(out.SwitchedOff, propShareNFS) {
 		out.SwitchedOff = append(out.SwitchedOff, propShareNFS)

@@ -20,21 +20,21 @@ func allProperties(ctx context.Context, e Properties, name string) (zfs.Properti
 	return all[name], nil
 }
 
-// carrying calls run with props plus the properties that are set locally on the dataset from. It is
+// withLocalProps calls run with props plus the properties that are set locally on the dataset from. It is
 // used when a new dataset replaces from or is cloned from it. Rejected properties are handled as in
 // withShareProps.
-func (w *Worker) carrying(ctx context.Context, from string, props map[string]string, run func(props map[string]string) error) error {
+func (w *Worker) withLocalProps(ctx context.Context, from string, props map[string]string, run func(props map[string]string) error) error {
 	own, err := allProperties(ctx, w.cfg.Engine, from)
 	if err != nil {
 		return err
 	}
-	return w.with(properties.Local(own), props, run)
+	return w.withShareProps(properties.Local(own), props, run)
 }
 
-// with calls run with props plus the share's properties. If ZFS rejects those, it logs a warning and
+// withShareProps calls run with props plus the share's properties. If ZFS rejects those, it logs a warning and
 // calls run again with props plus only the share's access properties, which decide who may use the
 // files.
-func (w *Worker) with(share properties.Values, props map[string]string, run func(props map[string]string) error) error {
+func (w *Worker) withShareProps(share properties.Values, props map[string]string, run func(props map[string]string) error) error {
 	all, access := maps.Clone(share), maps.Clone(share)
 	maps.DeleteFunc(access, func(name, _ string) bool { return zfs.ClassOf(name) != zfs.ClassAccess })
 	maps.Copy(all, props)
