@@ -2,11 +2,13 @@ package raftfsm
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"iter"
+	"strings"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -51,6 +53,11 @@ func (s *state) audited(before *state, index uint64, cmd *raftv1.Command, refusa
 		rec.Seq, rec.PrevHash = last.GetSeq()+1, last.GetHash()
 	}
 	rec.Hash = AuditHash(rec)
+	if refusal != nil && s.minVersion >= Version8 {
+		// refusalHash finds the field before the first colon, so the message always names one.
+		rec.Message = cmp.Or(refusal.Field, "request") + ": " + refusal.Message
+		rec.Hash = refusalHash(rec)
+	}
 	tx := begin(s)
 	t := mutable(tx.own, &tx.s.audit)
 	t.put(rec)
@@ -89,9 +96,25 @@ func verbName(cmd *raftv1.Command) string {
 	return ""
 }
 
-// AuditHash is the SHA-256 over the previous record's hash and every field of r but
-// its own hash, each after its length.
-func AuditHash(r *tarnv1.AuditRecord) []byte {
+// AuditHash returns the SHA-256 over the previous record's hash and every field of r except its own
+// hash. It is the hash of all records but refusals from Version8 on, which have refusalHash.
+func AuditHash(r *tarnv1.AuditRecord) []byte { return hashAuditFields(r, r.GetMessage()) }
+
+// refusalHash returns the hash of a refusal in a cluster at Version8 or later. Of the message
+// "FIELD: TEXT" it covers only FIELD; the code is in r.Result. Nodes that word a refusal differently
+// therefore agree on the audit chain.
+//
+// Below Version8 the text is hashed, and old logs are replayed. The texts of refusals in clusters
+// of those versions are therefore frozen: a new wording must depend on the state's version.
+func refusalHash(r *tarnv1.AuditRecord) []byte {
+	field, _, _ := strings.Cut(r.GetMessage(), ": ")
+	// The prefix keeps an older record whose message was extended from passing as one of Version8.
+	sum := sha256.Sum256(append([]byte("refusal"), hashAuditFields(r, field)...))
+	return sum[:]
+}
+
+// hashAuditFields hashes the fields of r, each after its length, with message in place of r.Message.
+func hashAuditFields(r *tarnv1.AuditRecord, message string) []byte {
 	h := sha256.New()
 	field := func(b []byte) {
 		h.Write(binary.BigEndian.AppendUint64(nil, uint64(len(b))))
@@ -104,7 +127,7 @@ func AuditHash(r *tarnv1.AuditRecord) []byte {
 	number(uint64(r.GetAt().GetNanos()))
 	for _, text := range []string{
 		r.GetActor(), r.GetProjectId(), r.GetAction(), r.GetObjectId(), r.GetShareId(), r.GetRequestId(), r.GetOpId(),
-		r.GetResult(), r.GetMessage(), r.GetReason(), r.GetDetails(),
+		r.GetResult(), message, r.GetReason(), r.GetDetails(),
 	} {
 		field([]byte(text))
 	}
@@ -117,7 +140,8 @@ func AuditHash(r *tarnv1.AuditRecord) []byte {
 // FollowsAudit tells whether next is unchanged since it was made and comes right
 // after prev; prev may be nil, then only next itself is checked. Errors wrap ErrAudit.
 func FollowsAudit(prev, next *tarnv1.AuditRecord) error {
-	if !bytes.Equal(next.GetHash(), AuditHash(next)) {
+	// A record does not name its command version, so either hash is accepted.
+	if !bytes.Equal(next.GetHash(), AuditHash(next)) && !bytes.Equal(next.GetHash(), refusalHash(next)) {
 		return fmt.Errorf("record %d was changed: %w", next.GetSeq(), ErrAudit)
 	}
 	if prev == nil {

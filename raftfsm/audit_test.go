@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
@@ -165,3 +166,73 @@ func epochProto() *timestamppb.Timestamp      { return timestamppb.New(epochStar
 func protoText(s string) protoreflect.Value   { return protoreflect.ValueOfString(s) }
 func protoBytes(s string) protoreflect.Value  { return protoreflect.ValueOfBytes([]byte(s)) }
 func protoNumber(n uint64) protoreflect.Value { return protoreflect.ValueOfUint64(n) }
+
+// refusedAt returns the state of a cluster of the given command version after it has refused one
+// audited command that has an idempotency key.
+func refusedAt(version uint32, refusal *Error) *state {
+	s := newState()
+	s.minVersion = version
+	cmd := &raftv1.Command{Actor: "alice", Audit: &raftv1.AuditNote{}, Key: &raftv1.RequestKey{Key: "k"}}
+	return s.audited(s, 1, cmd, refusal).keeping(1, cmd, nil, refusal, keptOutcomes()).concluded(refusal.Code, 0)
+}
+
+func headHash(s *state) string { return string((&View{s}).AuditHead().GetHash()) }
+
+func TestRewordedRefusalChangesNoHashOfVersion8(t *testing.T) {
+	for _, field := range []string{"id", "", "metadata[a: b]"} {
+		short, long := refuse(NotFound, field, "gone"), refuse(NotFound, field, "see: %s", strings.Repeat("\u20ac", 999))
+		a, b := refusedAt(Version8, short), refusedAt(Version8, long)
+		if headHash(a) != headHash(b) || a.hash != b.hash {
+			t.Errorf("field %q: the wording is hashed", field)
+		}
+		if a.outcomeBytes != b.outcomeBytes || a.newestOutcome("alice").GetBytesSoFar() != b.newestOutcome("alice").GetBytesSoFar() {
+			t.Errorf("field %q: the wording decides when outcomes are evicted", field)
+		}
+		v := restored(t, dump(t, &View{b})).View()
+		checkChain(t, v)
+		if !strings.HasSuffix(v.AuditHead().GetMessage(), long.Error()) {
+			t.Errorf("field %q: the record has lost the text", field)
+		}
+		if headHash(refusedAt(Version7, short)) == headHash(refusedAt(Version7, long)) {
+			t.Errorf("field %q: version 7 does not hash the text, as its release does", field)
+		}
+	}
+}
+
+func TestCodeAndFieldOfARefusalAreHashed(t *testing.T) {
+	s := refusedAt(Version8, refuse(NotFound, "id", "gone"))
+	for _, other := range []*Error{refuse(Aborted, "id", "gone"), refuse(NotFound, "name", "gone"), refuse(NotFound, "", "id: gone")} {
+		o := refusedAt(Version8, other)
+		if headHash(o) == headHash(s) {
+			t.Errorf("%s, %q has the same hash", other.Code, other.Field)
+		}
+		forged := proto.CloneOf((&View{o}).AuditHead())
+		forged.Hash = []byte(headHash(s))
+		if !errors.Is(FollowsAudit(nil, forged), ErrAudit) {
+			t.Errorf("a change to %s, %q is not seen", other.Code, other.Field)
+		}
+	}
+	old := proto.CloneOf((&View{refusedAt(Version7, refuse(NotFound, "", "gone"))}).AuditHead())
+	old.Message += ": and more"
+	if !errors.Is(FollowsAudit(nil, old), ErrAudit) {
+		t.Error("a record of version 7 passes with another text")
+	}
+}
+
+// TestAuditChainSpansTheUpgrade has refusals before and after the cluster is raised to version 8.
+func TestAuditChainSpansTheUpgrade(t *testing.T) {
+	n := newNode(t)
+	for _, version := range []uint32{Version7, Version8} {
+		n.do(&raftv1.SetCommandVersion{Version: version})
+		n.keyed("alice", fmt.Sprint(version), &raftv1.DeleteShare{Id: "nope"})
+	}
+	v := n.f.View()
+	checkChain(t, v)
+	got := records(v)
+	if len(got) != 2 || !bytes.Equal(got[0].GetHash(), AuditHash(got[0])) || !bytes.Equal(got[1].GetHash(), refusalHash(got[1])) {
+		t.Errorf("records: %v", got)
+	}
+	if again := restored(t, dump(t, v)).View(); again.outcomeBytes != v.outcomeBytes {
+		t.Errorf("a restored node counts %d bytes of outcomes, the others %d", again.outcomeBytes, v.outcomeBytes)
+	}
+}

@@ -2,6 +2,7 @@ package raftfsm
 
 import (
 	"bytes"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -95,11 +96,14 @@ func (s *state) keeping(index uint64, cmd *raftv1.Command, record proto.Message,
 	}
 	if refusal != nil {
 		kept.Refusal = &raftv1.Refusal{Code: uint32(refusal.Code), Field: refusal.Field, Message: refusal.Message, Quota: refusal.Quota}
+		if s.minVersion >= Version8 && len(refusal.Message) > maxRefusalText {
+			kept.Refusal.Message = strings.ToValidUTF8(refusal.Message[:maxRefusalText], "")
+		}
 	} else {
 		putRecord(kept, record)
 	}
 	if s.minVersion >= Version7 {
-		kept.BytesSoFar = s.newestOutcome(cmd.GetActor()).GetBytesSoFar() + uint64(proto.Size(kept))
+		kept.BytesSoFar = s.newestOutcome(cmd.GetActor()).GetBytesSoFar() + uint64(s.outcomeSize(kept))
 	} else {
 		bounds.actorSize = 0
 	}
@@ -109,14 +113,27 @@ func (s *state) keeping(index uint64, cmd *raftv1.Command, record proto.Message,
 	return tx.s
 }
 
+// maxRefusalText is the longest text of a cached refusal from Version8 on, in bytes.
+const maxRefusalText = 1024
+
+// outcomeSize returns the bytes that an outcome counts against outcomeBounds. From Version8 on, the
+// text of a refusal counts as maxRefusalText whatever its length: evictions show in the state hash,
+// and must not depend on the wording.
+func (s *state) outcomeSize(kept *raftv1.KeptOutcome) int {
+	if kept.GetRefusal() == nil || s.minVersion < Version8 {
+		return proto.Size(kept)
+	}
+	return len(kept.GetActor()) + len(kept.GetKey()) + len(kept.GetRefusal().GetField()) + maxRefusalText
+}
+
 func (tx *txn) putOutcome(kept *raftv1.KeptOutcome) {
 	mutable(tx.own, &tx.s.outcomes).put(kept)
-	tx.s.outcomeBytes += proto.Size(kept)
+	tx.s.outcomeBytes += tx.s.outcomeSize(kept)
 }
 
 func (tx *txn) dropOutcome(kept *raftv1.KeptOutcome) {
 	mutable(tx.own, &tx.s.outcomes).remove(kept)
-	tx.s.outcomeBytes -= proto.Size(kept)
+	tx.s.outcomeBytes -= tx.s.outcomeSize(kept)
 }
 
 // forgetOutcomes removes the oldest outcomes of one actor, and of all, that are beyond

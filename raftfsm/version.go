@@ -156,4 +156,8 @@ func (tx *txn) said(now, before string) string {
 // setCommandVersion raises what all members can apply; it never falls.
 func (tx *txn) setCommandVersion(c *raftv1.SetCommandVersion) {
 	tx.s.minVersion = max(tx.s.minVersion, c.GetVersion())
+	tx.s.outcomeBytes = 0 // outcomeSize depends on the version
+	for kept := range tx.s.outcomes.all() {
+		tx.s.outcomeBytes += tx.s.outcomeSize(kept)
+	}
 }
