@@ -87,15 +87,6 @@ func (s *state) epochOf(id string) (share string, epoch uint64) {
 	return "", 0
 }
 
-// verbName is the name of the command's verb, as in promote_replica.
-func verbName(cmd *raftv1.Command) string {
-	m := cmd.ProtoReflect()
-	if field := m.WhichOneof(m.Descriptor().Oneofs().ByName("verb")); field != nil {
-		return string(field.Name())
-	}
-	return ""
-}
-
 // AuditHash returns the SHA-256 over the previous record's hash and every field of r except its own
 // hash. It is the hash of all records but refusals from Version8 on, which have refusalHash.
 func AuditHash(r *tarnv1.AuditRecord) []byte { return hashAuditFields(r, r.GetMessage()) }

@@ -39,15 +39,16 @@ func matters(r *tarnv1.AuditRecord) bool {
 	return r.GetResult() == auditDone && !slices.Contains(routine, r.GetAction())
 }
 
-func newKeptAudit(own *token) *table[raftv1.KeptAudit] {
-	return newTable(own,
-		index[raftv1.KeptAudit]{less: func(a, b *raftv1.KeptAudit) bool { return a.GetRecord().GetSeq() < b.GetRecord().GetSeq() }},
-		index[raftv1.KeptAudit]{less: func(a, b *raftv1.KeptAudit) bool {
+func keptAuditIndexes() []index[raftv1.KeptAudit] {
+	return []index[raftv1.KeptAudit]{
+		{less: func(a, b *raftv1.KeptAudit) bool { return a.GetRecord().GetSeq() < b.GetRecord().GetSeq() }},
+		{less: func(a, b *raftv1.KeptAudit) bool {
 			if x, y := a.GetRecord().GetActor(), b.GetRecord().GetActor(); x != y {
 				return x < y
 			}
 			return a.GetRecord().GetSeq() < b.GetRecord().GetSeq()
-		}})
+		}},
+	}
 }
 
 // letGo removes the oldest of the newest records, and keeps it elsewhere if it matters.

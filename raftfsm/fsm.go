@@ -170,7 +170,6 @@ func (b *batch) run(entry *raft.Log, cmd *raftv1.Command) *Result {
 		return again
 	}
 	tx := begin(before)
-	tx.actor = cmd.GetActor()
 	record, refusal := tx.apply(cmd)
 	if refusal != nil {
 		b.cur = before.audited(before, entry.Index, cmd, refusal).keeping(entry.Index, cmd, nil, refusal, keptOutcomes()).concluded(refusal.Code, 0)

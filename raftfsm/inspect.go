@@ -66,8 +66,8 @@ func count(kinds map[string]int, record []byte) error {
 	if err := proto.Unmarshal(record, rec); err != nil {
 		return fmt.Errorf("%w: decode record: %w", ErrCorrupt, err)
 	}
-	m := rec.ProtoReflect()
-	kinds[string(m.WhichOneof(m.Descriptor().Oneofs().ByName("record")).Name())]++
+	name, _ := oneofValue(rec, "record")
+	kinds[name]++
 	return nil
 }
 

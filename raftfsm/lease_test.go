@@ -51,7 +51,7 @@ func TestLeaseWaitWithoutTerm(t *testing.T) {
 	n := newNode(t)
 	n.do(leaseWait(time.Minute, 0))
 	tx := begin(n.f.published.Load())
-	if err := tx.setLeaseWait(leaseWait(time.Second, 0), 0); err == nil || tx.s.leaseWait != time.Minute {
+	if err := tx.setLeaseWait(leaseWait(time.Second, 0)); err == nil || tx.s.leaseWait != time.Minute {
 		t.Errorf("lowered to %s", tx.s.leaseWait)
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	raftv1 "tarn/proto/tarn/raft/v1"
-	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // A caller that got no answer asks again under the same key, and must not have its
@@ -52,16 +51,17 @@ func outcomeLess(a, b *raftv1.KeptOutcome) bool {
 	return a.GetStep() < b.GetStep()
 }
 
-func newOutcomes(own *token) *table[raftv1.KeptOutcome] {
-	return newTable(own,
-		index[raftv1.KeptOutcome]{less: outcomeLess},
-		index[raftv1.KeptOutcome]{less: func(a, b *raftv1.KeptOutcome) bool { return a.GetIndex() < b.GetIndex() }},
-		index[raftv1.KeptOutcome]{less: func(a, b *raftv1.KeptOutcome) bool {
+func outcomeIndexes() []index[raftv1.KeptOutcome] {
+	return []index[raftv1.KeptOutcome]{
+		{less: outcomeLess},
+		{less: func(a, b *raftv1.KeptOutcome) bool { return a.GetIndex() < b.GetIndex() }},
+		{less: func(a, b *raftv1.KeptOutcome) bool {
 			if a.GetActor() != b.GetActor() {
 				return a.GetActor() < b.GetActor()
 			}
 			return a.GetNumber() < b.GetNumber()
-		}})
+		}},
+	}
 }
 
 func (s *state) Outcome(actor string, key *raftv1.RequestKey) (*Result, bool) {
@@ -170,44 +170,4 @@ func (s *state) newestOutcome(actor string) (newest *raftv1.KeptOutcome) {
 		return false
 	})
 	return newest
-}
-
-// putRecord keeps a record as the state has it: immutable, so it is not copied.
-func putRecord(o *raftv1.KeptOutcome, record proto.Message) {
-	switch r := record.(type) {
-	case *tarnv1.ShareType:
-		o.Record = &raftv1.KeptOutcome_ShareType{ShareType: r}
-	case *tarnv1.Share:
-		o.Record = &raftv1.KeptOutcome_Share{Share: r}
-	case *tarnv1.Replica:
-		o.Record = &raftv1.KeptOutcome_Replica{Replica: r}
-	case *tarnv1.Snapshot:
-		o.Record = &raftv1.KeptOutcome_Snapshot{Snapshot: r}
-	case *tarnv1.AccessRule:
-		o.Record = &raftv1.KeptOutcome_AccessRule{AccessRule: r}
-	case *tarnv1.AddressPool:
-		o.Record = &raftv1.KeptOutcome_AddressPool{AddressPool: r}
-	case *tarnv1.ShareNetwork:
-		o.Record = &raftv1.KeptOutcome_ShareNetwork{ShareNetwork: r}
-	case *tarnv1.Lock:
-		o.Record = &raftv1.KeptOutcome_Lock{Lock: r}
-	case *tarnv1.QuotaLimits:
-		o.Record = &raftv1.KeptOutcome_QuotaLimits{QuotaLimits: r}
-	case *tarnv1.Host:
-		o.Record = &raftv1.KeptOutcome_Host{Host: r}
-	case *tarnv1.PurgeOrder:
-		o.Record = &raftv1.KeptOutcome_PurgeOrder{PurgeOrder: r}
-	case *tarnv1.User:
-		o.Record = &raftv1.KeptOutcome_User{User: r}
-	}
-}
-
-// recordOf is what putRecord kept; nil for a verb that answers nothing.
-func recordOf(o *raftv1.KeptOutcome) proto.Message {
-	m := o.ProtoReflect()
-	field := m.WhichOneof(m.Descriptor().Oneofs().ByName("record"))
-	if field == nil {
-		return nil
-	}
-	return m.Get(field).Message().Interface()
 }

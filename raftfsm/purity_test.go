@@ -19,7 +19,8 @@ var allowedImports = map[string]bool{
 	"math/big": true, "net/netip": true, "regexp": true, "time": true, "unicode/utf8": true,
 	"github.com/google/btree": true, "github.com/hashicorp/raft": true, "google.golang.org/protobuf/proto": true,
 	"google.golang.org/protobuf/types/known/durationpb": true, "google.golang.org/protobuf/types/known/timestamppb": true,
-	"tarn/internal/extraspec": true, "tarn/proto/tarn/v1": true, "tarn/proto/tarn/raft/v1": true,
+	"google.golang.org/protobuf/reflect/protoreflect": true,
+	"tarn/internal/extraspec":                         true, "tarn/proto/tarn/v1": true, "tarn/proto/tarn/raft/v1": true,
 }
 
 var forbiddenCalls = map[string]bool{

@@ -15,15 +15,6 @@ import (
 // its data, as an orphan that somebody has to purge.
 const maxRemovals = 100_000
 
-// removalByHost is the secondary index of the table.
-const removalByHost = 1
-
-func newRemovals(own *token) *table[tarnv1.PurgeOrder] {
-	return newTable(own,
-		by((*tarnv1.PurgeOrder).GetReplicaId),
-		by((*tarnv1.PurgeOrder).GetHostId, (*tarnv1.PurgeOrder).GetReplicaId))
-}
-
 // Removal returns the order to destroy the data of a replica that is not in the state.
 func (s *state) Removal(replicaID string) (*tarnv1.PurgeOrder, bool) {
 	return s.removals.get(&tarnv1.PurgeOrder{ReplicaId: replicaID})

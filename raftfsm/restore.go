@@ -143,48 +143,18 @@ func (l *loader) record(b []byte) error {
 	if err := proto.Unmarshal(b, rec); err != nil {
 		return fmt.Errorf("%w: decode record: %v", ErrCorrupt, err)
 	}
-	switch r := rec.GetRecord().(type) {
-	case *raftv1.SnapshotRecord_ShareType:
-		mutable(l.tx.own, &l.tx.s.types).put(r.ShareType)
-	case *raftv1.SnapshotRecord_Host:
-		mutable(l.tx.own, &l.tx.s.hosts).put(r.Host)
-	case *raftv1.SnapshotRecord_AddressPool:
-		mutable(l.tx.own, &l.tx.s.addressPools).put(r.AddressPool)
-	case *raftv1.SnapshotRecord_ShareNetwork:
-		mutable(l.tx.own, &l.tx.s.networks).put(r.ShareNetwork)
-	case *raftv1.SnapshotRecord_Share:
-		l.share(r.Share)
-	case *raftv1.SnapshotRecord_Replica:
-		l.replica(r.Replica)
-	case *raftv1.SnapshotRecord_Snapshot:
-		l.snapshot(r.Snapshot)
-	case *raftv1.SnapshotRecord_SnapshotInstance:
-		l.instance(r.SnapshotInstance)
-	case *raftv1.SnapshotRecord_AccessRule:
-		mutable(l.tx.own, &l.tx.s.rules).put(r.AccessRule)
-	case *raftv1.SnapshotRecord_Lock:
-		mutable(l.tx.own, &l.tx.s.locks).put(r.Lock)
-	case *raftv1.SnapshotRecord_QuotaLimits:
-		mutable(l.tx.own, &l.tx.s.quotas).put(r.QuotaLimits)
-	case *raftv1.SnapshotRecord_UserMessage:
-		mutable(l.tx.own, &l.tx.s.messages).put(r.UserMessage)
-	case *raftv1.SnapshotRecord_JoinToken:
-		l.tx.putToken(r.JoinToken)
-	case *raftv1.SnapshotRecord_AuditRecord:
-		l.audit(r.AuditRecord)
-	case *raftv1.SnapshotRecord_KeptAudit:
-		l.keptAudit(r.KeptAudit)
-	case *raftv1.SnapshotRecord_User:
-		mutable(l.tx.own, &l.tx.s.users).put(r.User)
-	case *raftv1.SnapshotRecord_KeptOutcome:
-		l.tx.putOutcome(r.KeptOutcome)
-	case *raftv1.SnapshotRecord_Removal:
-		l.tx.putRemoval(r.Removal)
-	default:
-		return fmt.Errorf("%w: the snapshot has a record of a kind that this node does not know: upgrade it", ErrNewer)
+	record := recordOf(rec)
+	for _, kind := range recordKinds {
+		if kind.restore(l, record) {
+			return l.err
+		}
 	}
-	return l.err
+	return fmt.Errorf("%w: the snapshot has a record of a kind that this node does not know: upgrade it", ErrNewer)
 }
+
+func (l *loader) outcome(kept *raftv1.KeptOutcome) { l.tx.putOutcome(kept) }
+
+func (l *loader) removal(order *tarnv1.PurgeOrder) { l.tx.putRemoval(order) }
 
 // same returns one copy of equal strings, so that a million replicas do not hold a
 // million copies of their host's name.

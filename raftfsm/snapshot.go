@@ -15,7 +15,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	raftv1 "tarn/proto/tarn/raft/v1"
-	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // snapshotFormat is the layout of a snapshot: a header and records, each after its
@@ -97,79 +96,21 @@ func (s *state) write(w io.Writer) error {
 	return out.finish()
 }
 
-// records yields everything that is not derived, what is referred to before what refers to it.
+// records yields every record that is not derived, in the order of recordKinds. It reuses one
+// SnapshotRecord for all of them.
 func (s *state) records() iter.Seq[*raftv1.SnapshotRecord] {
 	return func(yield func(*raftv1.SnapshotRecord) bool) {
 		rec := &raftv1.SnapshotRecord{}
-		_ = emit(s.types, func(r *tarnv1.ShareType) bool {
-			rec.Record = &raftv1.SnapshotRecord_ShareType{ShareType: r}
+		wrap := func(record proto.Message) bool {
+			putRecord(rec, record)
 			return yield(rec)
-		}) && emit(s.hosts, func(r *tarnv1.Host) bool {
-			rec.Record = &raftv1.SnapshotRecord_Host{Host: r}
-			return yield(rec)
-		}) && emit(s.addressPools, func(r *tarnv1.AddressPool) bool {
-			rec.Record = &raftv1.SnapshotRecord_AddressPool{AddressPool: r}
-			return yield(rec)
-		}) && emit(s.networks, func(r *tarnv1.ShareNetwork) bool {
-			rec.Record = &raftv1.SnapshotRecord_ShareNetwork{ShareNetwork: r}
-			return yield(rec)
-		}) && emit(s.shares, func(r *tarnv1.Share) bool {
-			rec.Record = &raftv1.SnapshotRecord_Share{Share: r}
-			return yield(rec)
-		}) && emit(s.replicas, func(r *tarnv1.Replica) bool {
-			rec.Record = &raftv1.SnapshotRecord_Replica{Replica: r}
-			return yield(rec)
-		}) && emit(s.snapshots, func(r *tarnv1.Snapshot) bool {
-			rec.Record = &raftv1.SnapshotRecord_Snapshot{Snapshot: r}
-			return yield(rec)
-		}) && emit(s.instances, func(r *tarnv1.SnapshotInstance) bool {
-			rec.Record = &raftv1.SnapshotRecord_SnapshotInstance{SnapshotInstance: r}
-			return yield(rec)
-		}) && s.smallRecords(rec, yield)
-	}
-}
-
-func (s *state) smallRecords(rec *raftv1.SnapshotRecord, yield func(*raftv1.SnapshotRecord) bool) bool {
-	return emit(s.rules, func(r *tarnv1.AccessRule) bool {
-		rec.Record = &raftv1.SnapshotRecord_AccessRule{AccessRule: r}
-		return yield(rec)
-	}) && emit(s.locks, func(r *tarnv1.Lock) bool {
-		rec.Record = &raftv1.SnapshotRecord_Lock{Lock: r}
-		return yield(rec)
-	}) && emit(s.quotas, func(r *tarnv1.QuotaLimits) bool {
-		rec.Record = &raftv1.SnapshotRecord_QuotaLimits{QuotaLimits: r}
-		return yield(rec)
-	}) && emit(s.messages, func(r *tarnv1.UserMessage) bool {
-		rec.Record = &raftv1.SnapshotRecord_UserMessage{UserMessage: r}
-		return yield(rec)
-	}) && emit(s.tokens, func(r *raftv1.JoinToken) bool {
-		rec.Record = &raftv1.SnapshotRecord_JoinToken{JoinToken: r}
-		return yield(rec)
-	}) && emit(s.audit, func(r *tarnv1.AuditRecord) bool {
-		rec.Record = &raftv1.SnapshotRecord_AuditRecord{AuditRecord: r}
-		return yield(rec)
-	}) && emit(s.keptAudit, func(r *raftv1.KeptAudit) bool {
-		rec.Record = &raftv1.SnapshotRecord_KeptAudit{KeptAudit: r}
-		return yield(rec)
-	}) && emit(s.users, func(r *raftv1.UserRecord) bool {
-		rec.Record = &raftv1.SnapshotRecord_User{User: r}
-		return yield(rec)
-	}) && emit(s.outcomes, func(r *raftv1.KeptOutcome) bool {
-		rec.Record = &raftv1.SnapshotRecord_KeptOutcome{KeptOutcome: r}
-		return yield(rec)
-	}) && emit(s.removals, func(r *tarnv1.PurgeOrder) bool {
-		rec.Record = &raftv1.SnapshotRecord_Removal{Removal: r}
-		return yield(rec)
-	})
-}
-
-func emit[T any](t *table[T], yield func(*T) bool) bool {
-	for rec := range t.all() {
-		if !yield(rec) {
-			return false
+		}
+		for _, kind := range recordKinds {
+			if !kind.each(s, wrap) {
+				return
+			}
 		}
 	}
-	return true
 }
 
 // frameWriter writes length-prefixed messages and sums what it writes.

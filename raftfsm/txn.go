@@ -19,6 +19,8 @@ type txn struct {
 	now *timestamppb.Timestamp
 	// actor is who asked for the command.
 	actor string
+	// cmd is the command being applied; nil in a transaction of another origin.
+	cmd *raftv1.Command
 
 	touchedShares map[string]struct{}
 	touchedHosts  map[string]map[string]struct{} // the shares for which, by host

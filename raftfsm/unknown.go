@@ -55,7 +55,7 @@ func farthest(f *tarnv1.Fencing) uint64 {
 
 // dismissUnknown takes down that the share goes on without one, and lets it go on if that
 // was the last thing that it waited for.
-func (tx *txn) dismissUnknown(c *raftv1.DismissUnknownReplica, actor string) (*tarnv1.Share, *Error) {
+func (tx *txn) dismissUnknown(c *raftv1.DismissUnknownReplica) (*tarnv1.Share, *Error) {
 	s, ok := tx.s.Share(c.GetShareId())
 	if !ok {
 		return nil, missing("share_id", "share", c.GetShareId())
@@ -67,7 +67,7 @@ func (tx *txn) dismissUnknown(c *raftv1.DismissUnknownReplica, actor string) (*t
 	case u.GetDismissedBy() != "":
 		return s, nil
 	}
-	actor = cmp.Or(actor, "somebody")
+	actor := cmp.Or(tx.actor, "somebody")
 	next := changeShare(s)
 	unknownOf(next, c.GetReplicaId()).DismissedBy = actor
 	tx.goOn(next)

@@ -3,6 +3,7 @@ package raftfsm
 import (
 	"cmp"
 	"strings"
+
 	tarnv1 "tarn/proto/tarn/v1"
 )
 

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/internal/extraspec"
+	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -114,7 +115,8 @@ func (tx *txn) followPool(old, p *tarnv1.AddressPool) *Error {
 	return nil
 }
 
-func (tx *txn) deleteAddressPool(id string) *Error {
+func (tx *txn) deleteAddressPool(c *raftv1.DeleteNetwork) *Error {
+	id := c.GetId()
 	p, ok := tx.s.AddressPool(id)
 	if !ok {
 		return missing("id", "address pool", id)

@@ -12,8 +12,8 @@ const maxLeaseWait = time.Hour
 // setLeaseWait keeps how long to wait for leases. Raising is harmless. Lowering rests on
 // what its proposer has waited out as the leader of one term: a command that it planned then
 // and proposes in a later one, after others have granted leases in between, is refused.
-func (tx *txn) setLeaseWait(c *raftv1.SetLeaseWait, term uint64) *Error {
-	wait := c.GetWait().AsDuration()
+func (tx *txn) setLeaseWait(c *raftv1.SetLeaseWait) *Error {
+	wait, term := c.GetWait().AsDuration(), tx.cmd.GetProposerTerm()
 	switch {
 	case !c.GetWait().IsValid() || wait <= 0 || wait > maxLeaseWait:
 		return refuse(InvalidArgument, "wait", "must be more than 0 and at most %s", maxLeaseWait)

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
+	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -145,7 +146,8 @@ func (tx *txn) checkSubnetsUnused(old, next *tarnv1.ShareNetwork) *Error {
 	return nil
 }
 
-func (tx *txn) deleteShareNetwork(id string) *Error {
+func (tx *txn) deleteShareNetwork(c *raftv1.DeleteNetwork) *Error {
+	id := c.GetId()
 	n, ok := mutable(tx.own, &tx.s.networks).remove(&tarnv1.ShareNetwork{Id: id})
 	if !ok {
 		return missing("id", "share network", id)

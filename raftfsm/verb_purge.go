@@ -15,7 +15,7 @@ const maxPurges = 64
 // purgeDivergentCopy records that a host may destroy a copy, who said so, when and
 // why. The order goes when the host has confirmed. Asking again answers the order
 // that stands.
-func (tx *txn) purgeDivergentCopy(c *raftv1.PurgeDivergentCopy, actor string) (*tarnv1.PurgeOrder, *Error) {
+func (tx *txn) purgeDivergentCopy(c *raftv1.PurgeDivergentCopy) (*tarnv1.PurgeOrder, *Error) {
 	asked := c.GetOrder()
 	switch {
 	case asked.GetGuid() == 0:
@@ -40,7 +40,7 @@ func (tx *txn) purgeDivergentCopy(c *raftv1.PurgeDivergentCopy, actor string) (*
 	}
 	order := &tarnv1.PurgeOrder{
 		HostId: host.GetId(), Guid: asked.GetGuid(), Dataset: asked.GetDataset(), ShareId: asked.GetShareId(),
-		ReplicaId: asked.GetReplicaId(), RequestedBy: actor, RequestedAt: tx.now, Reason: asked.GetReason(),
+		ReplicaId: asked.GetReplicaId(), RequestedBy: tx.actor, RequestedAt: tx.now, Reason: asked.GetReason(),
 	}
 	if tx.s.minVersion >= Version7 {
 		order.Epoch = asked.GetEpoch()

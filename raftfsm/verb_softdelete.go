@@ -37,7 +37,7 @@ func (tx *txn) softDeleteShare(c *raftv1.SoftDeleteShare) (*tarnv1.Share, *Error
 // restoreShare gives a softly deleted share back to its clients, until its time is over: the
 // leader may be deleting parts of it then. The time is the proposer's, because that of the state
 // stays ahead after a leader with a wrong clock.
-func (tx *txn) restoreShare(c *raftv1.RestoreShare, proposed *timestamppb.Timestamp) (*tarnv1.Share, *Error) {
+func (tx *txn) restoreShare(c *raftv1.RestoreShare) (*tarnv1.Share, *Error) {
 	s, ok := tx.s.Share(c.GetId())
 	if !ok {
 		return nil, missing("id", "share", c.GetId())
@@ -46,7 +46,7 @@ func (tx *txn) restoreShare(c *raftv1.RestoreShare, proposed *timestamppb.Timest
 		return s, nil
 	}
 	end := s.GetScheduledToBeDeletedAt()
-	if owner, _ := tx.owner(s); beingRemoved(owner.GetStatus()) || end != nil && !proposed.AsTime().Before(end.AsTime()) {
+	if owner, _ := tx.owner(s); beingRemoved(owner.GetStatus()) || end != nil && !tx.cmd.GetProposedAt().AsTime().Before(end.AsTime()) {
 		return nil, refuse(FailedPrecondition, "status", "the share is being deleted for good; it cannot be restored any more")
 	}
 	next := changeShare(s)

@@ -36,16 +36,26 @@ const (
 	CommandVersion = Version8
 )
 
-// VersionOf returns the version of the cluster that the command needs. A verb that
-// nobody has thought about needs the newest.
+// VersionOf returns the command version that the cluster must have before cmd may be proposed. A
+// command with an unknown verb needs the newest.
 func VersionOf(cmd *raftv1.Command) uint32 {
+	v, known := verbs[verbName(cmd)]
+	switch {
+	case !known:
+		return CommandVersion
+	case cmd.GetSetCommandVersion() != nil:
+		return cmd.GetSetCommandVersion().GetVersion()
+	}
+	return max(v.since, versionOfFields(cmd))
+}
+
+// versionOfFields returns the version needed by the fields of cmd that are newer than its verb.
+func versionOfFields(cmd *raftv1.Command) uint32 {
 	if usesHistory(cmd) || usesWantedReplicas(cmd) || cmd.GetPutQuota().GetForce() || cmd.GetSetHostAdminState().GetEndAddresses() ||
 		cmd.GetResetReplicaState().GetHold() != nil {
 		return Version8
 	}
 	switch v := cmd.GetVerb().(type) {
-	case *raftv1.Command_SetCommandVersion:
-		return v.SetCommandVersion.GetVersion()
 	case *raftv1.Command_Transitions:
 		t := v.Transitions
 		if slices.ContainsFunc(t.GetReplicas(), func(r *raftv1.ReplicaTransition) bool { return r.GetBehindSince() != nil || r.GetEndManualState() }) {
@@ -68,7 +78,7 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 		s := v.CreateShare.GetShare()
 		return versionWith(len(s.GetOwnSpecKeys()) > 0 || WantsAddress(s), v.CreateShare.GetReplica().GetManagedFrom() != "")
 	case *raftv1.Command_PutUser:
-		return versionWith(v.PutUser.GetRenew(), true)
+		return versionWith(v.PutUser.GetRenew(), false)
 	case *raftv1.Command_RegisterHost:
 		zoned := func(p *tarnv1.Pool) bool { return p.GetAvailabilityZone() != "" }
 		return versionWith(slices.ContainsFunc(v.RegisterHost.GetHost().GetPools(), zoned), false)
@@ -81,7 +91,7 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 	case *raftv1.Command_CreateSnapshot:
 		return versionWith(false, v.CreateSnapshot.GetSnapshot().GetManagedFrom() != "")
 	}
-	return versionOfVerb(cmd)
+	return baseVersion
 }
 
 // usesHistory reports whether an older verb has a field of Version8.
@@ -114,36 +124,6 @@ func promotionVersion(c *raftv1.PromoteReplica) uint32 {
 			c.GetConsent().GetHeadGuid() != 0 || len(c.GetConsent().GetLostGuids()) > 0)
 }
 
-// versionOfVerb is for verbs that have the meaning now that they came with.
-func versionOfVerb(cmd *raftv1.Command) uint32 {
-	switch cmd.GetVerb().(type) {
-	case *raftv1.Command_PutShareType, *raftv1.Command_DeleteShareType,
-		*raftv1.Command_UpdateShare, *raftv1.Command_DeleteShare, *raftv1.Command_ResizeShare, *raftv1.Command_ResetShareStatus,
-		*raftv1.Command_CreateReplica, *raftv1.Command_UpdateReplicaMetadata, *raftv1.Command_DeleteReplica,
-		*raftv1.Command_ResyncReplica,
-		*raftv1.Command_ResetReplicaStatus, *raftv1.Command_ResetReplicaState,
-		*raftv1.Command_DeleteSnapshot, *raftv1.Command_ResetSnapshotStatus,
-		*raftv1.Command_DenyAccess,
-		*raftv1.Command_PutQuota, *raftv1.Command_ResetQuota, *raftv1.Command_DeleteMessage,
-		*raftv1.Command_SetHostAdminState, *raftv1.Command_RemoveHost,
-		*raftv1.Command_PutJoinToken, *raftv1.Command_UseJoinToken,
-		*raftv1.Command_CommitDemotion, *raftv1.Command_CommitSeal,
-		*raftv1.Command_CheckHash, *raftv1.Command_InitCluster:
-		return baseVersion
-	case *raftv1.Command_UnmanageReplica, *raftv1.Command_UnmanageShare, *raftv1.Command_UnmanageSnapshot,
-		*raftv1.Command_PurgeDivergentCopy, *raftv1.Command_RevokeUser, *raftv1.Command_DismissUnknownReplica,
-		*raftv1.Command_SetLeaseWait:
-		return Version6
-	case *raftv1.Command_SetShareSpecs, *raftv1.Command_SoftDeleteShare, *raftv1.Command_RestoreShare, *raftv1.Command_RevertShare,
-		*raftv1.Command_BeginPromotion, *raftv1.Command_AcknowledgeLoss, *raftv1.Command_PurgeUnknownReplica,
-		*raftv1.Command_RevokeJoinToken, *raftv1.Command_CreateLock, *raftv1.Command_UpdateLock, *raftv1.Command_DeleteLock,
-		*raftv1.Command_PutAddressPool, *raftv1.Command_DeleteAddressPool,
-		*raftv1.Command_PutShareNetwork, *raftv1.Command_DeleteShareNetwork:
-		return Version7
-	}
-	return CommandVersion
-}
-
 // said is now, or before where the cluster is below Version7. Audit records have the texts
 // of refusals, and all nodes of a cluster have to make the same ones.
 func (tx *txn) said(now, before string) string {
@@ -154,10 +134,11 @@ func (tx *txn) said(now, before string) string {
 }
 
 // setCommandVersion raises what all members can apply; it never falls.
-func (tx *txn) setCommandVersion(c *raftv1.SetCommandVersion) {
+func (tx *txn) setCommandVersion(c *raftv1.SetCommandVersion) *Error {
 	tx.s.minVersion = max(tx.s.minVersion, c.GetVersion())
 	tx.s.outcomeBytes = 0 // outcomeSize depends on the version
 	for kept := range tx.s.outcomes.all() {
 		tx.s.outcomeBytes += tx.s.outcomeSize(kept)
 	}
+	return nil
 }
