@@ -9,25 +9,25 @@ import (
 
 const (
 	maxRanges = 64
-	// manyAddresses is the largest size that is counted.
+	// manyAddresses caps the size that is reported for an address pool.
 	manyAddresses = 1 << 32
 )
 
-// span is a range of addresses, with both ends.
+// span is an inclusive range of addresses.
 type span struct{ first, last netip.Addr }
 
 func (s span) overlaps(o span) bool { return !s.last.Less(o.first) && !o.last.Less(s.first) }
 
-// space is what an address pool or a subnet can give out.
+// space is the set of addresses that an address pool or a subnet can allocate.
 type space struct {
 	prefix  netip.Prefix
 	gateway netip.Addr
 	spans   []span
-	// last was given out last; it may be zero.
+	// last is the most recently allocated address; it may be zero.
 	last netip.Addr
 }
 
-// parseSpace checks a prefix, which the request has in field, and its gateway and ranges.
+// parseSpace validates a prefix with its gateway and ranges. field names the prefix in refusals.
 func parseSpace(field, prefix, gateway string, ranges []string) (s space, no *Error) {
 	var err error
 	s.prefix, err = netip.ParsePrefix(prefix)
@@ -67,7 +67,8 @@ func parseSpans(ranges []string, all span) (spans []span, _ *Error) {
 	return spans, nil
 }
 
-// hostsOf leaves out the first and the last address of a network that has more than two.
+// hostsOf returns the host addresses of a prefix: all but the first and the last, unless the prefix
+// has at most two.
 func hostsOf(p netip.Prefix) span {
 	raw := p.Addr().AsSlice()
 	for bit := p.Bits(); bit < len(raw)*8; bit++ {
@@ -88,8 +89,8 @@ func (s space) overlaps(o space) bool {
 	return slices.ContainsFunc(s.spans, func(x span) bool { return slices.ContainsFunc(o.spans, x.overlaps) })
 }
 
-// free returns the next address after the last one that is not used. So a released address rests
-// as long as possible: a host that is cut off may still have it.
+// free returns the first unused address after s.last, wrapping around. A released address is thus
+// reused as late as possible, because a partitioned host may still have it configured.
 func (s space) free(used map[string]bool) (string, bool) {
 	order := s.spans
 	if i := slices.IndexFunc(order, span{s.last, s.last}.overlaps); i >= 0 {

@@ -16,9 +16,9 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// An address is used while a share or a replica has it. There is no other record of that. An address
-// of a pool that a share has given up stays reserved until its host has dropped it: with l3 nothing
-// else would keep two hosts from announcing it.
+// An address is in use while a share or a replica record contains it; there is no separate allocation
+// table. A pool address that a share has released stays reserved until the share's host has dropped
+// it: in mode l3 nothing else would keep two hosts from announcing it.
 
 func addressPoolOf(s *tarnv1.Share) string { return s.GetServiceAddress().GetPoolId() }
 
@@ -26,7 +26,7 @@ func (s *state) sharesAddressedIn(id string) iter.Seq[*tarnv1.Share] {
 	return s.shares.with(shareByAddress, &tarnv1.Share{ServiceAddress: &tarnv1.ServiceAddress{PoolId: id}})
 }
 
-// usedIn returns the addresses that a pool or subnet has given out.
+// usedIn returns the addresses that are allocated from the pool or subnet with the given id.
 func (s *state) usedIn(id string) map[string]bool {
 	used := map[string]bool{}
 	for share := range s.sharesAddressedIn(id) {
@@ -38,7 +38,8 @@ func (s *state) usedIn(id string) map[string]bool {
 	return used
 }
 
-// connectShare gives a new share its address, and its first replica a share server.
+// connectShare allocates the service address of a new share, and the share server of its first
+// replica.
 func (tx *txn) connectShare(share *tarnv1.Share, r *tarnv1.Replica, h *tarnv1.Host) *Error {
 	var sub *tarnv1.Subnet
 	if id := share.GetShareNetworkId(); id != "" {
@@ -87,8 +88,9 @@ func (tx *txn) connectReplica(share *tarnv1.Share, r *tarnv1.Replica, h *tarnv1.
 	return nil
 }
 
-// subnetFor returns the subnet for a new replica in a zone, or nil. The subnet of the share's
-// address wins where the share is served in it already, so that the address can follow.
+// subnetFor returns the subnet for a new replica in a zone, or nil. If the share already has a replica
+// in that zone in the subnet of its service address, that subnet is preferred, so that the address can
+// move to the new replica.
 func (s *state) subnetFor(share *tarnv1.Share, n *tarnv1.ShareNetwork, zone string) *tarnv1.Subnet {
 	for r := range s.replicasOf(share.GetId()) {
 		if r.GetAvailabilityZone() == zone && subnetOf(r) == addressPoolOf(share) {
@@ -98,14 +100,14 @@ func (s *state) subnetFor(share *tarnv1.Share, n *tarnv1.ShareNetwork, zone stri
 	return SubnetIn(n, zone)
 }
 
-// derivedID is a UUID of version 8.
+// derivedID returns a version 8 UUID computed from the SHA-256 of its argument.
 func derivedID(of string) string {
 	b := sha256.Sum256([]byte(of))
 	b[6], b[8] = b[6]&0x0f|0x80, b[8]&0x3f|0x80
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:16])
 }
 
-// readdress gives next the address that its changed extra specs ask for.
+// readdress updates the service address of next if its address specs differ from those of old.
 func (tx *txn) readdress(old, next *tarnv1.Share) *Error {
 	if !specsDiffer(old, next, extraspec.AddressKey, extraspec.AddressPoolKey) {
 		return nil
@@ -122,8 +124,8 @@ func (tx *txn) readdress(old, next *tarnv1.Share) *Error {
 	return tx.checkFollows(next)
 }
 
-// freeFormerAddresses ends their reservation when the owner has applied the share's exports. Every
-// owner before it has stopped.
+// freeFormerAddresses ends the reservation of a share's former addresses once r, its owner, has
+// applied the current exports. All earlier owners have stopped by then.
 func (tx *txn) freeFormerAddresses(r *tarnv1.Replica) {
 	s, _ := tx.s.Share(r.GetShareId())
 	if len(s.GetFormerAddresses()) > 0 && r.GetId() == s.GetFencing().GetOwnerReplicaId() && r.GetAppliedAccessRevision() >= s.GetAccessRevision() {
@@ -133,7 +135,8 @@ func (tx *txn) freeFormerAddresses(r *tarnv1.Replica) {
 	}
 }
 
-// reservedAgainst returns the former addresses that a share cannot have, each with its share's id.
+// reservedAgainst returns the addresses that other shares have released but still reserve, each mapped
+// to the id of that share.
 func (s *state) reservedAgainst(share *tarnv1.Share) map[string]string {
 	reserved := map[string]string{}
 	for other := range s.shares.from(shareReleasing, &tarnv1.Share{}, func(*tarnv1.Share) bool { return true }) {
@@ -146,7 +149,8 @@ func (s *state) reservedAgainst(share *tarnv1.Share) map[string]string {
 	return reserved
 }
 
-// address sets the service address of a share, from sub if that is not nil.
+// address sets the service address of a share: from sub if that is not nil, else from the pool that
+// its extra specs name, else none.
 func (tx *txn) address(share *tarnv1.Share, sub *tarnv1.Subnet) *Error {
 	p, err := tx.s.WantedPool(share)
 	switch {
@@ -161,7 +165,8 @@ func (tx *txn) address(share *tarnv1.Share, sub *tarnv1.Subnet) *Error {
 	return nil
 }
 
-// allocate leaves a share the address that it has, if that is as it is asked for.
+// allocate gives a share an address from the pool or subnet with the given id. The share keeps its
+// current address if that satisfies its extra specs.
 func (tx *txn) allocate(share *tarnv1.Share, id, name string, from space) *Error {
 	has, used, reserved := share.GetServiceAddress(), tx.s.usedIn(id), tx.s.reservedAgainst(share)
 	for a := range reserved {
@@ -191,8 +196,9 @@ func (tx *txn) allocate(share *tarnv1.Share, id, name string, from space) *Error
 	return nil
 }
 
-// withoutFormerAddress is for the locations of an active replica whose host has not yet taken the
-// address that the share has now. Another share may have the one before.
+// withoutFormerAddress drops the first export location of an active replica if it shows a previous
+// service address. That happens until the host has taken the new address, and the previous one may
+// belong to another share by now.
 func withoutFormerAddress(share *tarnv1.Share, all []*tarnv1.ExportLocation) []*tarnv1.ExportLocation {
 	if now := share.GetServiceAddress(); now != nil && len(all) > 1 {
 		if host, _, _ := strings.Cut(all[0].GetPath(), ":/"); strings.Trim(host, "[]") != now.GetAddress() {
@@ -202,7 +208,8 @@ func withoutFormerAddress(share *tarnv1.Share, all []*tarnv1.ExportLocation) []*
 	return all
 }
 
-// noteAddress tells a pool, or a subnet of the share's network, which address it has given out last.
+// noteAddress records the most recently allocated address in a pool, or in a subnet of the share's
+// network.
 func (tx *txn) noteAddress(share *tarnv1.Share, id, address string) {
 	if n, ok := tx.s.ShareNetwork(share.GetShareNetworkId()); ok && Subnet(n, id) != nil {
 		n = proto.CloneOf(n)
@@ -217,7 +224,7 @@ func (tx *txn) noteAddress(share *tarnv1.Share, id, address string) {
 
 var notInPath = regexp.MustCompile(`[^A-Za-z0-9._-]+`)
 
-// pathOf makes a path of a share's name that needs no quoting anywhere.
+// pathOf derives an export path from the share's name, using only characters that never need quoting.
 func pathOf(share *tarnv1.Share) string {
 	name := strings.Trim(notInPath.ReplaceAllString(share.GetName(), "-"), ".-")
 	return "/" + cmp.Or(name[:min(len(name), 64)], share.GetId())

@@ -16,21 +16,20 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// maxAudit bounds the newest records, which are kept without gaps.
+// maxAudit is the number of recent audit records, which are kept without gaps.
 const maxAudit = 10_000
 
 // auditDone is the result of a command that was applied.
 const auditDone = "done"
 
-// ErrAudit is wrapped when audit records do not follow from each other: some were
-// changed, taken out or put in.
+// ErrAudit is wrapped by errors about a broken audit chain: records were changed, removed or inserted.
 var ErrAudit = errors.New("audit chain is broken")
 
 func auditLess(a, b *tarnv1.AuditRecord) bool { return a.GetSeq() < b.GetSeq() }
 
-// audited appends the record of a command to the state that the command left behind.
-// The record is part of the same entry: neither exists without the other.
-func (s *state) audited(before *state, index uint64, cmd *raftv1.Command, refusal *Error) *state {
+// withAuditRecord returns s, the state after a command, with the command's audit record appended. Both
+// result from the same log entry, so neither exists without the other.
+func (s *state) withAuditRecord(before *state, index uint64, cmd *raftv1.Command, refusal *Error) *state {
 	note := cmd.GetAudit()
 	if note == nil {
 		return s
@@ -63,14 +62,15 @@ func (s *state) audited(before *state, index uint64, cmd *raftv1.Command, refusa
 	t.put(rec)
 	if t.len() > maxAudit {
 		oldest, _ := first(t.all())
-		tx.letGo(oldest)
+		tx.evictAudit(oldest)
 	}
 	return tx.s
 }
 
 func (s *state) lastAudit() (*tarnv1.AuditRecord, bool) { return s.audit.trees[0].Max() }
 
-// epochOf finds the share that an id means or belongs to, and its epoch.
+// epochOf returns the id and epoch of the share that has the given id, or that owns the replica,
+// snapshot, access rule or lock with that id.
 func (s *state) epochOf(id string) (share string, epoch uint64) {
 	if r, ok := s.Replica(id); ok {
 		id = r.GetShareId()
@@ -128,8 +128,8 @@ func hashAuditFields(r *tarnv1.AuditRecord, message string) []byte {
 	return h.Sum(nil)
 }
 
-// FollowsAudit tells whether next is unchanged since it was made and comes right
-// after prev; prev may be nil, then only next itself is checked. Errors wrap ErrAudit.
+// FollowsAudit checks that next matches its hash and directly follows prev. With a nil prev it checks
+// only next. Errors wrap ErrAudit.
 func FollowsAudit(prev, next *tarnv1.AuditRecord) error {
 	// A record does not name its command version, so either hash is accepted.
 	if !bytes.Equal(next.GetHash(), AuditHash(next)) && !bytes.Equal(next.GetHash(), refusalHash(next)) {
@@ -147,8 +147,8 @@ func FollowsAudit(prev, next *tarnv1.AuditRecord) error {
 	return nil
 }
 
-// AuditRecords yields the records after a number, oldest first. Of those that the
-// state has let go there is nothing.
+// AuditRecords yields the recent audit records with a sequence number above after, oldest first.
+// Evicted records are missing; see KeptAudit.
 func (v *View) AuditRecords(after uint64) iter.Seq[*tarnv1.AuditRecord] {
 	return v.audit.from(0, &tarnv1.AuditRecord{Seq: after + 1}, func(*tarnv1.AuditRecord) bool { return true })
 }

@@ -12,12 +12,11 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// The newest audit records are kept whatever they are about. Of those that make room for
-// newer ones, the ones that matter go on into a room of their own, where what is done a
-// thousand times a minute cannot push them out.
+// The newest maxAudit records are kept regardless of their action. When one is evicted and keptLonger
+// selects it, it moves to a second table, from which frequent routine commands cannot displace it.
 
-// maxKeptAudit bounds that room. When it is full, an actor with more than keptShare of it
-// makes room with a record of its own, so that nobody can push out what others did.
+// maxKeptAudit bounds the second table. When it is full, an actor with more than keptShare records
+// loses its own oldest one, so that no actor can flush out the records of others.
 const (
 	maxKeptAudit = 10_000
 	keptShare    = maxKeptAudit / 8
@@ -29,9 +28,9 @@ const (
 	keptByActor = 1
 )
 
-// matters says whether a record is kept for longer: all that was done is, but for the verbs
-// here. A verb can only be added together with a new command version.
-func matters(r *tarnv1.AuditRecord) bool {
+// keptLonger reports whether an evicted record moves to the second table. All applied commands do,
+// except the routine verbs listed here. Changing the list needs a new command version.
+func keptLonger(r *tarnv1.AuditRecord) bool {
 	routine := []string{
 		"create_share", "create_replica", "create_snapshot", "update_share", "update_replica_metadata", "update_snapshot",
 		"delete_message", "set_lease_wait", "set_command_version",
@@ -51,10 +50,11 @@ func keptAuditIndexes() []index[raftv1.KeptAudit] {
 	}
 }
 
-// letGo removes the oldest of the newest records, and keeps it elsewhere if it matters.
-func (tx *txn) letGo(oldest *tarnv1.AuditRecord) {
+// evictAudit removes the oldest recent record, and moves it to the second table if keptLonger selects
+// it.
+func (tx *txn) evictAudit(oldest *tarnv1.AuditRecord) {
 	mutable(tx.own, &tx.s.audit).remove(oldest)
-	if tx.s.minVersion < Version7 || !matters(oldest) {
+	if tx.s.minVersion < Version7 || !keptLonger(oldest) {
 		return
 	}
 	kept := mutable(tx.own, &tx.s.keptAudit)
@@ -74,7 +74,7 @@ func (s *state) keptOf(actor string) iter.Seq[*raftv1.KeptAudit] {
 		func(k *raftv1.KeptAudit) bool { return k.GetRecord().GetActor() == actor })
 }
 
-// lastKept is the link of the newest record that is kept of an actor; nil without one.
+// lastKept returns the link of an actor's newest record in the second table; nil if there is none.
 func (s *state) lastKept(actor string) (last *tarnv1.AuditLink) {
 	pivot := &raftv1.KeptAudit{Record: &tarnv1.AuditRecord{Actor: actor, Seq: ^uint64(0)}}
 	s.keptAudit.trees[keptByActor].DescendLessOrEqual(pivot, func(k *raftv1.KeptAudit) bool {
@@ -86,7 +86,8 @@ func (s *state) lastKept(actor string) (last *tarnv1.AuditLink) {
 	return last
 }
 
-// linkAudit ties a record to the one before it; nil: to nothing.
+// linkAudit returns the link that chains r to the actor's previous kept record. A nil before starts a
+// new chain.
 func linkAudit(before *tarnv1.AuditLink, r *tarnv1.AuditRecord) *tarnv1.AuditLink {
 	l := &tarnv1.AuditLink{Seq: r.GetSeq(), Number: before.GetNumber() + 1, PrevHash: before.GetHash()}
 	if before == nil {
@@ -104,12 +105,12 @@ func linkHash(l *tarnv1.AuditLink, r *tarnv1.AuditRecord) []byte {
 	return h.Sum(nil)
 }
 
-// KeptChains checks records that are kept for longer, given in the order of their numbers:
-// of each actor every one has to follow from the one before it.
+// KeptChains verifies the long-term audit records, which form one hash chain per actor. It maps each
+// actor to the last link seen. Records must be passed in the order of their sequence numbers.
 type KeptChains map[string]*tarnv1.AuditLink
 
-// Follow tells whether r is unchanged and comes right after the last one of its actor. Of
-// the first one what was before it is taken on trust. Errors wrap ErrAudit.
+// Follow checks that r matches its hash and directly follows the previous record of its actor. The
+// predecessor of an actor's first record is not checked. Errors wrap ErrAudit.
 func (c KeptChains) Follow(r *tarnv1.AuditRecord, l *tarnv1.AuditLink) error {
 	if err := FollowsAudit(nil, r); err != nil {
 		return err
@@ -125,8 +126,8 @@ func (c KeptChains) Follow(r *tarnv1.AuditRecord, l *tarnv1.AuditLink) error {
 	return nil
 }
 
-// KeptAudit yields the records after a number that are kept from before the newest ones,
-// oldest first.
+// KeptAudit yields the long-term audit records with a sequence number above after, oldest first. All
+// of them are older than those of AuditRecords.
 func (v *View) KeptAudit(after uint64) iter.Seq2[*tarnv1.AuditRecord, *tarnv1.AuditLink] {
 	return func(yield func(*tarnv1.AuditRecord, *tarnv1.AuditLink) bool) {
 		pivot := &raftv1.KeptAudit{Record: &tarnv1.AuditRecord{Seq: after + 1}}

@@ -54,7 +54,7 @@ func aged(s *state, actor, action string, n int) *state {
 		r := &tarnv1.AuditRecord{Seq: tx.s.index + 1, Actor: actor, Action: action, Result: auditDone}
 		r.Hash = AuditHash(r)
 		tx.s.index++
-		tx.letGo(r)
+		tx.evictAudit(r)
 	}
 	return tx.s
 }

@@ -6,10 +6,10 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Code classes a refusal, so that callers can answer without reading its text.
+// Code classifies a refusal, so that callers need not parse its text.
 type Code uint8
 
-// The classes, named as the RPC codes that they become.
+// The codes are named after the RPC codes to which the API maps them.
 const (
 	// NotFound: the named resource does not exist.
 	NotFound Code = iota + 1
@@ -19,11 +19,11 @@ const (
 	Aborted
 	// FailedPrecondition: the state does not allow it now.
 	FailedPrecondition
-	// ResourceExhausted: a quota stands in the way; Error.Quota says which.
+	// ResourceExhausted: a quota or limit is exceeded; Error.Quota names the quota.
 	ResourceExhausted
-	// InvalidArgument: no state would allow it.
+	// InvalidArgument: the command is invalid in every state.
 	InvalidArgument
-	// Halted: this node stopped applying the log; FSM.Halted says why.
+	// Halted: this node stopped applying the log; FSM.Halted returns the cause.
 	Halted
 )
 
@@ -32,7 +32,7 @@ var codeNames = [...]string{
 	"resource exhausted", "invalid argument", "halted",
 }
 
-// String names the code for people.
+// String returns the code's name, as stored in audit records.
 func (c Code) String() string {
 	if int(c) < len(codeNames) {
 		return codeNames[c]
@@ -48,7 +48,7 @@ type Error struct {
 	// Field of the request that broke the rule; empty when no single one did.
 	Field   string
 	Message string
-	// Set with ResourceExhausted.
+	// Quota is set when a quota was exceeded.
 	Quota *tarnv1.QuotaExceeded
 }
 

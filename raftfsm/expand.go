@@ -9,7 +9,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// rank orders replicas for the choice of the one that a share shows.
+// rank orders statuses for representative; the lowest rank wins.
 func rank(st tarnv1.Status) int {
 	switch st {
 	case tarnv1.Status_STATUS_REVERTING:
@@ -31,9 +31,10 @@ func rank(st tarnv1.Status) int {
 	return 6
 }
 
-// chosen is the replica whose status, host and zone a share shows: the one being
-// promoted, else the active one, else the best. Nil when there is none.
-func (s *state) chosen(share *tarnv1.Share) *tarnv1.Replica {
+// representative returns the replica whose status, host and zone the share shows: the one being
+// promoted, else the active one, else the one with the lowest rank. It returns nil for a share without
+// replicas.
+func (s *state) representative(share *tarnv1.Share) *tarnv1.Replica {
 	replicas := s.ReplicasOfShare(share.GetId())
 	if len(replicas) == 0 {
 		return nil
@@ -52,10 +53,10 @@ func (s *state) chosen(share *tarnv1.Share) *tarnv1.Replica {
 	return replicas[0]
 }
 
-// ShareStatus is the status that ExpandShare sets, without the copy: the chosen replica's,
-// behind which a resize shows when all else is well.
+// ShareStatus returns the status that ExpandShare would set, without cloning the share. It is the
+// status of the representative replica or, if that is available, the status of a resize or revert.
 func (s *state) ShareStatus(share *tarnv1.Share) tarnv1.Status {
-	return shownStatus(share, s.chosen(share))
+	return shownStatus(share, s.representative(share))
 }
 
 func shownStatus(share *tarnv1.Share, r *tarnv1.Replica) tarnv1.Status {
@@ -70,7 +71,7 @@ func shownStatus(share *tarnv1.Share, r *tarnv1.Replica) tarnv1.Status {
 func (s *state) ExpandShare(share *tarnv1.Share) *tarnv1.Share {
 	out := changeShare(share)
 	clearShareOutput(out)
-	r := s.chosen(share)
+	r := s.representative(share)
 	out.Status, out.AvailabilityZone, out.Host = shownStatus(share, r), r.GetAvailabilityZone(), r.GetHost()
 	out.Progress, out.ShareServerId = progressOf(r), r.GetShareServer().GetId()
 	states := 0
@@ -83,7 +84,7 @@ func (s *state) ExpandShare(share *tarnv1.Share) *tarnv1.Share {
 			rules = max(rules, accessOf(share, r))
 		}
 		for _, l := range out.GetLosses() {
-			if d := holds(r, l); d != nil {
+			if d := copyHolding(r, l); d != nil {
 				l.DivergentCopy = d
 			}
 		}
@@ -95,7 +96,7 @@ func (s *state) ExpandShare(share *tarnv1.Share) *tarnv1.Share {
 	return out
 }
 
-// accessOf is one replica's access_rules_status; greater is worse.
+// accessOf returns one replica's access_rules_status; a greater value is worse.
 func accessOf(share *tarnv1.Share, r *tarnv1.Replica) tarnv1.AccessRulesStatus {
 	switch {
 	case len(r.GetRuleErrors()) > 0:
@@ -106,8 +107,8 @@ func accessOf(share *tarnv1.Share, r *tarnv1.Replica) tarnv1.AccessRulesStatus {
 	return tarnv1.AccessRulesStatus_ACCESS_RULES_STATUS_ACTIVE
 }
 
-// showsExports: a share shows the locations of its active replicas only; those of
-// secondaries are found at the replica.
+// showsExports reports whether the share lists the export locations of r. It lists those of active
+// replicas only; a secondary's appear in its own record.
 func showsExports(share *tarnv1.Share, r *tarnv1.Replica) bool {
 	return share.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED ||
 		r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE
@@ -134,8 +135,9 @@ func expandExports(r *tarnv1.Replica) []*tarnv1.ExportLocation {
 	return out
 }
 
-// SnapshotStatus is the status that ExpandSnapshot sets, without the copy. It aggregates over the instances on active and in_sync replicas,
-// so that a copy which lags or failed does not hide a good one.
+// SnapshotStatus returns the status that ExpandSnapshot would set, without cloning the snapshot. It
+// aggregates only the instances on active and in_sync replicas, so that a lagging or failed replica
+// does not hide a good snapshot.
 func (s *state) SnapshotStatus(snap *tarnv1.Snapshot) tarnv1.Status {
 	if snap.GetDeleting() {
 		return s.deletingStatus(snap)
@@ -150,26 +152,26 @@ func (s *state) measuredStatus(snap *tarnv1.Snapshot) tarnv1.Status {
 		if i.GetReplicaId() == share.GetFencing().GetOwnerReplicaId() {
 			primary = i.GetStatus()
 		}
-		if r, _ := s.Replica(i.GetReplicaId()); !decides(r) {
+		if r, _ := s.Replica(i.GetReplicaId()); !countsForSnapshots(r) {
 			continue
 		}
-		if best == 0 || weight(i.GetStatus()) < weight(best) {
+		if best == 0 || instanceRank(i.GetStatus()) < instanceRank(best) {
 			best = i.GetStatus()
 		}
 	}
 	return cmp.Or(best, primary)
 }
 
-func decides(r *tarnv1.Replica) bool {
-	if leaving(r.GetStatus()) {
+func countsForSnapshots(r *tarnv1.Replica) bool {
+	if isLeaving(r.GetStatus()) {
 		return false
 	}
 	return r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE ||
 		r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC
 }
 
-// weight is the order in which an instance's status speaks for the snapshot.
-func weight(st tarnv1.Status) int {
+// instanceRank orders the statuses of instances; the lowest rank becomes the snapshot's status.
+func instanceRank(st tarnv1.Status) int {
 	switch st {
 	case tarnv1.Status_STATUS_DELETING:
 		return 0
@@ -200,12 +202,12 @@ func (s *state) deletingStatus(snap *tarnv1.Snapshot) tarnv1.Status {
 	return running
 }
 
-// ruleState is the worst over the replicas that take part in access. A share that
-// has none of them yet has queued its rules.
+// ruleState returns the worst state of a rule over the replicas that take part in access. Without such
+// a replica the rule is queued.
 func (s *state) ruleState(rule *tarnv1.AccessRule) tarnv1.AccessRuleState {
 	applied, failed, some := true, false, false
 	for r := range s.replicasOf(rule.GetShareId()) {
-		if !exports(r) {
+		if !takesPartInAccess(r) {
 			continue
 		}
 		some = true
@@ -227,8 +229,8 @@ func (s *state) ruleState(rule *tarnv1.AccessRule) tarnv1.AccessRuleState {
 	return tarnv1.AccessRuleState_ACCESS_RULE_STATE_QUEUED_TO_APPLY
 }
 
-// ExpandHost returns a clone with what replicas promise of its pools. The allocated
-// capacity is as of registration.
+// ExpandHost returns a clone of h with the replica count and each pool's provisioned capacity filled
+// in. The allocated capacity is as of the host's registration.
 func (s *state) ExpandHost(h *tarnv1.Host) *tarnv1.Host {
 	out := proto.CloneOf(h)
 	out.ReplicaCount = 0

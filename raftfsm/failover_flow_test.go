@@ -96,7 +96,7 @@ func TestForcedPromotionGivenBack(t *testing.T) {
 	n.do(&raftv1.SetCommandVersion{Version: Version6})
 	n.do(cancel)
 	n.do(cancel)
-	if f := n.getShare("s").GetFencing(); fencing(n.getShare("s")) || f.GetEpoch() != 2 || f.GetOwnerReplicaId() != "s-r1" || f.GetSealed() || f.GetFinalGuid() != 0 {
+	if f := n.getShare("s").GetFencing(); isFencing(n.getShare("s")) || f.GetEpoch() != 2 || f.GetOwnerReplicaId() != "s-r1" || f.GetSealed() || f.GetFinalGuid() != 0 {
 		t.Errorf("cancelled: %v", f)
 	}
 	n.do(&raftv1.CommitProof{ShareId: "told", OpId: "op", Epoch: 1, Proof: tarnv1.FencingProof_FENCING_PROOF_DEMOTE_ACK,

@@ -21,7 +21,7 @@ type Config struct {
 	OnOtherTerm func()
 }
 
-// Result is what Apply returns, as raft's ApplyFuture.Response.
+// Result is the return value of Apply, which raft passes on as ApplyFuture.Response.
 type Result struct {
 	// Index of the log entry; a View at or after it shows the outcome.
 	Index uint64
@@ -29,12 +29,12 @@ type Result struct {
 	Record proto.Message
 	// Dropped counts the items of a Transitions batch whose guard did not hold.
 	Dropped int
-	// OtherTerm says that the command was refused unread, because it was stored
-	// under another term than it was proposed in.
+	// OtherTerm is true if the command was refused without being applied, because its entry has
+	// another term than the one in which it was proposed.
 	OtherTerm bool
-	// Repeated says that a command under the same key was applied before: this is its
-	// outcome, and nothing has changed now. Its Index is of this entry, its Record may
-	// be older than the state.
+	// Repeated is true if a command with the same idempotency key was applied before. The result is
+	// then the cached outcome, and the state is unchanged. Index is that of the current entry; Record
+	// may be older than the state.
 	Repeated bool
 	// Err is set when the command was refused; nothing has changed then.
 	Err *Error
@@ -62,7 +62,7 @@ type FSM struct {
 	published atomic.Pointer[state]
 	halted    atomic.Pointer[error]
 	checked   atomic.Uint64
-	// recent hashes of this node, for CheckHash. Only Apply and Restore use it.
+	// hashes holds this node's recent state hashes, for CheckHash. Only Apply and Restore use it.
 	hashes hashRing
 }
 
@@ -78,8 +78,8 @@ func New(cfg Config) *FSM {
 	return f
 }
 
-// Halted says why this node stopped applying the log; nil while it has not. A
-// halted node never resumes: its process has to end.
+// Halted returns why this node stopped applying the log; nil while it is running. A halted node never
+// resumes: its process has to exit.
 func (f *FSM) Halted() error {
 	if err := f.halted.Load(); err != nil {
 		return *err
@@ -87,8 +87,8 @@ func (f *FSM) Halted() error {
 	return nil
 }
 
-// Checked is the newest index at which this node's state was found equal to the
-// leader's; 0 while none was compared.
+// Checked returns the newest index at which this node's state hash matched the leader's; 0 before the
+// first comparison.
 func (f *FSM) Checked() uint64 { return f.checked.Load() }
 
 // View returns the present state, immutable, in constant time.
@@ -98,8 +98,8 @@ func (f *FSM) View() *View { return &View{f.published.Load()} }
 // whatever the bytes.
 func (f *FSM) Apply(entry *raft.Log) any { return f.ApplyBatch([]*raft.Log{entry})[0] }
 
-// ApplyBatch applies committed entries in order and publishes one new state. The
-// answer of an entry that is no command is nil.
+// ApplyBatch applies committed entries in order and publishes one new state. The result for an entry
+// that is not a command is nil.
 func (f *FSM) ApplyBatch(entries []*raft.Log) []any {
 	run := batch{fsm: f, cur: f.published.Load()}
 	out := make([]any, len(entries))
@@ -126,7 +126,7 @@ func (b *batch) apply(entry *raft.Log) *Result {
 	}
 	cmd, err := decode(entry)
 	if t := cmd.GetProposerTerm(); err == nil && t != 0 && t != entry.Term {
-		return b.otherTerm(entry, cmd)
+		return b.refuseOtherTerm(entry, cmd)
 	}
 	if err == nil {
 		err = b.fsm.checkHash(cmd.GetCheckHash())
@@ -139,10 +139,10 @@ func (b *batch) apply(entry *raft.Log) *Result {
 	return b.run(entry, cmd)
 }
 
-// otherTerm refuses a command that was proposed in another term than its entry has:
-// it was planned before a change of leadership, or the log is at fault (raft#695).
-// Every node refuses it alike, and whoever proposed it may do so again.
-func (b *batch) otherTerm(entry *raft.Log, cmd *raftv1.Command) *Result {
+// refuseOtherTerm refuses a command whose entry has another term than the one in which it was
+// proposed: it was planned before a change of leadership, or the log is at fault (raft#695). Every
+// node refuses it identically, and the proposer may retry.
+func (b *batch) refuseOtherTerm(entry *raft.Log, cmd *raftv1.Command) *Result {
 	b.advance(entry, cmd)
 	b.remember()
 	if b.fsm.onOther != nil {
@@ -152,12 +152,12 @@ func (b *batch) otherTerm(entry *raft.Log, cmd *raftv1.Command) *Result {
 		Err: refuse(Aborted, "", "leadership changed while the command waited; retry with the same id")}
 }
 
-// advance counts the entry in, whatever becomes of its command.
+// advance moves the batch's state to the entry, whether or not its command succeeds.
 func (b *batch) advance(entry *raft.Log, cmd *raftv1.Command) {
 	b.cur, b.dirty = b.cur.advance(entry, cmd), true
 }
 
-// remember keeps the hash for the leader's next question.
+// remember stores the current hash for a later CheckHash.
 func (b *batch) remember() { b.fsm.hashes.add(b.cur.index, b.cur.hash) }
 
 func (b *batch) run(entry *raft.Log, cmd *raftv1.Command) *Result {
@@ -165,19 +165,19 @@ func (b *batch) run(entry *raft.Log, cmd *raftv1.Command) *Result {
 	defer b.remember()
 	before := b.cur
 	if again, ok := before.Outcome(cmd.GetActor(), cmd.GetKey()); ok {
-		b.cur = before.concluded(again.code(), 0)
+		b.cur = before.withOutcomeHashed(again.code(), 0)
 		again.Index = entry.Index
 		return again
 	}
 	tx := begin(before)
 	record, refusal := tx.apply(cmd)
 	if refusal != nil {
-		b.cur = before.audited(before, entry.Index, cmd, refusal).keeping(entry.Index, cmd, nil, refusal, keptOutcomes()).concluded(refusal.Code, 0)
+		b.cur = before.withAuditRecord(before, entry.Index, cmd, refusal).withOutcome(entry.Index, cmd, nil, refusal, keptOutcomes()).withOutcomeHashed(refusal.Code, 0)
 		return &Result{Index: entry.Index, Err: refusal}
 	}
 	tx.settleWatches()
 	before.recent.add(tx.changes)
-	b.cur = tx.s.audited(before, entry.Index, cmd, nil).keeping(entry.Index, cmd, record, nil, keptOutcomes()).concluded(0, tx.dropped)
+	b.cur = tx.s.withAuditRecord(before, entry.Index, cmd, nil).withOutcome(entry.Index, cmd, record, nil, keptOutcomes()).withOutcomeHashed(0, tx.dropped)
 	b.wake = append(b.wake, tx.wake...)
 	return &Result{Index: entry.Index, Record: record, Dropped: tx.dropped}
 }
@@ -188,7 +188,7 @@ func (b *batch) publish() {
 	}
 }
 
-// publish makes next visible, then wakes who waited for it.
+// publish makes next the visible state, then closes the channels of its waiters.
 func (f *FSM) publish(next *state, wake []chan struct{}) {
 	before := f.published.Load()
 	visible := *next
@@ -215,8 +215,8 @@ var (
 	errHash        = errors.New("the state of this node differs from the leader's: remove the node and add it again empty")
 )
 
-// decode refuses whatever this build cannot apply in full: skipping an entry
-// would let this node diverge in silence.
+// decode parses a log entry. It returns an error for any command that this build cannot apply
+// completely, because skipping an entry would let this node diverge silently.
 func decode(entry *raft.Log) (*raftv1.Command, error) {
 	cmd := &raftv1.Command{}
 	if err := proto.Unmarshal(entry.Data, cmd); err != nil {
@@ -234,7 +234,8 @@ func decode(entry *raft.Log) (*raftv1.Command, error) {
 	return cmd, nil
 }
 
-// advance returns the state with the entry counted in, before its verb.
+// advance returns a copy of s with index, hash and clock updated for the entry. It does not apply the
+// verb.
 func (s *state) advance(entry *raft.Log, cmd *raftv1.Command) *state {
 	next := *s
 	next.index = entry.Index

@@ -59,7 +59,7 @@ func TestGoldenLogOfRepetitions(t *testing.T) {
 	if got := dump(t, f.View()); !bytes.Equal(got, want) || !bytes.Equal(dump(t, restored(t, want).View()), want) {
 		t.Error("the log ends in another snapshot than when it was made")
 	}
-	if v := f.View(); v.outcomes.len() != 3 || fencing(shareOf(t, v, "rep")) || shareOf(t, v, "rep").GetFencing().GetEpoch() != 2 {
+	if v := f.View(); v.outcomes.len() != 3 || isFencing(shareOf(t, v, "rep")) || shareOf(t, v, "rep").GetFencing().GetEpoch() != 2 {
 		t.Errorf("%d outcomes, %v", v.outcomes.len(), shareOf(t, v, "rep").GetFencing())
 	}
 }
@@ -84,7 +84,7 @@ func TestGoldenLogOfRestored(t *testing.T) {
 		world.try(given(c))
 		return world.log
 	})
-	if rep := shareOf(t, f.View(), "rep"); rep.GetFencing().GetEpoch() != 8 || preparing(rep).GetUntil() == nil {
+	if rep := shareOf(t, f.View(), "rep"); rep.GetFencing().GetEpoch() != 8 || preparedPromotion(rep).GetUntil() == nil {
 		t.Errorf("it ends in %v", rep.GetFencing())
 	}
 }
@@ -115,7 +115,7 @@ func TestGoldenLog6(t *testing.T) {
 		world.try(&raftv1.CancelPromotion{ShareId: "rep", OpId: "urgent", UnlessForced: true})
 		return world.log
 	})
-	if rep := shareOf(t, f.View(), "rep"); !fencing(rep) || rep.GetFencing().GetMode() != forced {
+	if rep := shareOf(t, f.View(), "rep"); !isFencing(rep) || rep.GetFencing().GetMode() != forced {
 		t.Errorf("it ends in %v", rep.GetFencing())
 	}
 }

@@ -22,10 +22,10 @@ func roll(prev [32]byte, entry *raft.Log) [32]byte {
 	return [32]byte(h.Sum(nil))
 }
 
-// concluded returns the state with the outcome of its last entry in the hash, so that
-// nodes that applied the same command with other results find out. In place: nobody
-// has seen s yet. Below version 2 the hash is of the commands alone.
-func (s *state) concluded(code Code, dropped int) *state {
+// withOutcomeHashed mixes the outcome of the last entry into the hash, so that CheckHash detects nodes
+// that applied the same command with different results. It modifies s in place, which must not be
+// published yet. At baseVersion only commands are hashed.
+func (s *state) withOutcomeHashed(code Code, dropped int) *state {
 	if s.minVersion == baseVersion {
 		return s
 	}
@@ -57,8 +57,8 @@ func (r *hashRing) at(index uint64) ([32]byte, bool) {
 	return e.hash, e.index == index && index != 0
 }
 
-// checkHash compares the leader's hash with this node's own at that index. An
-// index that this node does not remember, or has restored past, is not checked.
+// checkHash compares the leader's hash with this node's hash at the same index. It skips an index that
+// has left the ring or precedes the last restore.
 func (f *FSM) checkHash(c *raftv1.CheckHash) error {
 	have, known := f.hashes.at(c.GetIndex())
 	if c == nil || !known {

@@ -94,7 +94,7 @@ func TestGoldenLog8(t *testing.T) {
 		return n.log
 	})
 	kept, _ := f.View().Replica("s-r2")
-	if s := shareOf(t, f.View(), "s"); !reverting(s) || kept.GetKeep() != "90d:1d" || !Cloned(shareOf(t, f.View(), "c")) {
+	if s := shareOf(t, f.View(), "s"); !isReverting(s) || kept.GetKeep() != "90d:1d" || !Cloned(shareOf(t, f.View(), "c")) {
 		t.Errorf("it ends in %v and %v", s, kept)
 	}
 }

@@ -7,20 +7,21 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Whoever asks again for something new, under the id that he chose for it, gets what he
-// made the first time; another thing under that id is a collision. What a request leaves
-// open is as it is. A request is held to these rules before it is planned, and its command
-// again when it is applied.
+// Creation is idempotent by the id that the caller chose. A retry with the same content returns the
+// existing record; other content under that id is a collision. Fields that the request leaves empty
+// match any value. The API applies these comparisons before it plans a request, and Apply repeats them
+// for the command.
 
-// SameShare says if asked, with the dataset that it takes over, if any, made old. Type and
-// network may be given by name.
+// SameShare reports whether asked repeats the request that created old. from is the dataset to adopt,
+// if any. Type and network may be given by name.
 func (v *View) SameShare(old, asked *tarnv1.Share, from string) bool {
 	n, _ := v.ShareNetwork(old.GetShareNetworkId())
 	inNetwork := slices.Contains([]string{"", n.GetId(), n.GetName()}, asked.GetShareNetworkId())
 	return sameShare(old, asked) && inNetwork && v.sameManaged(old.GetId(), from)
 }
 
-// sameShare does not look at the place: it may have been chosen anew.
+// sameShare compares the content of two shares. It ignores placement, which a retry may have computed
+// differently.
 func sameShare(old, asked *tarnv1.Share) bool {
 	for _, key := range asked.GetOwnSpecKeys() {
 		if old.GetExtraSpecs()[key] != asked.GetExtraSpecs()[key] {
@@ -37,7 +38,7 @@ func ofType(s *tarnv1.Share, ref string) bool {
 	return ref == "" || ref == s.GetShareTypeId() || ref == s.GetShareTypeName()
 }
 
-// SameReplica says if asked made old.
+// SameReplica reports whether asked repeats the request that created old.
 func SameReplica(old, asked *tarnv1.Replica) bool {
 	return old.GetShareId() == asked.GetShareId() && old.GetManagedFrom() == asked.GetManagedFrom() &&
 		(asked.GetAvailabilityZone() == "" || old.GetAvailabilityZone() == asked.GetAvailabilityZone()) &&
@@ -45,22 +46,24 @@ func SameReplica(old, asked *tarnv1.Replica) bool {
 		maps.Equal(old.GetMetadata(), asked.GetMetadata())
 }
 
-// SameSnapshot says if asked made old.
+// SameSnapshot reports whether asked repeats the request that created old.
 func SameSnapshot(old, asked *tarnv1.Snapshot) bool {
 	return old.GetShareId() == asked.GetShareId() && old.GetName() == asked.GetName() && old.GetDescription() == asked.GetDescription() &&
 		old.GetFromHistory() == asked.GetFromHistory() &&
 		(asked.GetManagedFrom() == "" || old.GetManagedFrom() == asked.GetManagedFrom()) && maps.Equal(old.GetMetadata(), asked.GetMetadata())
 }
 
-// SameRule says if asked made old. The level may have been changed since.
+// SameRule reports whether asked repeats the request that created old. It ignores the access level if
+// that has been changed since.
 func SameRule(old, asked *tarnv1.AccessRule) bool {
 	return !old.GetDenied() && old.GetShareId() == asked.GetShareId() && old.GetAccessType() == asked.GetAccessType() &&
 		old.GetAccessTo() == asked.GetAccessTo() && (old.GetLevelChanged() || old.GetAccessLevel() == asked.GetAccessLevel()) &&
 		maps.Equal(old.GetMetadata(), asked.GetMetadata())
 }
 
-// sameBy gives the rule that the cluster's version has for the repetition of a command.
-func sameBy[R any](s *state, now, released func(old, asked R) bool) func(old, asked R) bool {
+// sameByVersion returns the comparison for repeated creations at the cluster's command version:
+// released below Version7, otherwise now.
+func sameByVersion[R any](s *state, now, released func(old, asked R) bool) func(old, asked R) bool {
 	if s.minVersion < Version7 {
 		return released
 	}

@@ -10,7 +10,7 @@ import (
 	raftv1 "tarn/proto/tarn/raft/v1"
 )
 
-// SnapshotInfo is what a snapshot says of itself.
+// SnapshotInfo summarizes a snapshot of the state.
 type SnapshotInfo struct {
 	Index             uint64    `json:"index"`
 	Hash              string    `json:"hash"` // of the log up to Index, hex
@@ -21,9 +21,8 @@ type SnapshotInfo struct {
 	Records map[string]int `json:"records"`
 }
 
-// InspectSnapshot reads a snapshot to its end, checks all that Restore would, and
-// keeps nothing. What a newer version of tarn wrote gives an error that says so;
-// damage gives ErrCorrupt.
+// InspectSnapshot reads a whole snapshot with all the checks of Restore, and returns its summary. The
+// error wraps ErrNewer for a snapshot of a newer version of tarn, and ErrCorrupt for a damaged one.
 func InspectSnapshot(r io.Reader) (SnapshotInfo, error) {
 	in := newFrameReader(r)
 	h, err := readHeader(in)
@@ -71,15 +70,16 @@ func count(kinds map[string]int, record []byte) error {
 	return nil
 }
 
-// RestoredGap is how far a restored log's index is above its backup's. Revisions are
-// indexes: hosts that went on without a control plane ignore what is older than what they
-// have, and must not take the restored state for that.
+// RestoredGap is added to a backup's index on restore. Revisions are log indexes, and hosts ignore
+// assignments older than those they have. The gap makes the restored state newer than anything that
+// hosts received after the backup.
 const RestoredGap = 1 << 32
 
-// RestoredState turns the snapshot in r into the one that a restored cluster starts
-// from, and writes it to w: join tokens are gone, as those that were used since the
-// backup would count as unused again; so are the orders to destroy replicas' data, which may
-// have become others' since; every replica has to say under which epoch its data are; and the index is higher by RestoredGap, which the log has to begin after.
+// RestoredState reads a backup from r and writes the initial snapshot of a restored cluster to w. It
+// drops join tokens, since those used after the backup would be valid again, and removal orders, since
+// their data may belong to another replica by now. It marks every share as unsettled until its
+// replicas have reported their epochs. It raises the index by RestoredGap; the new log must begin
+// after that index.
 func RestoredState(w io.Writer, r io.Reader) error {
 	s, err := readState(r)
 	if err != nil {

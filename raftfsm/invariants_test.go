@@ -115,16 +115,16 @@ func checkLineage(t tb, v *View, s *tarnv1.Share) {
 		}
 		past = e.GetEpoch()
 	}
-	if past != f.GetEpoch() && (past > f.GetEpoch() || !fencing(s) || !v.Restored()) {
+	if past != f.GetEpoch() && (past > f.GetEpoch() || !isFencing(s) || !v.Restored()) {
 		t.Errorf("share %s: epoch %d, the lineage ends with %d", s.GetId(), f.GetEpoch(), past)
 	}
 	if last := f.GetLineage()[len(f.GetLineage())-1]; last.GetOwnerReplicaId() != f.GetOwnerReplicaId() {
 		t.Errorf("share %s: owner %s is not the last of the lineage", s.GetId(), f.GetOwnerReplicaId())
 	}
-	if fencing(s) && f.GetPreparing() != nil {
+	if isFencing(s) && f.GetPreparing() != nil {
 		t.Errorf("share %s is in promotion %s and prepares %s", s.GetId(), f.GetOpId(), f.GetPreparing().GetOpId())
 	}
-	if fencing(s) != (f.GetTargetReplicaId() != "") {
+	if isFencing(s) != (f.GetTargetReplicaId() != "") {
 		t.Errorf("share %s: phase %v with target %q", s.GetId(), f.GetPhase(), f.GetTargetReplicaId())
 	}
 }

@@ -5,18 +5,19 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// MayStand reports that the owner of a share may have a standing right to write. The end of its
-// lease then proves nothing (docs/operate/fencing.md).
+// MayStand reports whether the owner of a share may have a standing right to write, one that does not
+// expire. The end of its lease then does not prove that it has stopped (docs/operate/fencing.md).
 func MayStand(s *tarnv1.Share) bool {
 	return s.GetFencing().GetOnIsolation() != tarnv1.OnIsolation_ON_ISOLATION_UNSPECIFIED
 }
 
-// changeIsolation sets what an isolated owner does. SERVE is left through ENDING only. Nothing
-// changes during a promotion, which may rely on the end of a lease already.
+// changeIsolation sets whether the owner keeps serving when it is cut off from the control plane.
+// SERVE can be cleared only by way of ENDING. No change is accepted during a promotion, which may
+// already rely on the expiry of a lease.
 func (tx *txn) changeIsolation(t *raftv1.ShareTransition) bool {
 	s, ok := tx.s.Share(t.GetId())
 	f, c := s.GetFencing(), t.GetIsolation()
-	if !ok || f == nil || fencing(s) || f.GetIsolationChanges() != c.GetExpectedChanges() || f.GetEpoch() != c.GetExpectedEpoch() {
+	if !ok || f == nil || isFencing(s) || f.GetIsolationChanges() != c.GetExpectedChanges() || f.GetEpoch() != c.GetExpectedEpoch() {
 		return false
 	}
 	if c.GetTo() == tarnv1.OnIsolation_ON_ISOLATION_UNSPECIFIED && f.GetOnIsolation() != tarnv1.OnIsolation_ON_ISOLATION_ENDING {
@@ -29,11 +30,11 @@ func (tx *txn) changeIsolation(t *raftv1.ShareTransition) bool {
 	return true
 }
 
-// passEpoch lets the owner go on above an epoch that this log never gave out. The replica that has
-// data of that epoch then follows, and puts them aside.
+// passEpoch moves the share, with the same owner, to an epoch above a foreign one that this log never
+// issued. The replica with data of the foreign epoch then sets those data aside and follows the owner.
 func (tx *txn) passEpoch(t *raftv1.ShareTransition) bool {
 	s, ok := tx.s.Share(t.GetId())
-	if !ok || fencing(s) || reverting(s) || Unsettled(s) || t.GetForeignEpoch() <= s.GetFencing().GetEpoch() {
+	if !ok || isFencing(s) || isReverting(s) || Unsettled(s) || t.GetForeignEpoch() <= s.GetFencing().GetEpoch() {
 		return false
 	}
 	owner, _ := tx.owner(s)

@@ -20,7 +20,7 @@ func (s *state) ShareTypeByName(name string) (*tarnv1.ShareType, bool) {
 	return first(s.types.with(typeByName, &tarnv1.ShareType{Name: name}))
 }
 
-// Share returns the share with the id, as stored; ExpandShare fills the rest.
+// Share returns the share with the id, as stored; ExpandShare adds the output-only fields.
 func (s *state) Share(id string) (*tarnv1.Share, bool) { return s.shares.get(&tarnv1.Share{Id: id}) }
 
 // SharesOfProject yields the project's shares.
@@ -28,7 +28,7 @@ func (s *state) SharesOfProject(project string) iter.Seq[*tarnv1.Share] {
 	return s.shares.with(shareByProject, &tarnv1.Share{ProjectId: project})
 }
 
-// PublicShares yields the shares that every project may look at.
+// PublicShares yields the shares that are visible to every project.
 func (s *state) PublicShares() iter.Seq[*tarnv1.Share] {
 	return s.shares.from(sharePublic, &tarnv1.Share{}, func(*tarnv1.Share) bool { return true })
 }
@@ -52,7 +52,7 @@ func (s *state) replicasOf(shareID string) iter.Seq[*tarnv1.Replica] {
 	return s.replicas.with(replicaByShare, &tarnv1.Replica{ShareId: shareID})
 }
 
-// ReplicasOnHost yields what the host holds, all pools.
+// ReplicasOnHost yields the replicas on all pools of the host.
 func (s *state) ReplicasOnHost(hostID string) iter.Seq[*tarnv1.Replica] {
 	return s.replicas.with(replicaByHost, &tarnv1.Replica{HostId: hostID})
 }

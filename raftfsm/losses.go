@@ -7,14 +7,15 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// What forced promotions lost stays with the share until somebody says that he has seen
-// it, or has the copy purged that holds it.
+// The losses of forced promotions stay in the share's record until a user acknowledges them, or purges
+// the divergent copy that holds the lost data.
 
-// maxLosses bounds what a share keeps of them; the newest count.
+// maxLosses bounds the losses in a share's record; the oldest are dropped.
 const maxLosses = 16
 
-// loses notes what the promotion that ends now loses, and tells the share's users.
-func (tx *txn) loses(next *tarnv1.Share, notice *tarnv1.UserMessage) {
+// recordLoss adds the loss of the promotion that is completing to next, and stores notice as a user
+// message.
+func (tx *txn) recordLoss(next *tarnv1.Share, notice *tarnv1.UserMessage) {
 	f := next.GetFencing()
 	if tx.s.minVersion < Version7 || f.GetLoss() == nil || NothingLost(f.GetLoss()) {
 		return
@@ -24,7 +25,7 @@ func (tx *txn) loses(next *tarnv1.Share, notice *tarnv1.UserMessage) {
 	})
 	next.Losses = next.Losses[max(0, len(next.Losses)-maxLosses):]
 	if _, taken := tx.s.Message(notice.GetId()); !taken && notice.GetId() != "" && notice.GetProjectId() == next.GetProjectId() {
-		tx.tell(notice)
+		tx.storeMessage(notice)
 	}
 }
 
@@ -50,9 +51,9 @@ func (tx *txn) forgetLosses(s *tarnv1.Share, seen func(*tarnv1.Loss) bool) *tarn
 	return tx.saveShare(s, next)
 }
 
-// purged forgets the loss that a copy held which is gone now. Its replica may have said
-// before that it has the copy no more.
-func (tx *txn) purged(o *tarnv1.PurgeOrder) {
+// forgetPurgedLoss removes the loss whose divergent copy the order has destroyed. It matches by
+// replica and epoch, because the replica may already have stopped listing the copy.
+func (tx *txn) forgetPurgedLoss(o *tarnv1.PurgeOrder) {
 	s, ok := tx.s.Share(o.GetShareId())
 	if !ok || o.GetEpoch() == 0 {
 		return
@@ -62,8 +63,8 @@ func (tx *txn) purged(o *tarnv1.PurgeOrder) {
 	})
 }
 
-// holds is the divergent copy of a replica that has what was lost; nil if there is none.
-func holds(r *tarnv1.Replica, l *tarnv1.Loss) *tarnv1.DivergentCopy {
+// copyHolding returns the divergent copy of r that contains the data of a loss; nil if there is none.
+func copyHolding(r *tarnv1.Replica, l *tarnv1.Loss) *tarnv1.DivergentCopy {
 	if r.GetId() != l.GetReplicaId() {
 		return nil
 	}

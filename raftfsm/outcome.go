@@ -11,26 +11,27 @@ import (
 	raftv1 "tarn/proto/tarn/raft/v1"
 )
 
-// A caller that got no answer asks again under the same key, and must not have its
-// change made twice, nor be told a refusal that only its first attempt explains. So the
-// state remembers what each key came to, for a while.
+// A caller that got no response retries with the same idempotency key. The retry must neither apply
+// the change twice nor be refused because the first attempt succeeded. The state therefore caches the
+// outcome of each key for a limited time.
 
-// outcomeBounds limit what is remembered. The oldest goes first, and all that is removed
-// is removed by the command that made it too much: equal logs leave equal memories.
+// outcomeBounds limit the cache of outcomes. The oldest is evicted first. Eviction happens only while
+// a command is applied, so equal logs yield equal caches.
 type outcomeBounds struct {
-	// life is by the log's clock; whoever asks again later is a new request.
+	// life is measured by the log's clock; a later retry counts as a new request.
 	life time.Duration
 	// perActor and total count outcomes, size is in encoded bytes.
 	perActor, total, size int
-	// actorSize counts the encoded bytes of one actor: nobody pushes out what others are
-	// to be told. 0 for no bound; below Version7 there is none.
+	// actorSize bounds the encoded bytes of one actor, so that it cannot evict the outcomes of others.
+	// 0 means no bound, as below Version7.
 	actorSize uint64
 	// batch bounds the removals of one command.
 	batch int
 }
 
-// keptOutcomes outlasts the patience of every caller of tarn many times over. One actor
-// may make 500 changes a second for 30 s before its oldest ones are forgotten.
+// keptOutcomes returns the bounds in use. The lifetime is many times the longest retry period of
+// tarn's clients. One actor may make 500 changes a second for 30 s before its oldest outcomes are
+// evicted.
 func keptOutcomes() outcomeBounds {
 	return outcomeBounds{life: 10 * time.Minute, perActor: 16384, total: 65536, size: 32 << 20, actorSize: 4 << 20, batch: 128}
 }
@@ -64,6 +65,8 @@ func outcomeIndexes() []index[raftv1.KeptOutcome] {
 	}
 }
 
+// Outcome returns the cached result of the command with this actor and idempotency key, if there is
+// one. The result is a refusal if the key was used for a different request.
 func (s *state) Outcome(actor string, key *raftv1.RequestKey) (*Result, bool) {
 	if key.GetKey() == "" || s.minVersion == baseVersion {
 		return nil, false
@@ -84,8 +87,9 @@ func (s *state) Outcome(actor string, key *raftv1.RequestKey) (*Result, bool) {
 	return res, true
 }
 
-// keeping returns the state with the outcome of a command remembered, if it has a key.
-func (s *state) keeping(index uint64, cmd *raftv1.Command, record proto.Message, refusal *Error, bounds outcomeBounds) *state {
+// withOutcome returns the state with the command's outcome cached, if the command has an idempotency
+// key.
+func (s *state) withOutcome(index uint64, cmd *raftv1.Command, record proto.Message, refusal *Error, bounds outcomeBounds) *state {
 	key := cmd.GetKey()
 	if key.GetKey() == "" || s.minVersion == baseVersion {
 		return s
@@ -136,8 +140,8 @@ func (tx *txn) dropOutcome(kept *raftv1.KeptOutcome) {
 	tx.s.outcomeBytes -= tx.s.outcomeSize(kept)
 }
 
-// forgetOutcomes removes the oldest outcomes of one actor, and of all, that are beyond
-// the bounds. Both orders are that of the log, so an actor's numbers stay without a gap.
+// forgetOutcomes evicts the oldest outcomes that exceed the global bounds or those of the actor. Both
+// evictions follow log order, so the numbers of an actor's outcomes have no gaps.
 func (tx *txn) forgetOutcomes(actor string, bounds outcomeBounds) {
 	since := timestamppb.New(tx.s.lastTime.Add(-bounds.life))
 	for range bounds.batch {
@@ -161,7 +165,7 @@ func (s *state) firstOutcome(actor string) (*raftv1.KeptOutcome, bool) {
 	return first(s.outcomes.from(outcomeByActor, &raftv1.KeptOutcome{Actor: actor}, func(o *raftv1.KeptOutcome) bool { return o.GetActor() == actor }))
 }
 
-// newestOutcome is an actor's newest outcome; nil if none is remembered.
+// newestOutcome returns an actor's newest cached outcome; nil if there is none.
 func (s *state) newestOutcome(actor string) (newest *raftv1.KeptOutcome) {
 	s.outcomes.trees[outcomeByActor].DescendLessOrEqual(&raftv1.KeptOutcome{Actor: actor, Number: ^uint64(0)}, func(o *raftv1.KeptOutcome) bool {
 		if o.GetActor() == actor {

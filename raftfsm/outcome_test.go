@@ -204,7 +204,7 @@ func TestOutcomesAreBounded(t *testing.T) {
 			s.lastTime = s.lastTime.Add(time.Duration(rapid.IntRange(0, 12).Draw(t, "later")) * time.Second)
 			cmd := &raftv1.Command{Actor: rapid.SampledFrom([]string{"a", "b", "c", "d"}).Draw(t, "actor"), Key: &raftv1.RequestKey{Key: fmt.Sprint(i)}}
 			refusal := refuse(NotFound, "", "%*d", rapid.IntRange(1, 60).Draw(t, "size"), i)
-			s = s.keeping(uint64(i+1), cmd, nil, refusal, bounds)
+			s = s.withOutcome(uint64(i+1), cmd, nil, refusal, bounds)
 			if _, ok := s.Outcome(cmd.GetActor(), cmd.GetKey()); !ok {
 				t.Fatal("what was just done is forgotten")
 			}

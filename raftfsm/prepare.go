@@ -10,26 +10,26 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// A planned promotion is prepared before it begins: the owner goes
-// on taking writes until its target has caught up, so that they are refused for no longer
-// than the last snapshot takes. Nothing is issued to anybody for it, so it needs no epoch
-// of its own, and cancelling it is no more than forgetting it.
+// A planned promotion is prepared before it begins: the owner keeps accepting writes until the target
+// has caught up, so writes are blocked only while the final snapshot is transferred. A preparation
+// grants no rights to any host. It therefore needs no epoch, and cancelling it only marks the record.
 
-// preparing is the promotion that is being prepared; nil if there is none.
-func preparing(s *tarnv1.Share) *tarnv1.Preparation {
+// preparedPromotion returns the promotion that is being prepared; nil if there is none or it was
+// cancelled.
+func preparedPromotion(s *tarnv1.Share) *tarnv1.Preparation {
 	if p := s.GetFencing().GetPreparing(); !p.GetCancelled() {
 		return p
 	}
 	return nil
 }
 
-// checkPrepared says if a promotion has been prepared already, and whether what is being
-// prepared stands in the way. A forced one takes the place of any.
+// checkPrepared compares a promotion request with the share's preparation. done is true if the request
+// repeats it; err is set if they conflict. A forced promotion may replace any preparation.
 func checkPrepared(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.PromoteReplica) (done bool, err *Error) {
 	p := s.GetFencing().GetPreparing()
 	planned := c.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED
 	switch {
-	case p == nil || fencing(s):
+	case p == nil || isFencing(s):
 		return false, nil
 	case p.GetOpId() != c.GetOpId() && !p.GetCancelled() && planned:
 		return false, refuse(FailedPrecondition, "id", "promotion %s of replica %s is running, which catches up first; wait or cancel it",
@@ -50,30 +50,30 @@ func checkPrepared(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.PromoteReplica)
 func (tx *txn) prepare(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.PromoteReplica, actor string) {
 	next := changeShare(s)
 	p := &tarnv1.Preparation{
-		TargetReplicaId: r.GetId(), OpId: c.GetOpId(), Since: tx.now, AllowOutOfSync: c.GetAllowOutOfSync(), Until: tx.until(c),
+		TargetReplicaId: r.GetId(), OpId: c.GetOpId(), Since: tx.now, AllowOutOfSync: c.GetAllowOutOfSync(), Until: tx.promotionDeadline(c),
 	}
 	if c.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_FORCED {
-		p.Consent, p.Attestation, p.Second = tx.agreed(p, c, actor)
-		p.Until = tx.untilSecond(p)
+		p.Consent, p.Attestation, p.Second = tx.mergeConsent(p, c, actor)
+		p.Until = tx.secondConsentDeadline(p)
 	}
 	next.Fencing.Preparing = p
 	tx.saveShare(s, next)
 }
 
-// Beginning returns the command that stops the owner for the promotion that a share has
+// BeginPromotionCommand returns the command that stops the owner for the promotion that a share has
 // prepared. wait is how long the owner may take, and may be nil.
-func (s *state) Beginning(share *tarnv1.Share, wait *durationpb.Duration) *raftv1.Command {
+func (s *state) BeginPromotionCommand(share *tarnv1.Share, wait *durationpb.Duration) *raftv1.Command {
 	if s.minVersion < Version7 {
-		return &raftv1.Command{Verb: &raftv1.Command_PromoteReplica{PromoteReplica: atOnce(share, wait)}}
+		return &raftv1.Command{Verb: &raftv1.Command_PromoteReplica{PromoteReplica: immediatePromotion(share, wait)}}
 	}
 	return &raftv1.Command{Verb: &raftv1.Command_BeginPromotion{BeginPromotion: &raftv1.BeginPromotion{
-		ShareId: share.GetId(), OpId: preparing(share).GetOpId(), Wait: wait,
+		ShareId: share.GetId(), OpId: preparedPromotion(share).GetOpId(), Wait: wait,
 	}}}
 }
 
-// atOnce is the prepared promotion as a request that does not catch up first.
-func atOnce(s *tarnv1.Share, wait *durationpb.Duration) *raftv1.PromoteReplica {
-	p := preparing(s)
+// immediatePromotion is the prepared promotion as a request that does not catch up first.
+func immediatePromotion(s *tarnv1.Share, wait *durationpb.Duration) *raftv1.PromoteReplica {
+	p := preparedPromotion(s)
 	return &raftv1.PromoteReplica{
 		Id: p.GetTargetReplicaId(), OpId: p.GetOpId(), Mode: tarnv1.PromotionMode_PROMOTION_MODE_PLANNED,
 		ExpectedEpoch: s.GetFencing().GetEpoch(), AllowOutOfSync: p.GetAllowOutOfSync(), Wait: wait,
@@ -87,20 +87,20 @@ func (tx *txn) beginPromotion(c *raftv1.BeginPromotion) (*tarnv1.Replica, *Error
 	if !ok {
 		return nil, missing("share_id", "share", c.GetShareId())
 	}
-	if f := s.GetFencing(); fencing(s) && f.GetOpId() == c.GetOpId() {
+	if f := s.GetFencing(); isFencing(s) && f.GetOpId() == c.GetOpId() {
 		target, _ := tx.s.Replica(f.GetTargetReplicaId())
 		return target, nil // a repetition
 	}
-	if p := preparing(s); p == nil || p.GetOpId() != c.GetOpId() {
+	if p := preparedPromotion(s); p == nil || p.GetOpId() != c.GetOpId() {
 		return nil, refuse(FailedPrecondition, "op_id", "promotion %q is not being prepared on the share", c.GetOpId())
 	}
-	return tx.promoteReplica(atOnce(s, c.GetWait()), "")
+	return tx.promoteReplica(immediatePromotion(s, c.GetWait()), "")
 }
 
-// longestWait is how long a planned promotion may be given.
+// longestWait is the longest timeout that a planned promotion may have.
 const longestWait = time.Hour
 
-// checkWait holds what a planned promotion was given to its bounds.
+// checkWait validates the timeout of a promotion request.
 func checkWait(c *raftv1.PromoteReplica) *Error {
 	wait := c.GetWait()
 	switch {
@@ -114,8 +114,9 @@ func checkWait(c *raftv1.PromoteReplica) *Error {
 	return nil
 }
 
-// until is when a planned promotion is taken back by the command's own words; nil for never.
-func (tx *txn) until(c *raftv1.PromoteReplica) *timestamppb.Timestamp {
+// promotionDeadline returns when a planned promotion times out according to its command; nil for
+// never.
+func (tx *txn) promotionDeadline(c *raftv1.PromoteReplica) *timestamppb.Timestamp {
 	if c.GetWait() == nil || tx.s.minVersion == baseVersion {
 		return nil
 	}
@@ -123,7 +124,7 @@ func (tx *txn) until(c *raftv1.PromoteReplica) *timestamppb.Timestamp {
 }
 
 func (tx *txn) cancelPreparation(s *tarnv1.Share) *tarnv1.Share {
-	if preparing(s) == nil {
+	if preparedPromotion(s) == nil {
 		return s
 	}
 	next := changeShare(s)
@@ -131,10 +132,10 @@ func (tx *txn) cancelPreparation(s *tarnv1.Share) *tarnv1.Share {
 	return tx.saveShare(s, next)
 }
 
-// shownReplica is the status that a replica is seen with: the target of a promotion that
-// is being prepared is one that is being promoted.
-func shownReplica(s *tarnv1.Share, r *tarnv1.Replica) tarnv1.Status {
-	if p := preparing(s); p != nil && p.GetTargetReplicaId() == r.GetId() && r.GetStatus() == tarnv1.Status_STATUS_AVAILABLE {
+// shownReplicaStatus returns the status that the API shows for a replica. The target of a prepared
+// promotion already appears as replication_change.
+func shownReplicaStatus(s *tarnv1.Share, r *tarnv1.Replica) tarnv1.Status {
+	if p := preparedPromotion(s); p != nil && p.GetTargetReplicaId() == r.GetId() && r.GetStatus() == tarnv1.Status_STATUS_AVAILABLE {
 		return tarnv1.Status_STATUS_REPLICATION_CHANGE
 	}
 	return ShownStatus(r)

@@ -31,7 +31,7 @@ func TestPreparedPromotion(t *testing.T) {
 	n.do(prepareOf("s-r2", "op"))
 	n.do(prepareOf("s-r2", "op"))
 	s := n.getShare("s")
-	if fencing(s) || s.GetFencing().GetEpoch() != 1 || s.GetFencing().GetOpId() != "" || preparing(s).GetTargetReplicaId() != "s-r2" {
+	if isFencing(s) || s.GetFencing().GetEpoch() != 1 || s.GetFencing().GetOpId() != "" || preparedPromotion(s).GetTargetReplicaId() != "s-r2" {
 		t.Errorf("prepared: %v", s.GetFencing())
 	}
 	r := n.getReplica("s-r2")
@@ -41,11 +41,11 @@ func TestPreparedPromotion(t *testing.T) {
 	n.refused(FailedPrecondition, "id", prepareOf("s-r2", "other"))
 	n.refused(FailedPrecondition, "id", began(prepareOf("s-r2", "other")))
 	n.refused(FailedPrecondition, "op_id", prepareOf("s-r1", "op"))
-	n.do(n.f.View().Beginning(s, nil).GetPromoteReplica())
+	n.do(n.f.View().BeginPromotionCommand(s, nil).GetPromoteReplica())
 	n.do(began(prepareOf("s-r2", "op")))
 	n.do(prepareOf("s-r2", "op")) // late
 	s = n.getShare("s")
-	if !fencing(s) || s.GetFencing().GetPreparing() != nil || s.GetFencing().GetOpId() != "op" {
+	if !isFencing(s) || s.GetFencing().GetPreparing() != nil || s.GetFencing().GetOpId() != "op" {
 		t.Errorf("begun: %v", s.GetFencing())
 	}
 	n.refused(FailedPrecondition, "id", prepareOf("s-r2", "third"))
@@ -62,7 +62,7 @@ func TestCancelledPreparation(t *testing.T) {
 	for range 2 {
 		n.do(&raftv1.CancelPromotion{ShareId: "s", OpId: "op"})
 	}
-	if f := n.getShare("s").GetFencing(); f.GetEpoch() != 1 || fencing(n.getShare("s")) {
+	if f := n.getShare("s").GetFencing(); f.GetEpoch() != 1 || isFencing(n.getShare("s")) {
 		t.Errorf("cancelled: %v", f)
 	}
 	n.refused(FailedPrecondition, "op_id", began(prepareOf("s-r2", "op")))
@@ -81,7 +81,7 @@ func TestForcedTakesThePlaceOfAPreparation(t *testing.T) {
 		n.do(prepareOf("s-r2", "op"))
 		n.refused(InvalidArgument, "catch_up", &raftv1.PromoteReplica{Id: "s-r2", OpId: op, Mode: forced, ExpectedEpoch: 1, CatchUp: true})
 		n.do(&raftv1.PromoteReplica{Id: "s-r2", OpId: op, Mode: forced, ExpectedEpoch: 1})
-		if f := n.getShare("s").GetFencing(); !fencing(n.getShare("s")) || f.GetMode() != forced || f.GetPreparing() != nil {
+		if f := n.getShare("s").GetFencing(); !isFencing(n.getShare("s")) || f.GetMode() != forced || f.GetPreparing() != nil {
 			t.Errorf("%s: %v", op, f)
 		}
 		n.refused(FailedPrecondition, "id", began(prepareOf("s-r2", "late")))
@@ -96,7 +96,7 @@ func TestPreparingWaitsForItsVersion(t *testing.T) {
 	n.do(&raftv1.SetCommandVersion{Version: baseVersion})
 	n.replicated("s", "readable")
 	n.do(prepareOf("s-r2", "op"))
-	if !fencing(n.getShare("s")) || VersionOf(wrap(t, prepareOf("s-r2", "op"))) != Version6 {
+	if !isFencing(n.getShare("s")) || VersionOf(wrap(t, prepareOf("s-r2", "op"))) != Version6 {
 		t.Errorf("%v", n.getShare("s").GetFencing())
 	}
 	if !bytes.Equal(dump(t, restored(t, dump(t, n.f.View())).View()), dump(t, n.f.View())) {
@@ -121,7 +121,7 @@ func TestTimeOfAPlannedPromotion(t *testing.T) {
 	n.refused(InvalidArgument, "wait", given(&raftv1.PromoteReplica{Id: "s-r2", OpId: "op", Mode: forced, ExpectedEpoch: 1}, time.Minute))
 
 	n.do(given(prepareOf("s-r2", "op"), time.Minute))
-	p := preparing(n.getShare("s"))
+	p := preparedPromotion(n.getShare("s"))
 	if got := p.GetUntil().AsTime().Sub(p.GetSince().AsTime()); got != time.Minute || VersionOf(wrap(t, given(prepareOf("s-r2", "op"), 1))) != Version6 {
 		t.Errorf("prepared for %s", got)
 	}
@@ -149,7 +149,7 @@ func TestTimesWaitForTheirVersion(t *testing.T) {
 	c := prepareOf("s-r2", "op")
 	c.Wait = durationpb.New(-1)
 	n.do(c)
-	if until := preparing(n.getShare("s")).GetUntil(); until != nil {
+	if until := preparedPromotion(n.getShare("s")).GetUntil(); until != nil {
 		t.Errorf("kept %v", until)
 	}
 }
@@ -162,7 +162,7 @@ func TestLateBeginningStopsNobody(t *testing.T) {
 	var late []*raftv1.BeginPromotion
 	for _, op := range []string{"first", "second"} {
 		n.do(prepareOf("s-r2", op))
-		late = append(late, n.f.View().Beginning(n.getShare("s"), nil).GetBeginPromotion())
+		late = append(late, n.f.View().BeginPromotionCommand(n.getShare("s"), nil).GetBeginPromotion())
 		n.do(&raftv1.CancelPromotion{ShareId: "s", OpId: op})
 	}
 	for _, c := range late {
@@ -170,7 +170,7 @@ func TestLateBeginningStopsNobody(t *testing.T) {
 	}
 	n.do(prepareOf("s-r2", "third"))
 	n.refused(FailedPrecondition, "op_id", late[0])
-	begin := n.f.View().Beginning(n.getShare("s"), durationpb.New(time.Minute)).GetBeginPromotion()
+	begin := n.f.View().BeginPromotionCommand(n.getShare("s"), durationpb.New(time.Minute)).GetBeginPromotion()
 	n.do(begin)
 	n.do(begin)
 	if f := n.getShare("s").GetFencing(); f.GetOpId() != "third" || f.GetTargetReplicaId() != "s-r2" || f.GetQuiesceUntil() == nil {

@@ -7,12 +7,12 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// A replica that is deleted by force is gone from the state at once, and its host may be
-// silent for days. The order to destroy its data stands by itself until the host has
-// confirmed. So does the order to destroy data of a replica that is none any more.
+// A forced deletion removes a replica from the state at once, though its host may be unreachable for
+// days. The order to destroy its data is therefore a separate record, which stays until the host
+// confirms. Purging an unknown replica creates the same kind of order.
 
-// maxRemovals bounds the orders of a cluster. What is deleted by force beyond them leaves
-// its data, as an orphan that somebody has to purge.
+// maxRemovals bounds the removal orders of a cluster. Beyond it, a forced deletion leaves the data as
+// an orphan that an operator has to purge.
 const maxRemovals = 100_000
 
 // Removal returns the order to destroy the data of a replica that is not in the state.
@@ -20,12 +20,12 @@ func (s *state) Removal(replicaID string) (*tarnv1.PurgeOrder, bool) {
 	return s.removals.get(&tarnv1.PurgeOrder{ReplicaId: replicaID})
 }
 
-// RemovalsOn yields those of one host.
+// RemovalsOn yields the removal orders of one host.
 func (s *state) RemovalsOn(hostID string) iter.Seq[*tarnv1.PurgeOrder] {
 	return s.removals.with(removalByHost, &tarnv1.PurgeOrder{HostId: hostID})
 }
 
-// Removals yields all such orders.
+// Removals yields all removal orders.
 func (v *View) Removals() iter.Seq[*tarnv1.PurgeOrder] { return v.removals.all() }
 
 func (tx *txn) putRemoval(o *tarnv1.PurgeOrder) {
@@ -38,9 +38,9 @@ func (tx *txn) dropRemoval(o *tarnv1.PurgeOrder) {
 	tx.touchHost(o.GetHostId(), o.GetShareId())
 }
 
-// orderRemoval has the host of a replica that is deleted by force destroy its data, unless
-// they are not known to be of no use: those of a dataset that is being taken over or given
-// back are somebody else's, and after a restore nobody knows whose are the newest.
+// orderRemoval orders the host of a force-deleted replica to destroy its data. It does not if the data
+// may still be needed: a dataset that is being adopted or unmanaged does not belong to tarn, and in an
+// unsettled share any replica may have the newest data.
 func (tx *txn) orderRemoval(r *tarnv1.Replica) {
 	s, ok := tx.s.Share(r.GetShareId())
 	if !ok || tx.s.minVersion < Version7 || Managing(r.GetStatus()) || Unmanaging(r.GetStatus()) || Unsettled(s) ||
@@ -53,8 +53,8 @@ func (tx *txn) orderRemoval(r *tarnv1.Replica) {
 	})
 }
 
-// purgeUnknown records that a host may destroy the data of a replica that is none any more.
-// Asking again answers the order that stands.
+// purgeUnknown orders a host to destroy the data of a replica that is not in the state. A repeated
+// request returns the existing order.
 func (tx *txn) purgeUnknown(c *raftv1.PurgeUnknownReplica) (*tarnv1.PurgeOrder, *Error) {
 	asked := c.GetOrder()
 	switch {
@@ -98,7 +98,7 @@ func undecidedAbout(s *tarnv1.Share, replicaID string) bool {
 	return u != nil && u.GetDismissedBy() == ""
 }
 
-// checkRemoved keeps a new replica from the id of one whose data are being destroyed.
+// checkRemoved refuses a new replica whose id still has a removal order.
 func (tx *txn) checkRemoved(field, replicaID string) *Error {
 	if o, ordered := tx.s.Removal(replicaID); ordered {
 		return refuse(FailedPrecondition, field, "host %s is destroying the data of an earlier replica %s; wait until that is done", o.GetHostId(), replicaID)
@@ -106,7 +106,8 @@ func (tx *txn) checkRemoved(field, replicaID string) *Error {
 	return nil
 }
 
-// endRemoval takes an order back: nothing is left, or the host keeps the data.
+// endRemoval deletes a removal order, after the host has either destroyed the data or decided to keep
+// them.
 func (tx *txn) endRemoval(t *raftv1.RemovalTransition) bool {
 	o, stands := tx.s.Removal(t.GetReplicaId())
 	if !stands {

@@ -20,14 +20,14 @@ import (
 var (
 	// ErrCorrupt is wrapped by Restore for a snapshot that is damaged or cut short.
 	ErrCorrupt = errors.New("snapshot is corrupt")
-	// ErrNewer is wrapped for what a newer version of tarn wrote and this one cannot
-	// apply: the way on is to run that version.
+	// ErrNewer is wrapped by errors about a command or snapshot that only a newer version of tarn can
+	// apply. The remedy is to run that version.
 	ErrNewer = errors.New("a newer version of tarn wrote it")
 )
 
-// Restore builds a new state from a snapshot and swaps it in; on error the old one
-// stays. Whoever watches the old state is woken. Host revisions start at the
-// snapshot's index, which is at or above what they were.
+// Restore builds a new state from a snapshot and swaps it in; on error the old one stays. All watchers
+// of the old state are woken. Host revisions restart at the snapshot's index, which is at or above
+// their previous values.
 func (f *FSM) Restore(r io.ReadCloser) (err error) {
 	defer func() { err = errors.Join(err, r.Close()) }()
 	next, err := readState(r)
@@ -103,7 +103,7 @@ func readHeader(in *frameReader) (*raftv1.SnapshotHeader, error) {
 	return h, nil
 }
 
-// loader fills a state that nobody sees yet.
+// loader builds an unpublished state from the records of a snapshot.
 type loader struct {
 	tx      *txn
 	strings map[string]string
@@ -121,7 +121,7 @@ func newLoader(h *raftv1.SnapshotHeader) *loader {
 	s.leaseWait = h.GetLeaseWait().AsDuration()
 	s.recent = newRecentChanges(s.index)
 	tx := begin(s)
-	// Nobody watches yet; finish says what is watched.
+	// Track no watches while loading; finish creates one for each host.
 	tx.touchedShares, tx.touchedHosts = nil, nil
 	return &loader{tx: tx, strings: map[string]string{}, kept: KeptChains{}}
 }
@@ -156,9 +156,8 @@ func (l *loader) outcome(kept *raftv1.KeptOutcome) { l.tx.putOutcome(kept) }
 
 func (l *loader) removal(order *tarnv1.PurgeOrder) { l.tx.putRemoval(order) }
 
-// same returns one copy of equal strings, so that a million replicas do not hold a
-// million copies of their host's name.
-func (l *loader) same(s string) string {
+// intern deduplicates a string, so that a million replicas do not hold a million copies of their host's name.
+func (l *loader) intern(s string) string {
 	if have, ok := l.strings[s]; ok {
 		return have
 	}
@@ -169,12 +168,12 @@ func (l *loader) same(s string) string {
 func (l *loader) share(s *tarnv1.Share) {
 	t, ok := l.tx.s.ShareType(s.GetShareTypeId())
 	if ok {
-		s.ShareTypeId, s.ShareTypeName = t.GetId(), l.same(s.GetShareTypeName())
+		s.ShareTypeId, s.ShareTypeName = t.GetId(), l.intern(s.GetShareTypeName())
 	}
 	if ok && maps.Equal(s.GetExtraSpecs(), t.GetExtraSpecs()) {
 		s.ExtraSpecs = t.GetExtraSpecs()
 	}
-	s.ProjectId, s.UserId, s.ShareProto = l.same(s.GetProjectId()), l.same(s.GetUserId()), l.same(s.GetShareProto())
+	s.ProjectId, s.UserId, s.ShareProto = l.intern(s.GetProjectId()), l.intern(s.GetUserId()), l.intern(s.GetShareProto())
 	l.tx.storeShare(s)
 }
 
@@ -188,8 +187,8 @@ func (l *loader) replica(r *tarnv1.Replica) {
 	if f := s.GetFencing(); f.GetOwnerReplicaId() == r.GetId() {
 		r.Id = f.GetOwnerReplicaId()
 	}
-	r.AvailabilityZone, r.Host = l.same(r.GetAvailabilityZone()), l.same(r.GetHost())
-	r.HostId, r.Pool = l.same(r.GetHostId()), l.same(r.GetPool())
+	r.AvailabilityZone, r.Host = l.intern(r.GetAvailabilityZone()), l.intern(r.GetHost())
+	r.HostId, r.Pool = l.intern(r.GetHostId()), l.intern(r.GetPool())
 	for _, e := range r.GetExportLocations() {
 		e.ShareId, e.ReplicaId = r.ShareId, r.Id
 	}
@@ -214,8 +213,8 @@ func (l *loader) instance(i *tarnv1.SnapshotInstance) {
 	l.tx.putInstance(i)
 }
 
-// audit takes a record in if it follows from the one before it: a snapshot whose audit
-// log somebody touched is no snapshot of this cluster.
+// audit stores an audit record if it follows the previous one. A broken audit chain makes the whole
+// snapshot corrupt.
 func (l *loader) audit(r *tarnv1.AuditRecord) {
 	last, ok := l.tx.s.lastAudit()
 	if !ok {
@@ -239,7 +238,7 @@ func (l *loader) keptAudit(k *raftv1.KeptAudit) {
 // maxFrame bounds a record, in bytes: a damaged length must not exhaust memory.
 const maxFrame = 64 << 20
 
-// frameReader reads what frameWriter wrote and checks the sum at the end.
+// frameReader reads the output of frameWriter and verifies the checksum at its end.
 type frameReader struct {
 	in  *bufio.Reader
 	sum hash.Hash

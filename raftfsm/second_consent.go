@@ -7,11 +7,12 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Where the policy wants two people, what one of them consents to be lost is lost when
-// another one has asked for the very same promotion. Whoever changes the consent begins
-// anew: nobody is made to agree to what he has not seen.
+// Where the policy requires two people, a promotion may lose data only after a second person has
+// requested it with the identical consent. Changing the consent restarts the procedure, so that each
+// person agrees only to terms that they have seen.
 
-// askSecond notes that a forced promotion needs the consent of somebody else than actor.
+// askSecond records that a forced promotion needs the consent of a person other than actor, if the
+// policy requires one.
 func (tx *txn) askSecond(f *tarnv1.Fencing, c *raftv1.PromoteReplica, actor string) {
 	if f.GetSecond() == nil && !c.GetSecondRequired() || tx.s.minVersion == baseVersion || c.GetMode() != tarnv1.PromotionMode_PROMOTION_MODE_FORCED {
 		return
@@ -19,13 +20,13 @@ func (tx *txn) askSecond(f *tarnv1.Fencing, c *raftv1.PromoteReplica, actor stri
 	f.Second = &tarnv1.SecondConsent{AskedBy: actor}
 }
 
-// sameConsent says if a repetition asks for what is asked for already, but for the reason.
+// sameConsent reports whether c requests the same consent as the existing one, ignoring the reason.
 func (tx *txn) sameConsent(had agreement, c *raftv1.PromoteReplica) bool {
 	vouched := tx.s.minVersion >= Version7 && had.GetAttestation() != ""
-	return (vouched || c.GetAttestation() == "") && proto.Equal(unreasoned(had.GetConsent()), unreasoned(c.GetConsent()))
+	return (vouched || c.GetAttestation() == "") && proto.Equal(withoutReason(had.GetConsent()), withoutReason(c.GetConsent()))
 }
 
-func unreasoned(c *tarnv1.Consent) *tarnv1.Consent {
+func withoutReason(c *tarnv1.Consent) *tarnv1.Consent {
 	if c == nil {
 		return &tarnv1.Consent{}
 	}
@@ -34,8 +35,9 @@ func unreasoned(c *tarnv1.Consent) *tarnv1.Consent {
 	return plain
 }
 
-// agree notes the second person's consent, once. The first one's alone changes nothing.
-func (tx *txn) agree(s *tarnv1.Share, actor string) {
+// recordSecondConsent stores actor's consent as the second one. It does nothing if actor gave the
+// first, or the second exists already.
+func (tx *txn) recordSecondConsent(s *tarnv1.Share, actor string) {
 	second := s.GetFencing().GetSecond()
 	if !tx.anotherPerson(second.GetAskedBy(), actor) || second.GetGivenBy() != "" {
 		return
@@ -45,7 +47,7 @@ func (tx *txn) agree(s *tarnv1.Share, actor string) {
 	tx.saveShare(s, next)
 }
 
-// checkSecond: without the second consent nothing may be lost.
+// checkSecond refuses any data loss while a required second consent is missing.
 func checkSecond(f *tarnv1.Fencing, loss *tarnv1.LossReport) *Error {
 	if second := f.GetSecond(); second == nil || second.GetGivenBy() != "" || NothingLost(loss) {
 		return nil

@@ -113,7 +113,7 @@ func (s *state) records() iter.Seq[*raftv1.SnapshotRecord] {
 	}
 }
 
-// frameWriter writes length-prefixed messages and sums what it writes.
+// frameWriter writes length-prefixed messages and computes their checksum.
 type frameWriter struct {
 	out *bufio.Writer
 	sum hash.Hash

@@ -11,7 +11,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// state is everything that the log decided up to index. Published states are immutable.
+// state is the result of applying the log up to index. Published states are immutable.
 type state struct {
 	index      uint64
 	hash       [32]byte
@@ -68,7 +68,7 @@ func newState() *state {
 	return s
 }
 
-// by orders records by keys, the first of which comes first.
+// by returns an index that orders records by the given keys, most significant first.
 func by[T any](keys ...func(*T) string) index[T] {
 	return index[T]{less: func(a, b *T) bool {
 		for _, key := range keys {

@@ -10,17 +10,18 @@ import (
 // million records, and a changed record copies about 2 KiB per index.
 const degree = 32
 
-// token says who may write a tree in place. Trees of a published state have a
-// token that nobody holds any more, hence they never change again.
+// token identifies the transaction that may modify a table in place. No transaction holds the token of
+// a published table, so it never changes again.
 type token struct{ _ byte }
 
-// order says if a comes before b under an index.
+// order reports whether a sorts before b in an index.
 type order[T any] func(a, b *T) bool
 
-// index is one order over a table. Records outside member are not in it.
+// index is one sort order of a table. If member is set, the index contains only the records that it
+// accepts.
 type index[T any] struct {
 	less order[T]
-	// same says that two records have one key; if the key has two parts, one first part.
+	// same reports whether two records agree in the first part of the key.
 	same   func(a, b *T) bool
 	member func(*T) bool
 }
@@ -45,8 +46,8 @@ func newTable[T any](owner *token, indexes ...index[T]) *table[T] {
 	return t
 }
 
-// mutable returns the table behind slot in a form that owner may write,
-// replacing it by a clone the first time.
+// mutable returns the table in slot for modification by owner. On owner's first call it replaces the
+// table with a copy-on-write clone.
 func mutable[T any](owner *token, slot **table[T]) *table[T] {
 	t := *slot
 	if t.owner == owner {
@@ -60,7 +61,7 @@ func mutable[T any](owner *token, slot **table[T]) *table[T] {
 	return c
 }
 
-// put inserts or replaces by primary key and returns what was there.
+// put inserts or replaces a record by primary key, and returns the previous one.
 func (t *table[T]) put(rec *T) (old *T, existed bool) {
 	old, existed = t.trees[0].ReplaceOrInsert(rec)
 	for i := 1; i < len(t.trees); i++ {
@@ -83,7 +84,7 @@ func (ix index[T]) holds(rec *T) bool { return ix.member == nil || ix.member(rec
 
 func (ix index[T]) differ(a, b *T) bool { return ix.less(a, b) || ix.less(b, a) }
 
-// remove deletes by primary key and returns what was there.
+// remove deletes a record by primary key, and returns it.
 func (t *table[T]) remove(key *T) (*T, bool) {
 	old, existed := t.trees[0].Delete(key)
 	if !existed {
@@ -112,8 +113,7 @@ func (t *table[T]) from(i int, pivot *T, same func(*T) bool) iter.Seq[*T] {
 	}
 }
 
-// with yields the records of index i that have the key of pivot; if it has two parts, the
-// first part.
+// with yields the records of index i that agree with pivot in the first part of the key.
 func (t *table[T]) with(i int, pivot *T) iter.Seq[*T] {
 	return t.from(i, pivot, func(rec *T) bool { return t.indexes[i].same(pivot, rec) })
 }

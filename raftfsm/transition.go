@@ -11,9 +11,9 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// transitions applies a batch that the leader derived from reports. Each item looks
-// at all its guards before it changes anything, and is dropped when one fails.
-// Snapshots come before replicas: what makes a replica in_sync may be in the same batch.
+// transitions applies a batch that the leader derived from host reports. Each item checks all its
+// preconditions before it changes anything, and is dropped if one fails. Snapshots come before
+// replicas, because a replica may become in_sync through a snapshot in the same batch.
 func (tx *txn) transitions(c *raftv1.Transitions) *Error {
 	for _, t := range c.GetHosts() {
 		tx.count(tx.moveHost(t))
@@ -62,11 +62,11 @@ func (tx *txn) moveHost(t *raftv1.HostTransition) bool {
 func (tx *txn) moveShare(t *raftv1.ShareTransition) bool {
 	switch {
 	case t.GetFound() != nil:
-		return tx.foundEpochs(t)
+		return tx.recordFoundEpochs(t)
 	case t.GetRootRevision() != 0:
-		return tx.rootDone(t)
+		return tx.finishRootChange(t)
 	case t.GetRevertedEpoch() != 0:
-		return tx.reverted(t)
+		return tx.finishRevert(t)
 	case t.GetIsolation() != nil:
 		return tx.changeIsolation(t)
 	case t.GetForeignEpoch() != 0:
@@ -121,15 +121,16 @@ func (tx *txn) moveSnapshot(t *raftv1.SnapshotTransition) bool {
 	return true
 }
 
-// withGUID takes over the identity of a snapshot, once and from the owner only, and not
-// when a failover from that owner has been told what it loses: nobody may come to rely
-// on a snapshot of which the report knows nothing. The new owner takes it, then.
+// withGUID returns the snapshot with the reported GUID, and whether the report is acceptable. The GUID
+// is set once, and only from the owner. It is not accepted after a failover has committed its loss
+// report: users must not come to rely on a snapshot that the report omits. The new owner takes the
+// snapshot instead.
 func (tx *txn) withGUID(snap *tarnv1.Snapshot, t *raftv1.SnapshotTransition) (*tarnv1.Snapshot, bool) {
 	if t.GetGuid() == 0 || t.GetGuid() == snap.GetGuid() {
 		return snap, true
 	}
 	s, _ := tx.s.Share(snap.GetShareId())
-	told := tx.s.minVersion > baseVersion && fencing(s) && s.GetFencing().GetLoss() != nil
+	told := tx.s.minVersion > baseVersion && isFencing(s) && s.GetFencing().GetLoss() != nil
 	if snap.GetGuid() != 0 || s.GetFencing().GetOwnerReplicaId() != t.GetReplicaId() || told {
 		return nil, false
 	}
@@ -178,7 +179,7 @@ func (tx *txn) saveInstance(old, next *tarnv1.SnapshotInstance) {
 	tx.putInstance(next)
 }
 
-// Bounds of user messages. What fails again and again must not fill the table.
+// Bounds of user messages. A recurring failure must not fill the table.
 const (
 	messageLife   = 30 * 24 * time.Hour
 	messageRepeat = time.Hour
@@ -186,14 +187,14 @@ const (
 )
 
 func (tx *txn) addMessage(m *tarnv1.UserMessage) bool {
-	if _, taken := tx.s.Message(m.GetId()); taken || m.GetId() == "" || m.GetProjectId() == "" || tx.repeats(m) {
+	if _, taken := tx.s.Message(m.GetId()); taken || m.GetId() == "" || m.GetProjectId() == "" || tx.isRecentDuplicate(m) {
 		return false
 	}
-	tx.tell(m)
+	tx.storeMessage(m)
 	return true
 }
 
-func (tx *txn) tell(m *tarnv1.UserMessage) {
+func (tx *txn) storeMessage(m *tarnv1.UserMessage) {
 	m.CreatedAt = tx.now
 	if m.GetExpiresAt() == nil {
 		m.ExpiresAt = timestamppb.New(tx.now.AsTime().Add(messageLife))
@@ -203,9 +204,9 @@ func (tx *txn) tell(m *tarnv1.UserMessage) {
 	tx.note(KindMessage, m.GetId(), "", m.GetProjectId())
 }
 
-// repeats says if the same was told of the same resource within the last hour. Before
-// Version7 that went by the class of the message alone.
-func (tx *txn) repeats(m *tarnv1.UserMessage) bool {
+// isRecentDuplicate reports whether the same message was stored for the same resource within the last
+// hour. Below Version7 only the detail id is compared, not the text.
+func (tx *txn) isRecentDuplicate(m *tarnv1.UserMessage) bool {
 	pivot := &tarnv1.UserMessage{ResourceId: m.GetResourceId(), DetailId: m.GetDetailId()}
 	since := timestamppb.New(tx.now.AsTime().Add(-messageRepeat))
 	for old := range tx.s.messages.from(messageBySubject, pivot, func(r *tarnv1.UserMessage) bool {

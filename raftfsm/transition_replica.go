@@ -15,8 +15,8 @@ func (tx *txn) moveReplica(t *raftv1.ReplicaTransition) bool {
 		return false
 	}
 	if t.GetGone() {
-		// What failed may still succeed: the host goes on trying.
-		if st := old.GetStatus(); !leaving(st) && st != tarnv1.Status_STATUS_ERROR_DELETING {
+		// A failed deletion may still succeed, because the host keeps retrying.
+		if st := old.GetStatus(); !isLeaving(st) && st != tarnv1.Status_STATUS_ERROR_DELETING {
 			return false
 		}
 		tx.removeReplica(old)
@@ -40,23 +40,25 @@ func (tx *txn) moveReplica(t *raftv1.ReplicaTransition) bool {
 	return true
 }
 
-// sizeKnown: a share becomes available with a size, its own or what was found.
+// sizeKnown returns false if the transition would make the owner available while the share has no
+// size, neither requested nor measured.
 func sizeKnown(s *tarnv1.Share, r *tarnv1.Replica, t *raftv1.ReplicaTransition) bool {
 	found := max(s.GetSizeGib(), t.GetAppliedSizeGib(), r.GetAppliedSizeGib()) > 0
 	return found || s.GetFencing().GetOwnerReplicaId() != r.GetId() || t.GetStatus() != tarnv1.Status_STATUS_AVAILABLE
 }
 
-// mayMoveStatus: reports end a creation, raise and heal errors. They neither start
-// nor end a deletion, and a running promotion keeps its target's status.
+// mayMoveStatus reports whether a host report may set the status to. Reports complete a creation, and
+// set or clear errors. They neither start nor cancel a deletion, and do not change the target of a
+// running promotion.
 func mayMoveStatus(s *tarnv1.Share, r *tarnv1.Replica, to tarnv1.Status) bool {
-	target := fencing(s) && s.GetFencing().GetTargetReplicaId() == r.GetId()
+	target := isFencing(s) && s.GetFencing().GetTargetReplicaId() == r.GetId()
 	switch to {
 	case tarnv1.Status_STATUS_UNSPECIFIED:
 		return true
 	case tarnv1.Status_STATUS_AVAILABLE:
-		return !leaving(r.GetStatus()) && !target
+		return !isLeaving(r.GetStatus()) && !target
 	case tarnv1.Status_STATUS_ERROR:
-		return !leaving(r.GetStatus()) && !Managing(r.GetStatus()) && !target
+		return !isLeaving(r.GetStatus()) && !Managing(r.GetStatus()) && !target
 	case tarnv1.Status_STATUS_MANAGE_ERROR:
 		return r.GetStatus() == tarnv1.Status_STATUS_MANAGE_STARTING
 	case tarnv1.Status_STATUS_UNMANAGE_ERROR:
@@ -67,13 +69,14 @@ func mayMoveStatus(s *tarnv1.Share, r *tarnv1.Replica, to tarnv1.Status) bool {
 	return false
 }
 
-// mayMoveState: active is never reported into being, nor out of it.
+// mayMoveState reports whether a host report may set the replica_state to. A report never makes a
+// replica active, and never changes an active one.
 func mayMoveState(s *tarnv1.Share, r *tarnv1.Replica, to tarnv1.ReplicaState) bool {
 	switch to {
 	case tarnv1.ReplicaState_REPLICA_STATE_UNSPECIFIED:
 		return true
 	case tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC, tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC, tarnv1.ReplicaState_REPLICA_STATE_ERROR:
-		return checkSecondary(s, r) == nil && !leaving(r.GetStatus())
+		return checkSecondary(s, r) == nil && !isLeaving(r.GetStatus())
 	}
 	return false
 }
@@ -133,7 +136,8 @@ func applyFacts(next *tarnv1.Replica, t *raftv1.ReplicaTransition) {
 	}
 }
 
-// mergeExports keeps id and age of a location whose path is reported again.
+// mergeExports returns the reported export locations. One whose path is already known keeps its id and
+// creation time.
 func (tx *txn) mergeExports(r *tarnv1.Replica, reported []*tarnv1.ExportLocation) []*tarnv1.ExportLocation {
 	known := map[string]*tarnv1.ExportLocation{}
 	for _, e := range r.GetExportLocations() {
@@ -159,8 +163,7 @@ func (tx *txn) mergeExports(r *tarnv1.Replica, reported []*tarnv1.ExportLocation
 	return out
 }
 
-// mayBeInSync: the replica is available and holds every snapshot that its share
-// shows as available.
+// mayBeInSync reports whether the replica is available and has every available snapshot of its share.
 func (tx *txn) mayBeInSync(r *tarnv1.Replica) bool {
 	if r.GetStatus() != tarnv1.Status_STATUS_AVAILABLE {
 		return false

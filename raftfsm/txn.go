@@ -10,23 +10,23 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// txn is one command at work on a copy of the state. Dropping it undoes everything.
-// Records are replaced, never changed: what was published stays as it was.
+// txn applies one command to a copy of the state. Discarding it rolls everything back. Records are
+// replaced, never modified, so published states stay unchanged.
 type txn struct {
 	s   *state
 	own *token
 	// now is the state's time, shared by all records this command stamps.
 	now *timestamppb.Timestamp
-	// actor is who asked for the command.
+	// actor is the identity that requested the command.
 	actor string
 	// cmd is the command being applied; nil in a transaction of another origin.
 	cmd *raftv1.Command
 
 	touchedShares map[string]struct{}
-	touchedHosts  map[string]map[string]struct{} // the shares for which, by host
+	touchedHosts  map[string]map[string]struct{} // ids of the affected shares, by host
 	wake          []chan struct{}
 	changes       []Change
-	// items of a batch whose guard did not hold.
+	// dropped counts the items of a Transitions batch whose precondition failed.
 	dropped int
 }
 
@@ -45,7 +45,7 @@ func (tx *txn) putType(t *tarnv1.ShareType) {
 	mutable(tx.own, &tx.s.types).put(t)
 }
 
-// putShare stores a share and moves usage from what it was to what it is.
+// putShare stores a share under a new revision and updates the quota usage.
 func (tx *txn) putShare(next *tarnv1.Share) {
 	next.Revision = tx.s.index
 	tx.storeShare(next)
@@ -73,19 +73,18 @@ func (tx *txn) resizePools(s *tarnv1.Share, grow int64) {
 	}
 }
 
-// removeShare takes the record away; its replicas must be gone already.
+// removeShare deletes a share's record and its locks. Its replicas must be gone already.
 func (tx *txn) removeShare(s *tarnv1.Share) {
 	mutable(tx.own, &tx.s.shares).remove(s)
 	tx.dropLocks(tx.s.LocksOfShare(s.GetId()))
 	if snap, ok := tx.s.Snapshot(s.GetSnapshotId()); ok {
-		tx.touchShare(snap.GetShareId()) // whose hosts may have let it copy
+		tx.touchShare(snap.GetShareId()) // the source's hosts may have authorized this share to copy from them
 	}
 	tx.addUse(s.GetProjectId(), s.GetUserId(), s.GetShareTypeId(), amounts{}.minus(shareUse(s)))
 	tx.note(KindShare, s.GetId(), s.GetId(), s.GetProjectId())
 }
 
-// putReplica stores a replica of an existing share.
-// behindSince is Replica.behind_since of a replica that is about to be stored.
+// behindSince returns Replica.behind_since for a replica that is about to be stored.
 func (tx *txn) behindSince(r *tarnv1.Replica) *timestamppb.Timestamp {
 	if tx.s.minVersion < Version8 || r.GetLaunchedAt() == nil || r.GetReplicaState() < tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC {
 		return nil
@@ -93,6 +92,7 @@ func (tx *txn) behindSince(r *tarnv1.Replica) *timestamppb.Timestamp {
 	return cmp.Or(r.GetBehindSince(), tx.now)
 }
 
+// putReplica stores a replica of an existing share under a new revision.
 func (tx *txn) putReplica(next *tarnv1.Replica) {
 	next.Revision, next.BehindSince = tx.s.index, tx.behindSince(next)
 	tx.storeReplica(next)
@@ -108,7 +108,7 @@ func (tx *txn) storeReplica(next *tarnv1.Replica) {
 	tx.s.states[stateOf(next)]++
 	tx.touchShare(next.GetShareId())
 	tx.noteReplica(next)
-	if decides(old) != decides(next) {
+	if countsForSnapshots(old) != countsForSnapshots(next) {
 		tx.noteUnfinished(next)
 	}
 	tx.touchHost(next.GetHostId(), next.GetShareId())
@@ -209,8 +209,8 @@ func (tx *txn) storeHost(next *tarnv1.Host) {
 
 func (tx *txn) putToken(t *raftv1.JoinToken) { mutable(tx.own, &tx.s.tokens).put(t) }
 
-// changeShare returns a copy to edit. The extra specs are never edited and many
-// shares have equal ones, so the copy keeps sharing them.
+// changeShare returns a clone of s for editing. The clone shares the map of extra specs, which is
+// never edited in place and is common to many shares.
 func changeShare(s *tarnv1.Share) *tarnv1.Share {
 	specs := s.GetExtraSpecs()
 	next := proto.CloneOf(s)

@@ -23,7 +23,7 @@ var usageKeys = [...]string{
 	QuotaShares, QuotaGigabytes, QuotaSnapshots, QuotaSnapshotGigabytes, QuotaShareReplicas, QuotaReplicaGigabytes,
 }
 
-// amounts counts by usageKeys.
+// amounts holds one counter for each of usageKeys.
 type amounts [len(usageKeys)]int64
 
 const (
@@ -49,7 +49,7 @@ func (a amounts) minus(b amounts) amounts {
 	return a
 }
 
-// usageRow is what a project uses: in all, or narrowed to one user or one share type.
+// usageRow is the quota usage of a project: in total, or of one user or one share type.
 type usageRow struct {
 	project, user, shareType string
 	used                     amounts
@@ -59,7 +59,7 @@ func usageLess(a, b *usageRow) bool {
 	return cmp.Or(strings.Compare(a.project, b.project), strings.Compare(a.user, b.user), strings.Compare(a.shareType, b.shareType)) < 0
 }
 
-// poolRow is what replicas promise of one pool.
+// poolRow is the provisioned size and the number of replicas of one pool.
 type poolRow struct {
 	host, pool string
 	gib        int64
@@ -70,7 +70,7 @@ func poolLess(a, b *poolRow) bool {
 	return cmp.Or(strings.Compare(a.host, b.host), strings.Compare(a.pool, b.pool)) < 0
 }
 
-// sizeOf is the size that a share counts with: while it is resized, the larger one.
+// sizeOf returns the size that a share is charged for: during a resize, the larger of the two.
 func sizeOf(s *tarnv1.Share) int64 { return max(s.GetSizeGib(), s.GetPendingSizeGib()) }
 
 func shareUse(s *tarnv1.Share) amounts {
@@ -80,8 +80,8 @@ func shareUse(s *tarnv1.Share) amounts {
 	return amounts{useShares: 1, useGigabytes: sizeOf(s)}
 }
 
-// replicaUse is what n replicas of a share count. A share whose type has no
-// replication_type has a replica too, but Manila's replica quotas do not see it.
+// replicaUse returns the quota usage of n replicas of a share. A share without replication_type has a
+// replica too, but Manila's replica quotas do not count it.
 func replicaUse(s *tarnv1.Share, n int64) amounts {
 	if s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED {
 		return amounts{}
@@ -136,7 +136,7 @@ func (tx *txn) addPool(host, pool string, gib int64, replicas int) {
 	t.put(&row)
 }
 
-// used returns what a scope uses; zero when nothing is recorded.
+// used returns the quota usage of a scope; zero when nothing is recorded.
 func (s *state) used(project, user, shareType string) amounts {
 	if row, ok := s.usage.get(&usageRow{project: project, user: user, shareType: shareType}); ok {
 		return row.used

@@ -9,8 +9,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// maxRules bounds the rules of a share, those on their way out among them. Everything that a
-// host has to know is in one answer, which one project's share must not make too large.
+// maxRules bounds the access rules of a share, including those being denied. A host receives all its
+// assignments in one response, which a single project's share must not make too large.
 const maxRules = 1024
 
 func (tx *txn) allowAccess(c *raftv1.AllowAccess) (*tarnv1.AccessRule, *Error) {
@@ -20,8 +20,8 @@ func (tx *txn) allowAccess(c *raftv1.AllowAccess) (*tarnv1.AccessRule, *Error) {
 	}
 	mine, _ := tx.s.Share(asked.GetShareId())
 	old, exists := tx.s.AccessRule(asked.GetId())
-	if exists && !tx.foreign(old.GetProjectId(), mine.GetProjectId()) {
-		if !sameBy(tx.s, SameRule, sameRule6)(old, asked) {
+	if exists && !tx.isForeign(old.GetProjectId(), mine.GetProjectId()) {
+		if !sameByVersion(tx.s, SameRule, sameRule6)(old, asked) {
 			return nil, refuse(AlreadyExists, "id", "access rule %q exists with other content", asked.GetId())
 		}
 		return old, nil
@@ -80,7 +80,7 @@ func (tx *txn) checkRuleFits(s *tarnv1.Share, asked *tarnv1.AccessRule) *Error {
 	if err := checkNotDeleted("share_id", s); err != nil {
 		return err
 	}
-	if owner, ok := tx.owner(s); ok && leaving(owner.GetStatus()) {
+	if owner, ok := tx.owner(s); ok && isLeaving(owner.GetStatus()) {
 		return refuse(FailedPrecondition, "share_id", "the share is %s", statusWord(owner.GetStatus()))
 	}
 	for r := range tx.s.replicasOf(s.GetId()) {
@@ -171,7 +171,7 @@ func (tx *txn) denyAccess(c *raftv1.DenyAccess) (*tarnv1.AccessRule, *Error) {
 	return next, nil
 }
 
-// purgeRules removes the denied rules that no replica may still apply.
+// purgeRules removes the denied rules whose denial every replica has applied.
 func (tx *txn) purgeRules(s *tarnv1.Share) {
 	replicas := tx.s.ReplicasOfShare(s.GetId())
 	for _, rule := range slices.Collect(tx.s.AccessRulesOfShare(s.GetId())) {
@@ -182,15 +182,17 @@ func (tx *txn) purgeRules(s *tarnv1.Share) {
 }
 
 func appliedEverywhere(rule *tarnv1.AccessRule, replicas []*tarnv1.Replica) bool {
-	return !slices.ContainsFunc(replicas, func(r *tarnv1.Replica) bool { return exports(r) && r.GetAppliedAccessRevision() < rule.GetRevision() })
+	return !slices.ContainsFunc(replicas, func(r *tarnv1.Replica) bool {
+		return takesPartInAccess(r) && r.GetAppliedAccessRevision() < rule.GetRevision()
+	})
 }
 
-// exports says if a replica takes part in its share's access: one that does not
-// exist yet or is on its way out has a status of its own to tell that.
-func exports(r *tarnv1.Replica) bool {
+// takesPartInAccess reports whether a replica counts for the state of its share's access rules. One
+// that is being created, adopted, deleted or unmanaged does not; its status shows that instead.
+func takesPartInAccess(r *tarnv1.Replica) bool {
 	switch r.GetStatus() {
 	case tarnv1.Status_STATUS_CREATING, tarnv1.Status_STATUS_CREATING_FROM_SNAPSHOT:
 		return false
 	}
-	return !leaving(r.GetStatus()) && !Managing(r.GetStatus())
+	return !isLeaving(r.GetStatus()) && !Managing(r.GetStatus())
 }

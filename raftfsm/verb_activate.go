@@ -11,8 +11,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// commitProof notes why the silent owner of a forced failover cannot write any
-// more, and what is lost by going on without it.
+// commitProof records, for a forced failover, the proof that the unresponsive owner can no longer
+// write, and the report of the data that will be lost.
 func (tx *txn) commitProof(c *raftv1.CommitProof) (*tarnv1.Share, *Error) {
 	s, err := tx.promotionOf(c.GetShareId(), c.GetOpId(), c.GetEpoch())
 	if err != nil {
@@ -51,19 +51,19 @@ func (tx *txn) checkProof(s *tarnv1.Share, c *raftv1.CommitProof) *Error {
 	return checkSecond(f, c.GetLoss())
 }
 
-// checkLoss holds the report to what is known when it is committed: a snapshot that
-// the former owner told of after the leader wrote the report is missing in it. What
-// is told later still is not taken in (see withGUID).
+// checkLoss verifies that the loss report covers every snapshot that is missing on the target. The
+// former owner may have reported a snapshot after the leader wrote the loss report. Snapshots reported
+// after this commit are rejected by withGUID.
 func (tx *txn) checkLoss(s *tarnv1.Share, loss *tarnv1.LossReport) *Error {
 	if tx.s.minVersion == baseVersion {
-		return nil // The nodes of version 1 do not look at it.
+		return nil // nodes of version 1 do not check this
 	}
 	for snap := range tx.s.SnapshotsOfShare(s.GetId()) {
 		if snap.GetDeleting() || snap.GetGuid() == 0 {
 			continue
 		}
 		kept, ok := tx.s.InstanceOn(snap.GetId(), s.GetFencing().GetTargetReplicaId())
-		if ok && kept.GetStatus() == tarnv1.Status_STATUS_AVAILABLE || listed(loss, snap) {
+		if ok && kept.GetStatus() == tarnv1.Status_STATUS_AVAILABLE || listedAsLost(loss, snap) {
 			continue
 		}
 		return refuse(Aborted, "loss", "snapshot %s is not known to be on the target, and not in the report; write it anew", snap.GetId())
@@ -71,7 +71,7 @@ func (tx *txn) checkLoss(s *tarnv1.Share, loss *tarnv1.LossReport) *Error {
 	return nil
 }
 
-func listed(loss *tarnv1.LossReport, snap *tarnv1.Snapshot) bool {
+func listedAsLost(loss *tarnv1.LossReport, snap *tarnv1.Snapshot) bool {
 	return slices.ContainsFunc(loss.GetLostSnapshots(), func(l *tarnv1.LostSnapshot) bool {
 		return l.GetSnapshotId() == snap.GetId() && l.GetGuid() == snap.GetGuid()
 	})
@@ -97,7 +97,8 @@ func (tx *txn) checkProofKind(s *tarnv1.Share, proof tarnv1.FencingProof) *Error
 	return refuse(InvalidArgument, "proof", "must be one of demote_ack, lease_expired, stonith, operator_attested")
 }
 
-// checkLeaseProof: an expired lease proves nothing where nothing enforces its end.
+// checkLeaseProof accepts an expired lease as proof only if the owner needs a lease and its host's
+// fence class enforces the expiry.
 func (tx *txn) checkLeaseProof(s *tarnv1.Share) *Error {
 	owner, ok := tx.owner(s)
 	if !ok {
@@ -115,8 +116,9 @@ func (tx *txn) checkLeaseProof(s *tarnv1.Share) *Error {
 		"nothing on host %s enforces the end of a lease; attest that the host is down instead", h.GetName())
 }
 
-// checkConsent holds a loss to what the operator agreed to: how old, from which
-// snapshot on, and, where it was promised to be safe, each snapshot by itself.
+// checkConsent refuses a loss that exceeds the operator's consent. The consent may name the snapshot
+// to continue from and the longest span of lost writes. It must list each lost snapshot that had been
+// replicated.
 func (tx *txn) checkConsent(f *tarnv1.Fencing, loss *tarnv1.LossReport) *Error {
 	c := f.GetConsent()
 	if head := c.GetHeadGuid(); head != 0 && head != f.GetSealedGuid() {
@@ -143,8 +145,8 @@ func (tx *txn) checkConsent(f *tarnv1.Fencing, loss *tarnv1.LossReport) *Error {
 	return nil
 }
 
-// LostTime is how much time's writes are lost at the most: up to the last word of the former
-// owner, without the time for which it had been silent when the promotion was decided.
+// LostTime returns an upper bound for the span of lost writes: the age of the kept snapshot, minus the
+// time for which the former owner had been silent when the promotion was decided.
 func LostTime(l *tarnv1.LossReport, decided time.Time) time.Duration {
 	age := l.GetKeptAge().AsDuration()
 	if l.GetLastContact() != nil {
@@ -158,8 +160,8 @@ func NothingLost(l *tarnv1.LossReport) bool {
 	return l.GetBound() == "exact" && len(l.GetLostSnapshots()) == 0 && l.GetLastKnownDirtyBytes() == 0
 }
 
-// activate ends a promotion: one commit moves the epoch, the owner and every
-// replica's state, so that no reader ever sees two active replicas.
+// activate completes a promotion. One commit changes the epoch, the owner and every replica's state,
+// so that no reader ever sees two active replicas.
 func (tx *txn) activate(c *raftv1.Activate) (*tarnv1.Share, *Error) {
 	s, ok := tx.s.Share(c.GetShareId())
 	if ok && tx.activatedBy(s, c) {
@@ -175,13 +177,13 @@ func (tx *txn) activate(c *raftv1.Activate) (*tarnv1.Share, *Error) {
 	if _, ok := tx.s.Replica(s.GetFencing().GetTargetReplicaId()); !ok {
 		return nil, missing("target_replica_id", "replica", s.GetFencing().GetTargetReplicaId())
 	}
-	return tx.handOver(s, c.GetHeadGuid(), c.GetNotice()), nil
+	return tx.transferOwnership(s, c.GetHeadGuid(), c.GetNotice()), nil
 }
 
-// activatedBy says that the same command has done its work before.
+// activatedBy reports whether the same Activate command has already been applied.
 func (tx *txn) activatedBy(s *tarnv1.Share, c *raftv1.Activate) bool {
 	f := s.GetFencing()
-	return !fencing(s) && c.GetOpId() != "" && f.GetOpId() == c.GetOpId() && f.GetEpoch() == c.GetEpoch()+1 &&
+	return !isFencing(s) && c.GetOpId() != "" && f.GetOpId() == c.GetOpId() && f.GetEpoch() == c.GetEpoch()+1 &&
 		f.GetProof() != tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED
 }
 
@@ -206,24 +208,24 @@ func checkActivation(f *tarnv1.Fencing, head uint64) *Error {
 	return nil
 }
 
-func (tx *txn) handOver(s *tarnv1.Share, head uint64, notice *tarnv1.UserMessage) *tarnv1.Share {
+func (tx *txn) transferOwnership(s *tarnv1.Share, head uint64, notice *tarnv1.UserMessage) *tarnv1.Share {
 	next := changeShare(s)
-	tx.loses(next, notice)
+	tx.recordLoss(next, notice)
 	f := next.GetFencing()
 	former, target := f.GetOwnerReplicaId(), f.GetTargetReplicaId()
 	f.OwnerReplicaId = target
 	clearProgress(f)
 	settle(f)
 	tx.nextEpoch(f, head)
-	decided(f)
+	dropDecidedUnknown(f)
 	keep := tx.s.minVersion > baseVersion && s.GetExtraSpecs()[extraspec.FsidOnLossKey] == fsidKeep
 	if f.GetLoss() != nil && !NothingLost(f.GetLoss()) && !keep {
 		f.FsidEpoch = f.GetEpoch()
 	}
-	// Every host applies the rules anew: what a rule allows depends on the role.
+	// Every host applies the access rules again, because their effect depends on the replica's role.
 	next.AccessRevision = tx.s.index
 	for _, r := range tx.s.ReplicasOfShare(s.GetId()) {
-		tx.saveReplica(r, afterHandOver(next, r, former, head))
+		tx.saveReplica(r, afterTransfer(next, r, former, head))
 	}
 	for _, i := range slices.Collect(tx.s.instancesOn(target)) {
 		tx.settleInstance(i)
@@ -231,7 +233,7 @@ func (tx *txn) handOver(s *tarnv1.Share, head uint64, notice *tarnv1.UserMessage
 	return tx.saveShare(s, next)
 }
 
-func afterHandOver(s *tarnv1.Share, r *tarnv1.Replica, former string, head uint64) *tarnv1.Replica {
+func afterTransfer(s *tarnv1.Share, r *tarnv1.Replica, former string, head uint64) *tarnv1.Replica {
 	next := proto.CloneOf(r)
 	switch r.GetId() {
 	case s.GetFencing().GetOwnerReplicaId():
@@ -244,8 +246,9 @@ func afterHandOver(s *tarnv1.Share, r *tarnv1.Replica, former string, head uint6
 	return next
 }
 
-// settleInstance: a snapshot that was taken but has not arrived on the new active
-// replica never will; one that was not taken yet is the new active's to take.
+// settleInstance marks an instance on the new active replica as failed if its snapshot was taken but
+// has not arrived, since it never will. A snapshot that was not taken yet is left for the new active
+// replica to take.
 func (tx *txn) settleInstance(i *tarnv1.SnapshotInstance) {
 	snap, _ := tx.s.Snapshot(i.GetSnapshotId())
 	if i.GetStatus() != tarnv1.Status_STATUS_CREATING || snap.GetGuid() == 0 {

@@ -15,7 +15,7 @@ import (
 
 const maxAddressPools = 1000
 
-// AddressPool finds one by id or name.
+// AddressPool returns the address pool with the given id or name.
 func (s *state) AddressPool(ref string) (*tarnv1.AddressPool, bool) {
 	if p, ok := s.addressPools.get(&tarnv1.AddressPool{Id: ref}); ok {
 		return p, true
@@ -23,10 +23,10 @@ func (s *state) AddressPool(ref string) (*tarnv1.AddressPool, bool) {
 	return first(s.addressPools.with(addressPoolByName, &tarnv1.AddressPool{Name: ref}))
 }
 
-// AddressPools yields all of them.
+// AddressPools yields every address pool.
 func (v *View) AddressPools() iter.Seq[*tarnv1.AddressPool] { return v.addressPools.all() }
 
-// ExpandAddressPool returns a clone with size and use.
+// ExpandAddressPool returns a clone of p with the numbers of all and of used addresses filled in.
 func (v *View) ExpandAddressPool(p *tarnv1.AddressPool) *tarnv1.AddressPool {
 	out := proto.CloneOf(p)
 	out.Size, out.Used = poolSpace(p).size(), uint64(len(v.usedIn(p.GetId())))
@@ -82,7 +82,8 @@ func (tx *txn) checkAddressPool(p *tarnv1.AddressPool) *Error {
 	return tx.checkUntagged(p.GetId(), s)
 }
 
-// checkUntagged keeps the addresses of all pools and subnets without a VLAN apart.
+// checkUntagged refuses addresses that overlap those of another address pool, or of a subnet without a
+// VLAN.
 func (tx *txn) checkUntagged(id string, s space) *Error {
 	for p := range tx.s.addressPools.all() {
 		if p.GetId() != id && poolSpace(p).overlaps(s) {
@@ -97,7 +98,8 @@ func (tx *txn) checkUntagged(id string, s space) *Error {
 	return nil
 }
 
-// followPool has the hosts apply a changed pool, unless a share would lose its address.
+// followPool raises the access revision of the shares in a changed pool, so that their hosts apply the
+// change. It refuses a change by which a share would lose its address.
 func (tx *txn) followPool(old, p *tarnv1.AddressPool) *Error {
 	all := poolSpace(p)
 	moved := old.GetMode() != p.GetMode() || old.GetTag() != p.GetTag() || !slices.Equal(old.GetAvailabilityZones(), p.GetAvailabilityZones())

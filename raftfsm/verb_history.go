@@ -11,8 +11,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// The log does not list the states of a share's history. The proposer of a command asks the hosts
-// for one, and names it by its GUID.
+// The log does not list the states in a share's history. The proposer of a command looks one up on the
+// hosts, and identifies it by its GUID.
 
 // Cloned reports whether a share started from a snapshot or a state of another share.
 func Cloned(s *tarnv1.Share) bool { return s.GetSnapshotId() != "" || s.GetOrigin() != nil }
@@ -27,7 +27,8 @@ func (tx *txn) setReplicaKeep(c *raftv1.SetReplicaKeep) (*tarnv1.Replica, *Error
 	return tx.saveReplica(old, next), nil
 }
 
-// checkOrigin requires that a share made from a state lands on a pool where that can be cloned.
+// checkOrigin validates a share that is cloned from a state in another share's history. It must be
+// placed on a pool that has a replica of the source.
 func (tx *txn) checkOrigin(s *tarnv1.Share, r *tarnv1.Replica) *Error {
 	if s.GetOrigin() == nil {
 		return nil
@@ -37,7 +38,7 @@ func (tx *txn) checkOrigin(s *tarnv1.Share, r *tarnv1.Replica) *Error {
 		return missing("from_share_id", "share", s.GetOrigin().GetShareId())
 	}
 	samePool := func(o *tarnv1.Replica) bool {
-		return o.GetHostId() == r.GetHostId() && o.GetPool() == r.GetPool() && !leaving(o.GetStatus())
+		return o.GetHostId() == r.GetHostId() && o.GetPool() == r.GetPool() && !isLeaving(o.GetStatus())
 	}
 	switch {
 	case s.GetSnapshotId() != "" || s.GetOrigin().GetGuid() == 0:
@@ -45,7 +46,7 @@ func (tx *txn) checkOrigin(s *tarnv1.Share, r *tarnv1.Replica) *Error {
 	case !source.GetCreateShareFromSnapshotSupport():
 		return refuse(FailedPrecondition, "from_share_id", "the share has no create_share_from_snapshot_support; an operator can give it that: "+
 			"tarn share set %s --spec snapshot_support=true --spec create_share_from_snapshot_support=true", source.GetId())
-	case reverting(source):
+	case isReverting(source):
 		return refuse(FailedPrecondition, "from_share_id", "share %s is being reverted; wait until it is available", source.GetId())
 	case s.GetSizeGib() < source.GetSizeGib():
 		return refuse(InvalidArgument, "size_gib", "is %d, must be at least the source's %d", s.GetSizeGib(), source.GetSizeGib())
@@ -55,7 +56,8 @@ func (tx *txn) checkOrigin(s *tarnv1.Share, r *tarnv1.Replica) *Error {
 	return nil
 }
 
-// checkSnapshotSource checks a snapshot that is not taken now, but exists already.
+// checkSnapshotSource validates a snapshot that is made from an existing ZFS snapshot: an adopted one,
+// or a state in the share's history.
 func (tx *txn) checkSnapshotSource(s *tarnv1.Share, asked *tarnv1.Snapshot) *Error {
 	if !asked.GetFromHistory() {
 		return tx.checkManagedSnapshot(s, asked.GetManagedFrom())

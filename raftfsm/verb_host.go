@@ -10,8 +10,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// registerHost stores what an agent says of itself. What operators decide about the
-// host stays as it is.
+// registerHost stores an agent's description of its host. Fields that operators control keep their
+// values.
 func (tx *txn) registerHost(c *raftv1.RegisterHost) (*tarnv1.Host, *Error) {
 	next := c.GetHost()
 	if err := checkHost(next); err != nil {
@@ -73,7 +73,8 @@ func checkHost(h *tarnv1.Host) *Error {
 	return nil
 }
 
-// checkHostChange refuses what would make the records of a host's replicas untrue.
+// checkHostChange refuses a new name, backend, zone or replication domain that would contradict the
+// records of the host's replicas.
 func (tx *txn) checkHostChange(old, next *tarnv1.Host) *Error {
 	r, used := first(tx.s.ReplicasOnHost(old.GetId()))
 	if !used {
@@ -94,7 +95,7 @@ func (tx *txn) checkHostChange(old, next *tarnv1.Host) *Error {
 	return tx.checkDomains(old, next)
 }
 
-// zoneOf is the zone of a pool: its own, or its host's.
+// zoneOf returns the availability zone of a pool: its own, or else its host's.
 func (tx *txn) zoneOf(h *tarnv1.Host, pool string) string {
 	if p, _ := poolOf(h, pool); p.GetAvailabilityZone() != "" && tx.s.minVersion >= Version7 {
 		return p.GetAvailabilityZone()
@@ -102,7 +103,8 @@ func (tx *txn) zoneOf(h *tarnv1.Host, pool string) string {
 	return h.GetAvailabilityZone()
 }
 
-// checkZones refuses another zone for a pool that has replicas: they are recorded there.
+// checkZones refuses to move a pool with replicas to another zone, because their records name the
+// zone.
 func (tx *txn) checkZones(old, next *tarnv1.Host) *Error {
 	for _, p := range next.GetPools() {
 		if was, is := tx.zoneOf(old, p.GetName()), tx.zoneOf(next, p.GetName()); was != is && tx.poolUsed(old.GetId(), p.GetName()) {
@@ -175,7 +177,7 @@ func (tx *txn) removeHost(c *raftv1.RemoveHost) *Error {
 	return nil
 }
 
-// putJoinToken stores a token and forgets the expired ones.
+// putJoinToken stores a token and deletes the expired ones.
 func (tx *txn) putJoinToken(c *raftv1.PutJoinToken) (*raftv1.JoinToken, *Error) {
 	t := c.GetToken()
 	switch {
@@ -205,8 +207,8 @@ func (tx *txn) expired(t *raftv1.JoinToken) bool {
 	return t.GetExpiresAt() != nil && compareTime(t.GetExpiresAt(), tx.now) <= 0
 }
 
-// useJoinToken spends a token on one key of one node. The same node may ask again for
-// that key: its answer may have been lost. Whoever found the token has another key.
+// useJoinToken spends a token on one key of one node. The same node may repeat the request with the
+// same key, since the response may have been lost. A thief of the token would have another key.
 func (tx *txn) useJoinToken(c *raftv1.UseJoinToken) (*raftv1.JoinToken, *Error) {
 	t, ok := tx.s.JoinToken(c.GetHash())
 	switch {
@@ -227,8 +229,8 @@ func (tx *txn) useJoinToken(c *raftv1.UseJoinToken) (*raftv1.JoinToken, *Error) 
 	return next, nil
 }
 
-// revokeJoinToken withdraws a token that was not used. One that was has made a certificate,
-// which is refused by its holder's id.
+// revokeJoinToken deletes an unused token. A used token has already produced a certificate, which has
+// to be revoked by its holder's id instead.
 func (tx *txn) revokeJoinToken(c *raftv1.RevokeJoinToken) *Error {
 	t, ok := tx.s.JoinToken(c.GetHash())
 	switch {

@@ -6,12 +6,13 @@ import (
 	raftv1 "tarn/proto/tarn/raft/v1"
 )
 
-// maxLeaseWait bounds what is believed of a proposer's configuration, which allows as much.
+// maxLeaseWait is the longest wait that a command may set. The configuration has the same limit.
 const maxLeaseWait = time.Hour
 
-// setLeaseWait keeps how long to wait for leases. Raising is harmless. Lowering rests on
-// what its proposer has waited out as the leader of one term: a command that it planned then
-// and proposes in a later one, after others have granted leases in between, is refused.
+// setLeaseWait stores how long a new leader must wait for outstanding leases. Raising it is always
+// safe. Lowering it is safe only if the proposer has led for the old duration within the current term.
+// A command planned in an earlier term is refused, because other leaders may have granted leases in
+// between.
 func (tx *txn) setLeaseWait(c *raftv1.SetLeaseWait) *Error {
 	wait, term := c.GetWait().AsDuration(), tx.cmd.GetProposerTerm()
 	switch {

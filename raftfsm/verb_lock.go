@@ -116,7 +116,8 @@ func (tx *txn) checkLock(l *tarnv1.Lock) *Error {
 	return tx.checkLockable(l)
 }
 
-// checkLockable refuses a lock on what is being removed: it would not stop that.
+// checkLockable refuses a lock on a share or rule that is already being removed, because the lock
+// would not stop the removal.
 func (tx *txn) checkLockable(l *tarnv1.Lock) *Error {
 	s, _ := tx.s.Share(l.GetShareId())
 	if owner, _ := tx.owner(s); beingRemoved(owner.GetStatus()) {
@@ -145,7 +146,7 @@ func (tx *txn) dropLocks(locks iter.Seq[*tarnv1.Lock]) {
 	}
 }
 
-// checkUnlocked refuses the removal of what has these locks.
+// checkUnlocked returns a refusal if one of the locks forbids deletion.
 func checkUnlocked(locks iter.Seq[*tarnv1.Lock]) *Error {
 	for l := range locks {
 		if l.GetAction() == tarnv1.LockAction_LOCK_ACTION_DELETE {

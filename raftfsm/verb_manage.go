@@ -7,12 +7,14 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Managing reports that the dataset of a replica is being taken over, or could not be.
+// Managing reports whether a status means that a replica's dataset is being adopted, or that the
+// adoption failed.
 func Managing(st tarnv1.Status) bool {
 	return st == tarnv1.Status_STATUS_MANAGE_STARTING || st == tarnv1.Status_STATUS_MANAGE_ERROR
 }
 
-// Unmanaging reports that a dataset is being given back, which nothing takes back.
+// Unmanaging reports whether a status means that a dataset is being released from tarn. That cannot be
+// cancelled.
 func Unmanaging(st tarnv1.Status) bool {
 	switch st {
 	case tarnv1.Status_STATUS_UNMANAGE_STARTING, tarnv1.Status_STATUS_UNMANAGE_ERROR,
@@ -22,13 +24,13 @@ func Unmanaging(st tarnv1.Status) bool {
 	return false
 }
 
-// leaving: a replica is on its way out, by deletion or by being given back.
-func leaving(st tarnv1.Status) bool {
+// isLeaving reports whether a status means that a replica is being deleted or unmanaged.
+func isLeaving(st tarnv1.Status) bool {
 	return st == tarnv1.Status_STATUS_DELETING || Unmanaging(st)
 }
 
-// checkManaged keeps a dataset to one replica while it is being taken over. Later it
-// has another name, and the former may be given to something new.
+// checkManaged refuses to adopt a dataset that another replica is adopting or releasing. After an
+// adoption the dataset has another name, and its former name may be reused.
 func (tx *txn) checkManaged(asked *tarnv1.Replica, h *tarnv1.Host) *Error {
 	from := asked.GetManagedFrom()
 	if from == "" {
@@ -46,8 +48,8 @@ func (tx *txn) checkManaged(asked *tarnv1.Replica, h *tarnv1.Host) *Error {
 	return nil
 }
 
-// sameManaged says that a retried request names the dataset that a replica of the
-// share has, or had when it was taken over.
+// sameManaged reports whether a replica of the share was adopted from the dataset from, as a retried
+// request would name it. An empty from matches any replica.
 func (s *state) sameManaged(shareID, from string) bool {
 	for r := range s.replicasOf(shareID) {
 		if from == "" || r.GetManagedFrom() == from {
@@ -57,7 +59,7 @@ func (s *state) sameManaged(shareID, from string) bool {
 	return false
 }
 
-// unmanageShare marks the only replica to be given back; the record goes when its
+// unmanageShare marks the share's only replica for release from tarn. The record is deleted when its
 // host has confirmed.
 func (tx *txn) unmanageShare(c *raftv1.UnmanageShare) (*tarnv1.Share, *Error) {
 	s, ok := tx.s.Share(c.GetId())
@@ -71,12 +73,12 @@ func (tx *txn) unmanageShare(c *raftv1.UnmanageShare) (*tarnv1.Share, *Error) {
 		return nil, err
 	}
 	for _, r := range tx.s.ReplicasOfShare(s.GetId()) {
-		tx.release(r)
+		tx.markUnmanaging(r)
 	}
 	return s, nil
 }
 
-// checkUnmanageable refuses what Manila refuses.
+// checkUnmanageable applies Manila's preconditions for unmanaging a share.
 func (tx *txn) checkUnmanageable(s *tarnv1.Share) *Error {
 	if err := checkUnlocked(tx.s.LocksOfShare(s.GetId())); err != nil {
 		return err
@@ -87,7 +89,7 @@ func (tx *txn) checkUnmanageable(s *tarnv1.Share) *Error {
 	if snap, has := first(tx.s.SnapshotsOfShare(s.GetId())); has {
 		return refuse(FailedPrecondition, "id", "share has snapshots, %s for one; delete or unmanage them first", snap.GetId())
 	}
-	if fencing(s) {
+	if isFencing(s) {
 		return refuse(FailedPrecondition, "id", "a promotion of the share is running; wait or cancel it first")
 	}
 	switch st := tx.s.ShareStatus(s); {
@@ -112,17 +114,17 @@ func (tx *txn) unmanageReplica(c *raftv1.UnmanageReplica) (*tarnv1.Replica, *Err
 	switch {
 	case f.GetOwnerReplicaId() == r.GetId():
 		return nil, refuse(FailedPrecondition, "id", "this is the active replica; unmanage the share, or promote another replica first")
-	case fencing(s) && f.GetTargetReplicaId() == r.GetId():
+	case isFencing(s) && f.GetTargetReplicaId() == r.GetId():
 		return nil, refuse(FailedPrecondition, "id", "the replica is being promoted; wait or cancel the promotion first")
 	case r.GetStatus() == tarnv1.Status_STATUS_DELETING || r.GetStatus() == tarnv1.Status_STATUS_ERROR_DELETING:
 		return nil, refuse(FailedPrecondition, "status", "the replica is being deleted; its data may be gone already")
 	case tx.s.countReplicas(s.GetId()) <= WantedReplicas(s):
 		return nil, refuse(FailedPrecondition, "id", "tarn:replicas would make it anew; first run: tarn share set %s --unset-spec tarn:replicas", s.GetId())
 	}
-	return tx.release(r), nil
+	return tx.markUnmanaging(r), nil
 }
 
-func (tx *txn) release(r *tarnv1.Replica) *tarnv1.Replica {
+func (tx *txn) markUnmanaging(r *tarnv1.Replica) *tarnv1.Replica {
 	next := tx.changeReplica(r)
 	switch st := r.GetStatus(); {
 	case st == tarnv1.Status_STATUS_UNMANAGE_STARTING || st == tarnv1.Status_STATUS_MANAGE_ERROR_UNMANAGE_STARTING:
@@ -136,8 +138,8 @@ func (tx *txn) release(r *tarnv1.Replica) *tarnv1.Replica {
 	return next
 }
 
-// settleSize gives a share whose size nobody named the one that its dataset turned
-// out to have. As in Manila the data are there, so no quota stands in the way.
+// settleSize gives a share that was adopted without a size the measured size of its dataset. As in
+// Manila, quotas are not checked, because the data exist already.
 func (tx *txn) settleSize(s *tarnv1.Share, r *tarnv1.Replica, size int64) *tarnv1.Share {
 	if s.GetSizeGib() != 0 || s.GetFencing().GetOwnerReplicaId() != r.GetId() {
 		return s

@@ -9,20 +9,21 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// instanceBegins is the status of a new instance: only the active replica has what is
-// taken over, and a share that has others cannot take anything over.
-func instanceBegins(snap *tarnv1.Snapshot) tarnv1.Status {
+// initialInstanceStatus returns the status of a new snapshot instance. An adopted snapshot has only
+// one instance, because a share with secondaries cannot adopt snapshots.
+func initialInstanceStatus(snap *tarnv1.Snapshot) tarnv1.Status {
 	if snap.GetManagedFrom() != "" && snap.GetGuid() == 0 {
 		return tarnv1.Status_STATUS_MANAGE_STARTING
 	}
 	return tarnv1.Status_STATUS_CREATING
 }
 
-// UserSnapshotPrefix and its id are the name of a user's snapshot in ZFS, also after it was unmanaged.
+// UserSnapshotPrefix, followed by the snapshot's id, is the ZFS name of a user's snapshot. The name
+// stays after the snapshot is unmanaged.
 const UserSnapshotPrefix = "tarn-user-"
 
-// checkManagedSnapshot refuses what Manila refuses, tarn's own
-// snapshots, and to take one over twice.
+// checkManagedSnapshot validates the adoption of the ZFS snapshot from. Besides Manila's rules, it
+// refuses tarn's internal snapshots and those that are already adopted.
 func (tx *txn) checkManagedSnapshot(s *tarnv1.Share, from string) *Error {
 	if from == "" {
 		return nil
@@ -46,8 +47,8 @@ func (tx *txn) checkManagedSnapshot(s *tarnv1.Share, from string) *Error {
 	return nil
 }
 
-// unmanageSnapshot marks a snapshot to get its former name back; one that tarn took
-// keeps the name that it has in the dataset.
+// unmanageSnapshot marks a snapshot for release from tarn. An adopted snapshot gets its former ZFS
+// name back; one that tarn took keeps its name.
 func (tx *txn) unmanageSnapshot(c *raftv1.UnmanageSnapshot) (*tarnv1.Snapshot, *Error) {
 	snap, ok := tx.s.Snapshot(c.GetId())
 	if !ok {
@@ -64,7 +65,7 @@ func (tx *txn) unmanageSnapshot(c *raftv1.UnmanageSnapshot) (*tarnv1.Snapshot, *
 	next = tx.saveSnapshot(snap, next)
 	for i := range tx.s.InstancesOfSnapshot(snap.GetId()) {
 		tx.condemnInstance(next, i, false)
-		break // there is one
+		break // the share has only one replica
 	}
 	return next, nil
 }

@@ -15,20 +15,20 @@ const (
 	maxSubnets           = 64
 )
 
-// ShareNetwork finds one by id.
+// ShareNetwork returns the share network with the id.
 func (s *state) ShareNetwork(id string) (*tarnv1.ShareNetwork, bool) {
 	return s.networks.get(&tarnv1.ShareNetwork{Id: id})
 }
 
-// ShareNetworks yields all of them.
+// ShareNetworks yields every share network.
 func (v *View) ShareNetworks() iter.Seq[*tarnv1.ShareNetwork] { return v.networks.all() }
 
-// ShareNetworksOfProject yields those of one project.
+// ShareNetworksOfProject yields the project's share networks.
 func (s *state) ShareNetworksOfProject(id string) iter.Seq[*tarnv1.ShareNetwork] {
 	return s.networks.with(networkByProject, &tarnv1.ShareNetwork{ProjectId: id})
 }
 
-// ReplicasInSubnet yields the replicas that have a share server there.
+// ReplicasInSubnet yields the replicas whose share server is in the subnet.
 func (s *state) ReplicasInSubnet(id string) iter.Seq[*tarnv1.Replica] {
 	return s.replicas.with(replicaBySubnet, &tarnv1.Replica{ShareServer: &tarnv1.ReplicaServer{SubnetId: id}})
 }
@@ -45,7 +45,7 @@ func (s *state) subnets(yield func(*tarnv1.ShareNetwork, *tarnv1.Subnet) bool) {
 	}
 }
 
-// Subnet finds one of a network by id; nil if there is none.
+// Subnet returns the subnet of n with the id; nil if there is none.
 func Subnet(n *tarnv1.ShareNetwork, id string) *tarnv1.Subnet {
 	for _, sub := range n.GetSubnets() {
 		if sub.GetId() == id {
@@ -121,7 +121,7 @@ func (tx *txn) checkNewSubnet(n *tarnv1.ShareNetwork, sub *tarnv1.Subnet) *Error
 		return tx.checkUntagged(sub.GetId(), s)
 	}
 	for owner, other := range tx.s.subnets {
-		same := other.GetSegmentationId() == sub.GetSegmentationId() // two tags may be one wire
+		same := other.GetSegmentationId() == sub.GetSegmentationId() // two tags may denote the same physical network
 		// One host cannot have a VLAN twice, and hosts of any zone may be in the default subnet.
 		if same && (owner.GetId() != n.GetId() || zone == "" || other.GetAvailabilityZone() == "" || subnetSpace(other).overlaps(s)) {
 			return refuse(AlreadyExists, "segmentation_id", "VLAN %d is that of subnet %s of share network %s", sub.GetSegmentationId(), other.GetId(), owner.GetId())
@@ -130,7 +130,8 @@ func (tx *txn) checkNewSubnet(n *tarnv1.ShareNetwork, sub *tarnv1.Subnet) *Error
 	return nil
 }
 
-// checkSubnetsUnused is for the subnets that old has and next has not.
+// checkSubnetsUnused refuses if a replica or a service address is in a subnet that old has and next
+// lacks.
 func (tx *txn) checkSubnetsUnused(old, next *tarnv1.ShareNetwork) *Error {
 	for _, sub := range old.GetSubnets() {
 		if Subnet(next, sub.GetId()) != nil {

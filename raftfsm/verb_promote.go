@@ -10,16 +10,17 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-func fencing(s *tarnv1.Share) bool {
+func isFencing(s *tarnv1.Share) bool {
 	return s.GetFencing().GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING
 }
 
-// Extra specs that the state machine itself goes by (controlplane/schedule reads them all).
+// fsidKeep is the value of tarn:fsid_on_loss that keeps the file system id after a loss or a revert.
 const (
 	fsidKeep = "keep"
 )
 
-// promoteReplica notes that a promotion is wanted. One that is not to catch up first begins at once.
+// promoteReplica handles a promotion request. With catch_up the promotion is first prepared; otherwise
+// it begins at once.
 func (tx *txn) promoteReplica(c *raftv1.PromoteReplica, actor string) (*tarnv1.Replica, *Error) {
 	r, ok := tx.s.Replica(c.GetId())
 	if !ok {
@@ -51,29 +52,29 @@ func (tx *txn) promoteReplica(c *raftv1.PromoteReplica, actor string) (*tarnv1.R
 	return tx.stopOwner(s, r, c, actor), nil
 }
 
-// stopOwner begins a promotion: from its commit on nobody may write until a proof and an
-// Activate, or a cancel, commits the next epoch.
+// stopOwner begins a promotion. From this commit on no replica may write, until Activate (after a
+// proof) or a cancellation commits the next epoch.
 func (tx *txn) stopOwner(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.PromoteReplica, actor string) *tarnv1.Replica {
 	next := changeShare(s)
 	f := next.GetFencing()
 	f.Preparing = nil
-	f.Epoch = max(farthest(f), f.GetNewerEpoch())
+	f.Epoch = max(highestEpoch(f), f.GetNewerEpoch())
 	f.Phase, f.TargetReplicaId, f.OpId, f.Mode = tarnv1.FencingPhase_FENCING_PHASE_FENCING, r.GetId(), c.GetOpId(), c.GetMode()
 	f.Proof, f.ProofDetail, f.Loss = tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED, "", nil
 	clearProgress(f)
 	f.Consent, f.StartedAt = c.GetConsent(), tx.now
 	f.Automatic, f.Attestation = c.GetAutomatic(), c.GetAttestation()
-	f.QuiesceUntil = tx.until(c)
+	f.QuiesceUntil = tx.promotionDeadline(c)
 	tx.askSecond(f, c, actor)
 	if c.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED && tx.s.minVersion >= Version7 {
-		f.Consent = nil // to a planned one by itself there is nothing to agree
-		carryConsent(f, preparing(s))
+		f.Consent = nil // a planned promotion has a consent only from its preparation
+		carryConsent(f, preparedPromotion(s))
 	}
 	tx.saveShare(s, next)
 	return tx.setStatus(r, tarnv1.Status_STATUS_REPLICATION_CHANGE)
 }
 
-// clearProgress forgets what belongs to one promotion only.
+// clearProgress resets the fields of f that belong to a single promotion.
 func clearProgress(f *tarnv1.Fencing) {
 	f.FinalGuid, f.Consent, f.Sealed, f.SealedGuid, f.Attestation, f.Second, f.QuiesceUntil = 0, nil, false, 0, "", nil, nil
 }
@@ -112,11 +113,11 @@ func (tx *txn) checkPromoteRequest(c *raftv1.PromoteReplica) *Error {
 	return refuse(InvalidArgument, "mode", "must be planned or forced")
 }
 
-// promoteAgain answers a repeated op_id. While no proof is committed it may force a
-// planned promotion and may change the consent of a forced one.
+// promoteAgain handles a request whose op_id is that of the current or last promotion. Until a proof
+// is committed, it may force a planned promotion or change the consent of a forced one.
 func (tx *txn) promoteAgain(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.PromoteReplica, actor string) (*tarnv1.Replica, *Error) {
 	f := s.GetFencing()
-	if !fencing(s) {
+	if !isFencing(s) {
 		if f.GetOwnerReplicaId() == r.GetId() && f.GetProof() != tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED {
 			return r, nil
 		}
@@ -127,7 +128,7 @@ func (tx *txn) promoteAgain(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.Promot
 	}
 	planned := tarnv1.PromotionMode_PROMOTION_MODE_PLANNED
 	if f.GetMode() == planned && tx.s.minVersion >= Version7 && c.GetLastResort() {
-		return r, tx.lastResort(s)
+		return r, tx.forceAsLastResort(s)
 	}
 	if f.GetMode() == planned && c.GetMode() != planned && c.GetCatchUp() {
 		tx.consentToPlanned(s, c, actor)
@@ -146,13 +147,13 @@ func (tx *txn) promoteAgain(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.Promot
 		return r, nil
 	}
 	if f.GetSecond() != nil && f.GetMode() == c.GetMode() && tx.sameConsent(f, c) {
-		tx.agree(s, actor)
+		tx.recordSecondConsent(s, actor)
 		return r, nil
 	}
 	next := changeShare(s)
 	tx.askSecond(next.GetFencing(), c, actor)
 	next.Fencing.Mode, next.Fencing.Consent = c.GetMode(), c.GetConsent()
-	// Whoever repeats an automatic failover makes it theirs.
+	// An operator who repeats an automatic failover turns it into a manual one.
 	next.Fencing.Automatic = false
 	if c.GetAttestation() != "" {
 		next.Fencing.Attestation = c.GetAttestation()
@@ -166,7 +167,7 @@ func (tx *txn) checkPromotable(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.Pro
 	switch {
 	case s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED:
 		return refuse(FailedPrecondition, "id", "the share is not replicated")
-	case fencing(s):
+	case isFencing(s):
 		return refuse(FailedPrecondition, "id", "promotion %s of replica %s is running; wait or cancel it first",
 			f.GetOpId(), f.GetTargetReplicaId())
 	case f.GetOwnerReplicaId() == r.GetId() || r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE:
@@ -176,20 +177,20 @@ func (tx *txn) checkPromotable(s *tarnv1.Share, r *tarnv1.Replica, c *raftv1.Pro
 	case c.GetExpectedEpoch() != f.GetEpoch():
 		return refuse(Aborted, "expected_epoch", "the share is at epoch %d, not %d; read it again and retry",
 			f.GetEpoch(), c.GetExpectedEpoch())
-	// A forced one goes on as a planned one when it was prepared.
-	case reverting(s) && preparing(s) == nil && c.GetMode() != tarnv1.PromotionMode_PROMOTION_MODE_FORCED:
+	// A forced promotion that was prepared arrives here in planned mode.
+	case isReverting(s) && preparedPromotion(s) == nil && c.GetMode() != tarnv1.PromotionMode_PROMOTION_MODE_FORCED:
 		return refuse(FailedPrecondition, "id", "the share is being reverted to a snapshot; promote the replica when it is available")
 	case Unsettled(s) && (c.GetMode() != tarnv1.PromotionMode_PROMOTION_MODE_FORCED || c.GetAutomatic()):
 		return refuse(FailedPrecondition, "id", "the state was restored from a backup, and what the share's replicas hold is not settled: `tarn share show` says what to do")
 	case c.GetAutomatic() && s.GetExtraSpecs()[extraspec.AutoFailoverKey] == "":
 		return refuse(FailedPrecondition, "automatic", "the share's type has no %s", extraspec.AutoFailoverKey)
 	}
-	// A forced one may count on a host that is just coming back.
+	// A forced promotion may target a host that is just coming back up.
 	planned := c.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED
 	if h, ok := tx.s.Host(r.GetHostId()); planned && tx.s.minVersion > baseVersion && ok && h.GetState() == tarnv1.HostState_HOST_STATE_DOWN {
 		return refuse(FailedPrecondition, "id", "the host of replica %s is down, so that it cannot take over; nothing was stopped: promote another replica", r.GetId())
 	}
-	if why := tx.s.ReplicaUnreachable(s, r); why != "" && planned && preparing(s) == nil {
+	if why := tx.s.ReplicaUnreachable(s, r); why != "" && planned && preparedPromotion(s) == nil {
 		return refuse(FailedPrecondition, "id", "clients would not reach replica %s: %s; nothing was stopped: correct that, or promote another replica", r.GetId(), why)
 	}
 	return checkTarget(r, c.GetAllowOutOfSync())
@@ -207,11 +208,10 @@ func checkTarget(r *tarnv1.Replica, allow bool) *Error {
 	return nil
 }
 
-// cancelPromotion gives the share back to its owner, under the next epoch so that
-// whatever was issued for the promotion is void. A planned promotion may be cancelled
-// even after its owner stopped: it holds everything. So may a forced one whose owner
-// turned up and stopped, while nobody has agreed to what would be lost. With another
-// proof, or with the loss reported, it can only go on.
+// cancelPromotion returns the share to its owner under the next epoch, which voids everything issued
+// for the promotion. A planned promotion may be cancelled even after its owner has stopped, because
+// the owner still has all data. So may a forced one whose owner reappeared and stopped, as long as no
+// loss is committed. With any other proof, or a committed loss, the promotion must complete.
 func (tx *txn) cancelPromotion(c *raftv1.CancelPromotion) (*tarnv1.Share, *Error) {
 	s, ok := tx.s.Share(c.GetShareId())
 	if !ok {
@@ -219,7 +219,7 @@ func (tx *txn) cancelPromotion(c *raftv1.CancelPromotion) (*tarnv1.Share, *Error
 	}
 	f := s.GetFencing()
 	if p := f.GetPreparing(); p != nil && p.GetOpId() == c.GetOpId() {
-		if err := tx.spared(c, p.GetConsent()); err != nil && !p.GetCancelled() {
+		if err := tx.checkUnforced(c, p.GetConsent()); err != nil && !p.GetCancelled() {
 			return nil, err
 		}
 		return tx.cancelPreparation(s), nil
@@ -228,7 +228,7 @@ func (tx *txn) cancelPromotion(c *raftv1.CancelPromotion) (*tarnv1.Share, *Error
 	if c.GetOpId() == "" || f.GetOpId() != c.GetOpId() {
 		return nil, refuse(FailedPrecondition, "op_id", "promotion %q is not running on the share", c.GetOpId())
 	}
-	if !fencing(s) {
+	if !isFencing(s) {
 		if f.GetProof() == none {
 			return s, nil
 		}
@@ -238,21 +238,21 @@ func (tx *txn) cancelPromotion(c *raftv1.CancelPromotion) (*tarnv1.Share, *Error
 	if c.GetUnlessForced() && !planned && !f.GetAutomatic() {
 		return nil, refuse(FailedPrecondition, "unless_forced", "somebody has forced promotion %s", f.GetOpId())
 	}
-	if err := tx.spared(c, f.GetConsent()); err != nil && planned {
+	if err := tx.checkUnforced(c, f.GetConsent()); err != nil && planned {
 		return nil, err
 	}
-	if f.GetProof() != none && !planned && !tx.holdsAll(f) {
+	if f.GetProof() != none && !planned && !tx.ownerLostNothing(f) {
 		return nil, refuse(FailedPrecondition, "op_id", "the former active replica has stopped for good in epoch %d; the promotion can only go on", f.GetEpoch())
 	}
-	return tx.giveBack(s), nil
+	return tx.returnToOwner(s), nil
 }
 
-// holdsAll: the owner has stopped by its own word, and nothing was declared lost.
-func (tx *txn) holdsAll(f *tarnv1.Fencing) bool {
+// ownerLostNothing reports whether the owner has acknowledged its demotion and no loss is committed.
+func (tx *txn) ownerLostNothing(f *tarnv1.Fencing) bool {
 	return tx.s.minVersion > baseVersion && f.GetProof() == tarnv1.FencingProof_FENCING_PROOF_DEMOTE_ACK && f.GetLoss() == nil
 }
 
-func (tx *txn) giveBack(s *tarnv1.Share) *tarnv1.Share {
+func (tx *txn) returnToOwner(s *tarnv1.Share) *tarnv1.Share {
 	target, ok := tx.s.Replica(s.GetFencing().GetTargetReplicaId())
 	if ok && target.GetStatus() == tarnv1.Status_STATUS_REPLICATION_CHANGE {
 		tx.setStatus(target, tarnv1.Status_STATUS_AVAILABLE)
@@ -262,20 +262,20 @@ func (tx *txn) giveBack(s *tarnv1.Share) *tarnv1.Share {
 	next.Fencing.Proof = tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED
 	clearProgress(next.GetFencing())
 	base := owner.GetHeadGuid()
-	if l := s.GetFencing().GetLineage(); reverting(s) {
-		base = l[len(l)-1].GetBaseGuid() // the owner may have put its head aside
+	if l := s.GetFencing().GetLineage(); isReverting(s) {
+		base = l[len(l)-1].GetBaseGuid() // the owner may have set its newest snapshot aside
 	}
 	tx.nextEpoch(next.GetFencing(), base)
 	return tx.saveShare(s, next)
 }
 
-// maxLineage bounds the history that a share keeps of its epochs; the newest count. A
-// replica that was away for longer is compared by its snapshots, as ever.
+// maxLineage bounds the epochs in a share's lineage; the oldest are dropped. A replica that missed
+// more epochs is still compared with its source by snapshots.
 const maxLineage = 256
 
 // nextEpoch makes f's owner active under the next epoch, continuing from base.
 func (tx *txn) nextEpoch(f *tarnv1.Fencing, base uint64) {
-	f.Epoch = farthest(f) + 1
+	f.Epoch = highestEpoch(f) + 1
 	f.Phase, f.TargetReplicaId = tarnv1.FencingPhase_FENCING_PHASE_ACTIVE, ""
 	f.Lineage = append(f.Lineage, &tarnv1.LineageEntry{
 		Epoch: f.GetEpoch(), OwnerReplicaId: f.GetOwnerReplicaId(), BaseGuid: base, At: tx.now,
@@ -285,7 +285,7 @@ func (tx *txn) nextEpoch(f *tarnv1.Fencing, base uint64) {
 	}
 }
 
-// promotionOf returns the share if op runs on it under epoch.
+// promotionOf returns the share if promotion op is running on it under epoch, and a refusal otherwise.
 func (tx *txn) promotionOf(shareID, op string, epoch uint64) (*tarnv1.Share, *Error) {
 	s, ok := tx.s.Share(shareID)
 	if !ok {
@@ -293,7 +293,7 @@ func (tx *txn) promotionOf(shareID, op string, epoch uint64) (*tarnv1.Share, *Er
 	}
 	f := s.GetFencing()
 	switch {
-	case !fencing(s) || op == "" || f.GetOpId() != op:
+	case !isFencing(s) || op == "" || f.GetOpId() != op:
 		return nil, refuse(FailedPrecondition, "op_id", "promotion %q is not running on the share", op)
 	case f.GetEpoch() != epoch:
 		return nil, refuse(Aborted, "epoch", "the share is at epoch %d, not %d", f.GetEpoch(), epoch)
@@ -301,8 +301,8 @@ func (tx *txn) promotionOf(shareID, op string, epoch uint64) (*tarnv1.Share, *Er
 	return s, nil
 }
 
-// commitDemotion notes the owner's own word that it stopped, and with which snapshot.
-// If it turns up during a forced failover, the loss is exact from here on.
+// commitDemotion records the owner's acknowledgement that it has stopped, and its final snapshot. If
+// this arrives during a forced failover, the loss can be determined exactly from then on.
 func (tx *txn) commitDemotion(c *raftv1.CommitDemotion) (*tarnv1.Share, *Error) {
 	s, err := tx.promotionOf(c.GetShareId(), c.GetOpId(), c.GetEpoch())
 	if err != nil {
@@ -329,7 +329,8 @@ func (tx *txn) commitDemotion(c *raftv1.CommitDemotion) (*tarnv1.Share, *Error) 
 	return tx.saveShare(s, next), nil
 }
 
-// commitSeal notes that the target of a forced failover takes no more data.
+// commitSeal records that the target of a forced failover accepts no more streams, and its newest
+// snapshot.
 func (tx *txn) commitSeal(c *raftv1.CommitSeal) (*tarnv1.Share, *Error) {
 	s, err := tx.promotionOf(c.GetShareId(), c.GetOpId(), c.GetEpoch())
 	if err != nil {

@@ -12,9 +12,9 @@ import (
 // maxPurges bounds the orders that wait on one host.
 const maxPurges = 64
 
-// purgeDivergentCopy records that a host may destroy a copy, who said so, when and
-// why. The order goes when the host has confirmed. Asking again answers the order
-// that stands.
+// purgeDivergentCopy orders a host to destroy a divergent copy, and records requester, time and
+// reason. The order is deleted when the host has confirmed. A repeated request returns the existing
+// order.
 func (tx *txn) purgeDivergentCopy(c *raftv1.PurgeDivergentCopy) (*tarnv1.PurgeOrder, *Error) {
 	asked := c.GetOrder()
 	switch {
@@ -65,8 +65,8 @@ func hasCopy(r *tarnv1.Replica, guid uint64) bool {
 	return slices.ContainsFunc(r.GetDivergentCopies(), func(d *tarnv1.DivergentCopy) bool { return d.GetGuid() == guid })
 }
 
-// endPurge takes an order back: the host has confirmed that nothing is left. The
-// copy is not listed with its replica any more either.
+// endPurge deletes a purge order after the host has confirmed it, and removes the divergent copy from
+// its replica's record.
 func (tx *txn) endPurge(t *raftv1.PurgeTransition) bool {
 	host, ok := tx.s.Host(t.GetHostId())
 	order, stands := orderFor(host, t.GetGuid())
@@ -80,7 +80,7 @@ func (tx *txn) endPurge(t *raftv1.PurgeTransition) bool {
 	}
 	tx.saveHost(host, next)
 	tx.touchHost(host.GetId(), "")
-	tx.purged(order)
+	tx.forgetPurgedLoss(order)
 	if r, ok := tx.s.Replica(order.GetReplicaId()); ok && r.GetHostId() == host.GetId() && hasCopy(r, t.GetGuid()) {
 		left := tx.changeReplica(r)
 		left.DivergentCopies = slices.DeleteFunc(left.DivergentCopies, func(d *tarnv1.DivergentCopy) bool { return d.GetGuid() == t.GetGuid() })

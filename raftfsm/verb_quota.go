@@ -8,7 +8,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// defaultQuota are the limits where nobody set any.
+// defaultQuota returns the limits that apply where none are set.
 func defaultQuota() map[string]int64 {
 	return map[string]int64{
 		QuotaShares: 50, QuotaGigabytes: 1000, QuotaSnapshots: 50, QuotaSnapshotGigabytes: 1000,
@@ -16,7 +16,7 @@ func defaultQuota() map[string]int64 {
 	}
 }
 
-// tighter is the smaller limit, -1 being none.
+// tighter returns the smaller of two limits; -1 means unlimited.
 func tighter(a, b int64) int64 {
 	if a < 0 || (b >= 0 && b < a) {
 		return b
@@ -34,7 +34,7 @@ func (s *state) projectQuota(project string) map[string]int64 {
 	return limits
 }
 
-// narrowings are the records that narrow a project's limits for a user or a type.
+// narrowings returns the records that restrict a project's limits for the user and for the share type.
 func (s *state) narrowings(project, user, shareType string) []*tarnv1.QuotaLimits {
 	var out []*tarnv1.QuotaLimits
 	if q, ok := s.QuotaLimits(project, user, ""); ok && user != "" {
@@ -63,7 +63,7 @@ func (s *state) EffectiveQuota(project, user, shareType string) map[string]int64
 	return limits
 }
 
-// checkQuota refuses growth of a share beyond any limit that it falls under.
+// checkQuota refuses if the additional usage grow would exceed any limit that applies to the share.
 func (tx *txn) checkQuota(s *tarnv1.Share, grow amounts) *Error {
 	limit := tx.s.EffectiveQuota(s.GetProjectId(), s.GetUserId(), s.GetShareTypeId())[QuotaPerShareGigabytes]
 	if grow[useGigabytes] > 0 && limit >= 0 && sizeOf(s) > limit {
@@ -151,7 +151,8 @@ func (tx *txn) checkLimits(q *tarnv1.QuotaLimits, force bool) *Error {
 	return nil
 }
 
-// resetQuota returns a scope to what it inherits. Resetting what was never set is no error.
+// resetQuota deletes the limits of a scope, which then inherits them again. It succeeds if none were
+// set.
 func (tx *txn) resetQuota(c *raftv1.ResetQuota) *Error {
 	key := &tarnv1.QuotaLimits{ProjectId: c.GetProjectId(), UserId: c.GetUserId(), ShareTypeId: c.GetShareTypeId()}
 	mutable(tx.own, &tx.s.quotas).remove(key)

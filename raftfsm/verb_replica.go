@@ -16,8 +16,8 @@ func (tx *txn) createReplica(c *raftv1.CreateReplica) (*tarnv1.Replica, *Error) 
 	}
 	mine, _ := tx.s.Share(asked.GetShareId())
 	old, exists := tx.s.Replica(asked.GetId())
-	if exists && !tx.foreign(old.GetProjectId(), mine.GetProjectId()) {
-		if !sameBy(tx.s, SameReplica, sameReplica6)(old, asked) {
+	if exists && !tx.isForeign(old.GetProjectId(), mine.GetProjectId()) {
+		if !sameByVersion(tx.s, SameReplica, sameReplica6)(old, asked) {
 			return nil, refuse(AlreadyExists, "id", "replica %q exists, of another share or from another dataset", asked.GetId())
 		}
 		return old, nil
@@ -85,7 +85,7 @@ func (tx *txn) owner(s *tarnv1.Share) (*tarnv1.Replica, bool) {
 
 func (tx *txn) checkReplicable(s *tarnv1.Share) *Error {
 	if s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED {
-		return refuse(FailedPrecondition, "share_id", "%s", tx.said(
+		return refuse(FailedPrecondition, "share_id", "%s", tx.wording(
 			"the share has no replication_type; an operator can give it one: tarn share set "+s.GetId()+" --replication-type readable",
 			"the type of the share has no replication_type; its share cannot be replicated"))
 	}
@@ -97,7 +97,8 @@ func (tx *txn) checkReplicable(s *tarnv1.Share) *Error {
 	return nil
 }
 
-// checkReplicaPool keeps a share to one replica per pool and to one domain.
+// checkReplicaPool enforces at most one replica of a share per pool, and one replication domain for
+// all of them.
 func (tx *txn) checkReplicaPool(s *tarnv1.Share, h *tarnv1.Host, p *tarnv1.Pool) *Error {
 	for r := range tx.s.replicasOf(s.GetId()) {
 		if r.GetHostId() == h.GetId() && r.GetPool() == p.GetName() {
@@ -140,7 +141,7 @@ func (tx *txn) addInstance(id string, snap *tarnv1.Snapshot, replicaID string) *
 	}
 	tx.putInstance(&tarnv1.SnapshotInstance{
 		Id: id, SnapshotId: snap.GetId(), ShareId: snap.GetShareId(), ReplicaId: replicaID,
-		Status: instanceBegins(snap), Progress: "0%", CreatedAt: tx.now,
+		Status: initialInstanceStatus(snap), Progress: "0%", CreatedAt: tx.now,
 	})
 	return nil
 }
@@ -172,8 +173,8 @@ func (tx *txn) saveReplica(old, next *tarnv1.Replica) *tarnv1.Replica {
 	return next
 }
 
-// deleteReplica marks a replica; the record goes when its host has confirmed, or
-// at once with force. The last active replica never goes this way, forced or not.
+// deleteReplica marks a replica for deletion. The record is removed when its host has confirmed, or at
+// once with force. The last active replica is refused even with force.
 func (tx *txn) deleteReplica(c *raftv1.DeleteReplica) (*tarnv1.Replica, *Error) {
 	r, ok := tx.s.Replica(c.GetId())
 	if !ok {
@@ -197,7 +198,7 @@ func (tx *txn) checkReplicaDeletable(s *tarnv1.Share, r *tarnv1.Replica, force b
 		return refuse(FailedPrecondition, "id", "the share is not replicated; delete the share instead")
 	case f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING && f.GetTargetReplicaId() == r.GetId():
 		return refuse(FailedPrecondition, "id", "the replica is being promoted; wait or cancel the promotion first")
-	case f.GetOwnerReplicaId() == r.GetId() && tx.heir(s, r) == nil:
+	case f.GetOwnerReplicaId() == r.GetId() && tx.nextWritableOwner(s, r) == nil:
 		return refuse(FailedPrecondition, "id", "this is the last active replica; promote another one first, or delete the share")
 	case !force && (Managing(r.GetStatus()) || Unmanaging(r.GetStatus())):
 		return refuse(FailedPrecondition, "status", "replica is %s; unmanage it instead: deleting it would destroy the dataset",
@@ -206,8 +207,9 @@ func (tx *txn) checkReplicaDeletable(s *tarnv1.Share, r *tarnv1.Replica, force b
 	return nil
 }
 
-// heir is another replica of a writable share that can carry its write permission.
-func (tx *txn) heir(s *tarnv1.Share, except *tarnv1.Replica) *tarnv1.Replica {
+// nextWritableOwner returns another active, available replica of a writable share that can become its
+// owner; nil if there is none.
+func (tx *txn) nextWritableOwner(s *tarnv1.Share, except *tarnv1.Replica) *tarnv1.Replica {
 	if !writable(s) {
 		return nil
 	}
@@ -220,12 +222,13 @@ func (tx *txn) heir(s *tarnv1.Share, except *tarnv1.Replica) *tarnv1.Replica {
 	return nil
 }
 
-// passOwnership moves the epoch of a writable share away from a replica that goes.
+// passOwnership makes another replica the owner of a writable share, under the next epoch, if the
+// owner r is being deleted.
 func (tx *txn) passOwnership(s *tarnv1.Share, r *tarnv1.Replica) {
 	if s.GetFencing().GetOwnerReplicaId() != r.GetId() {
 		return
 	}
-	heir := tx.heir(s, r)
+	heir := tx.nextWritableOwner(s, r)
 	next := changeShare(s)
 	next.Fencing.OwnerReplicaId = heir.GetId()
 	tx.nextEpoch(next.GetFencing(), heir.GetHeadGuid())
@@ -248,8 +251,9 @@ func (tx *txn) condemn(r *tarnv1.Replica, force bool) *tarnv1.Replica {
 	return next
 }
 
-// removeReplica takes the record, its snapshot instances and what hung on them. With
-// the owner goes the share: only the deletion of a share condemns an owner.
+// removeReplica deletes a replica's record and its snapshot instances. Removing the owner also removes
+// the share with its rules and snapshots, since only the deletion of a share marks its owner for
+// deletion.
 func (tx *txn) removeReplica(r *tarnv1.Replica) {
 	for _, i := range slices.Collect(tx.s.instancesOn(r.GetId())) {
 		tx.removeInstance(i)
@@ -261,7 +265,7 @@ func (tx *txn) removeReplica(r *tarnv1.Replica) {
 	}
 	if s.GetFencing().GetOwnerReplicaId() != r.GetId() {
 		tx.purgeRules(s)
-		tx.forget(s.GetId(), r.GetId())
+		tx.forgetUnheard(s.GetId(), r.GetId())
 		return
 	}
 	// Secondaries are left only if the owner's status was reset by hand. Their data stay, as orphans.
@@ -271,8 +275,8 @@ func (tx *txn) removeReplica(r *tarnv1.Replica) {
 	for _, rule := range slices.Collect(tx.s.AccessRulesOfShare(s.GetId())) {
 		tx.dropRule(rule)
 	}
-	// Snapshots are in the dataset that is gone. A share that is deleted has none left; one
-	// whose replica was only reset to such a status by hand may.
+	// The snapshots were in the destroyed dataset. A deleted share has none left, but a share whose
+	// replica was manually reset to a deleting status may.
 	for _, snap := range slices.Collect(tx.s.SnapshotsOfShare(s.GetId())) {
 		tx.dropSnapshot(snap)
 	}
@@ -288,14 +292,15 @@ func (tx *txn) resyncReplica(c *raftv1.ResyncReplica) (*tarnv1.Replica, *Error) 
 	if s.GetFencing().GetOwnerReplicaId() == r.GetId() {
 		return r, nil
 	}
-	if leaving(r.GetStatus()) {
+	if isLeaving(r.GetStatus()) {
 		return nil, refuse(FailedPrecondition, "id", "the replica is %s", statusWord(r.GetStatus()))
 	}
 	next := tx.changeReplica(r)
 	next.ResyncGeneration, next.ManualReset = next.GetResyncGeneration()+1, nil
-	target := fencing(s) && s.GetFencing().GetTargetReplicaId() == r.GetId()
+	target := isFencing(s) && s.GetFencing().GetTargetReplicaId() == r.GetId()
 	if r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC && !target && tx.s.minVersion > baseVersion {
-		// The leader's next round would say so, and whoever waits for the resync could look before.
+		// The leader would set this in its next round, but a caller waiting for the resync could see
+		// in_sync before that.
 		next.ReplicaState = tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC
 	}
 	tx.putReplica(next)

@@ -10,11 +10,11 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// From Version8 on, a value that an operator sets is kept beside the measured one. Answers and the
-// rules of requests go by it. Hosts and the leader go by the measured value, so a reset neither stops
-// replication nor deletes data.
+// From Version8 on, a status or state that an operator sets is stored beside the measured one. API
+// responses and the preconditions of requests use the operator's value. Hosts and the leader use the
+// measured value, so a reset neither stops replication nor deletes data.
 
-// ShownStatus is the status of a replica that an operator has set, or else the measured one.
+// ShownStatus returns the status that an operator has set for a replica, or else the measured one.
 func ShownStatus(r *tarnv1.Replica) tarnv1.Status {
 	if !atRest(r.GetStatus()) {
 		return r.GetStatus()
@@ -22,7 +22,8 @@ func ShownStatus(r *tarnv1.Replica) tarnv1.Status {
 	return cmp.Or(r.GetManualReset().GetStatus(), r.GetStatus())
 }
 
-// atRest reports that no deletion, promotion or takeover of the replica runs.
+// atRest reports whether a status means that no deletion, promotion or adoption of the replica is
+// running.
 func atRest(st tarnv1.Status) bool {
 	switch st {
 	case tarnv1.Status_STATUS_CREATING, tarnv1.Status_STATUS_CREATING_FROM_SNAPSHOT, tarnv1.Status_STATUS_AVAILABLE, tarnv1.Status_STATUS_ERROR:
@@ -31,17 +32,17 @@ func atRest(st tarnv1.Status) bool {
 	return false
 }
 
-// destroys reports that a host destroys a replica with this measured status.
-func destroys(st tarnv1.Status) bool {
+// hostDestroys reports that a host destroys a replica with this measured status.
+func hostDestroys(st tarnv1.Status) bool {
 	return st == tarnv1.Status_STATUS_DELETING || st == tarnv1.Status_STATUS_ERROR_DELETING
 }
 
-// ShownState is the worse of the measured replica_state and the one that an operator has set.
+// ShownState returns the worse of the measured replica_state and the one that an operator has set.
 func ShownState(r *tarnv1.Replica) tarnv1.ReplicaState {
 	return max(r.GetReplicaState(), r.GetManualReset().GetReplicaState())
 }
 
-// changeReset edits the values that were set by hand, of a replica that is not stored yet.
+// changeReset applies edit to the manually set values of r, which must be an unpublished clone.
 func changeReset(r *tarnv1.Replica, edit func(*tarnv1.ManualReset)) {
 	r.ManualReset = cmp.Or(r.GetManualReset(), &tarnv1.ManualReset{})
 	if edit(r.GetManualReset()); proto.Size(r.GetManualReset()) == 0 {
@@ -51,8 +52,8 @@ func changeReset(r *tarnv1.Replica, edit func(*tarnv1.ManualReset)) {
 
 func endManualState(m *tarnv1.ManualReset) { m.ReplicaState, m.ReplicaStateUntil = 0, nil }
 
-// resetStatus gives a replica that is not stored yet a status. Available ends a creation or an error,
-// and any status corrects a deletion; these change the measured status.
+// resetStatus sets the status of r, an unpublished clone. The measured status changes if to is
+// available or the replica is not atRest; otherwise to is stored as the operator's value.
 func (tx *txn) resetStatus(r *tarnv1.Replica, to tarnv1.Status) {
 	if tx.s.minVersion < Version8 || to == tarnv1.Status_STATUS_AVAILABLE || !atRest(r.GetStatus()) {
 		r.Status, to = to, tarnv1.Status_STATUS_UNSPECIFIED
@@ -60,7 +61,8 @@ func (tx *txn) resetStatus(r *tarnv1.Replica, to tarnv1.Status) {
 	changeReset(r, func(m *tarnv1.ManualReset) { m.Status = to })
 }
 
-// resetState gives a secondary that is not stored yet a replica_state. In_sync only ends another reset.
+// resetState sets the replica_state of r, an unpublished clone of a secondary. From Version8 on,
+// in_sync only clears an earlier reset.
 func (tx *txn) resetState(r *tarnv1.Replica, c *raftv1.ResetReplicaState) {
 	switch {
 	case tx.s.minVersion < Version8:
@@ -74,24 +76,24 @@ func (tx *txn) resetState(r *tarnv1.Replica, c *raftv1.ResetReplicaState) {
 	}
 }
 
-// resetShareStatus is an administrator's correction. It sets the status of the
-// replica that the share shows, and ends a resize or a revert that hangs.
+// resetShareStatus is an operator's correction. It sets the status of the share's representative
+// replica. A reset to available also ends a stuck resize or revert.
 func (tx *txn) resetShareStatus(c *raftv1.ResetShareStatus) (*tarnv1.Share, *Error) {
 	s, ok := tx.s.Share(c.GetId())
 	if !ok {
 		return nil, missing("id", "share", c.GetId())
 	}
-	chosen := tx.s.chosen(s)
+	chosen := tx.s.representative(s)
 	if err := tx.checkResetStatus(s, chosen, c.GetStatus()); err != nil {
 		return nil, err
 	}
 	if c.GetStatus() == tarnv1.Status_STATUS_AVAILABLE {
 		next := changeShare(s)
-		if reverting(s) {
-			if fencing(s) || Unsettled(s) {
+		if isReverting(s) {
+			if isFencing(s) || Unsettled(s) {
 				return nil, refuse(FailedPrecondition, "id", "the share's active replica is not settled: `tarn share show` says what to do")
 			}
-			tx.nextEpoch(next.GetFencing(), 0) // the owner goes on with whatever it has
+			tx.nextEpoch(next.GetFencing(), 0) // the owner continues with its current data
 		}
 		next.ResizeStatus, next.PendingSizeGib = tarnv1.Status_STATUS_AVAILABLE, 0
 		s = tx.saveShare(s, next)
@@ -121,7 +123,7 @@ func (tx *txn) checkResetStatus(s *tarnv1.Share, r *tarnv1.Replica, to tarnv1.St
 	if Managing(r.GetStatus()) || Unmanaging(r.GetStatus()) {
 		return refuse(FailedPrecondition, "status", "replica %s is %s; wait for it, or unmanage it", r.GetId(), statusWord(r.GetStatus()))
 	}
-	if tx.s.minVersion >= Version8 && destroys(to) && !destroys(r.GetStatus()) && !atRest(r.GetStatus()) {
+	if tx.s.minVersion >= Version8 && hostDestroys(to) && !hostDestroys(r.GetStatus()) && !atRest(r.GetStatus()) {
 		return refuse(FailedPrecondition, "status", "replica %s is %s, and its host would destroy it; reset it to available or error first", r.GetId(), statusWord(r.GetStatus()))
 	}
 	return nil
@@ -130,7 +132,7 @@ func (tx *txn) checkResetStatus(s *tarnv1.Share, r *tarnv1.Replica, to tarnv1.St
 func (tx *txn) resettable(st tarnv1.Status) bool {
 	switch st {
 	case tarnv1.Status_STATUS_DELETING:
-		return tx.s.minVersion >= Version8 // before, hosts would have acted on it
+		return tx.s.minVersion >= Version8 // in older versions hosts would have destroyed the replica
 	case tarnv1.Status_STATUS_AVAILABLE, tarnv1.Status_STATUS_ERROR, tarnv1.Status_STATUS_CREATING,
 		tarnv1.Status_STATUS_ERROR_DELETING, tarnv1.Status_STATUS_MIGRATING, tarnv1.Status_STATUS_MIGRATING_TO,
 		tarnv1.Status_STATUS_SERVER_MIGRATING:
@@ -188,7 +190,8 @@ func checkSecondary(s *tarnv1.Share, r *tarnv1.Replica) *Error {
 	return nil
 }
 
-// resetSnapshotStatus corrects the instance on the active replica by hand.
+// resetSnapshotStatus is an operator's correction of a snapshot's status. A reset to available, or any
+// reset below Version8, changes the instance on the active replica.
 func (tx *txn) resetSnapshotStatus(c *raftv1.ResetSnapshotStatus) (*tarnv1.Snapshot, *Error) {
 	snap, ok := tx.s.Snapshot(c.GetId())
 	if !ok {

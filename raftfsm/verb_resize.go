@@ -5,7 +5,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// resizeShare notes the wanted size; agents apply it and a ShareTransition ends it.
+// resizeShare records the requested size. Agents apply it, and a ShareTransition completes the resize.
 func (tx *txn) resizeShare(c *raftv1.ResizeShare) (*tarnv1.Share, *Error) {
 	s, ok := tx.s.Share(c.GetId())
 	if !ok {

@@ -32,8 +32,8 @@ func (tx *txn) revertShare(c *raftv1.RevertShare) (*tarnv1.Share, *Error) {
 	return tx.beginRevert(s, snap.GetGuid(), nil), nil
 }
 
-// beginRevert begins an epoch of the same owner at a snapshot. Clients get another file system
-// id, as after a loss, so that none goes on with what it has cached of the later data.
+// beginRevert starts a new epoch of the same owner, based on the snapshot with the GUID. As after a
+// loss, the file system id changes, so that no client keeps using cached data from after the snapshot.
 func (tx *txn) beginRevert(s *tarnv1.Share, guid uint64, takenAt *timestamppb.Timestamp) *tarnv1.Share {
 	next := changeShare(s)
 	f := next.GetFencing()
@@ -47,12 +47,12 @@ func (tx *txn) beginRevert(s *tarnv1.Share, guid uint64, takenAt *timestamppb.Ti
 	return tx.saveShare(s, next)
 }
 
-// reverting reports a revert that has not ended.
-func reverting(s *tarnv1.Share) bool {
+// isReverting reports whether a revert of the share is in progress.
+func isReverting(s *tarnv1.Share) bool {
 	return s.GetResizeStatus() == tarnv1.Status_STATUS_REVERTING
 }
 
-// revertsTo reports a revert to the snapshot that has not ended.
+// revertsTo reports whether a revert to the snapshot with the GUID is in progress.
 func revertsTo(s *tarnv1.Share, guid uint64) bool {
 	l := s.GetFencing().GetLineage()
 	return revertNeeds(s, guid) && l[len(l)-1].GetReverted()
@@ -61,10 +61,10 @@ func revertsTo(s *tarnv1.Share, guid uint64) bool {
 // revertNeeds reports that an unfinished revert needs the snapshot, also after a cancelled promotion.
 func revertNeeds(s *tarnv1.Share, guid uint64) bool {
 	l := s.GetFencing().GetLineage()
-	return reverting(s) && len(l) > 0 && l[len(l)-1].GetBaseGuid() == guid
+	return isReverting(s) && len(l) > 0 && l[len(l)-1].GetBaseGuid() == guid
 }
 
-// checkRevert says why a share cannot be reverted to any snapshot now.
+// checkRevert returns a refusal if the share cannot be reverted now, regardless of the snapshot.
 func (tx *txn) checkRevert(s *tarnv1.Share) *Error {
 	owner, _ := tx.owner(s)
 	h, _ := tx.s.Host(owner.GetHostId())
@@ -74,7 +74,7 @@ func (tx *txn) checkRevert(s *tarnv1.Share) *Error {
 		return refuse(FailedPrecondition, "id", "the share has no %s; an operator can give it that: tarn share set %s --spec %s=true", extraspec.RevertKey, s.GetId(), extraspec.RevertKey)
 	case s.GetIsSoftDeleted():
 		return checkNotDeleted("id", s)
-	case fencing(s) || preparing(s) != nil:
+	case isFencing(s) || preparedPromotion(s) != nil:
 		return refuse(FailedPrecondition, "id", "a promotion of the share is running; wait or cancel it first")
 	case Unsettled(s):
 		return refuse(FailedPrecondition, "id", "the state was restored from a backup, and what the share's replicas hold is not settled: `tarn share show` says what to do")
@@ -86,14 +86,14 @@ func (tx *txn) checkRevert(s *tarnv1.Share) *Error {
 	return nil
 }
 
-// checkRevertTo says why a share cannot be reverted to this snapshot. Streams to shares that are
-// being made would hold a revert up while nobody is served.
+// checkRevertTo returns a refusal if the share cannot be reverted to this snapshot. Clones in progress
+// are refused because their streams would delay the revert while no client is served.
 func (tx *txn) checkRevertTo(s *tarnv1.Share, snap *tarnv1.Snapshot) *Error {
 	for other := range tx.s.SnapshotsOfShare(s.GetId()) {
 		if err := tx.checkNotCloning("snapshot_id", other); err != nil {
 			return err
 		}
-		if !other.GetDeleting() && later(other, snap) {
+		if !other.GetDeleting() && isNewer(other, snap) {
 			return refuse(FailedPrecondition, "snapshot_id", "snapshot %s is later, and a share goes back to its latest one only; delete the later ones first, or make a share from this one", other.GetId())
 		}
 	}
@@ -111,9 +111,9 @@ func (tx *txn) checkRevertTo(s *tarnv1.Share, snap *tarnv1.Snapshot) *Error {
 	return nil
 }
 
-// later reports that a holds newer data than b, of the same share. The log has the order of
-// those that tarn took; one that was there before tells only its time.
-func later(a, b *tarnv1.Snapshot) bool {
+// isNewer reports whether snapshot a has newer data than b, of the same share. Snapshots that tarn
+// took are ordered by their creation in the log; an adopted one has only the time when it was taken.
+func isNewer(a, b *tarnv1.Snapshot) bool {
 	if a.GetManagedFrom() != "" || b.GetManagedFrom() != "" {
 		return compareTime(a.GetTakenAt(), b.GetTakenAt()) > 0
 	}
@@ -123,10 +123,10 @@ func later(a, b *tarnv1.Snapshot) bool {
 	return a.GetId() > b.GetId()
 }
 
-// reverted ends a revert: the share is served again.
-func (tx *txn) reverted(t *raftv1.ShareTransition) bool {
+// finishRevert completes a revert, after which the share is served again.
+func (tx *txn) finishRevert(t *raftv1.ShareTransition) bool {
 	s, ok := tx.s.Share(t.GetId())
-	if !ok || !reverting(s) || fencing(s) || s.GetFencing().GetEpoch() != t.GetRevertedEpoch() {
+	if !ok || !isReverting(s) || isFencing(s) || s.GetFencing().GetEpoch() != t.GetRevertedEpoch() {
 		return false
 	}
 	next := changeShare(s)

@@ -15,8 +15,8 @@ func (tx *txn) createShare(c *raftv1.CreateShare) (*tarnv1.Share, *Error) {
 		return nil, err
 	}
 	old, exists := tx.s.Share(share.GetId())
-	if exists && !tx.foreign(old.GetProjectId(), share.GetProjectId()) {
-		if !sameBy(tx.s, sameShare, sameShare6)(old, share) || !tx.s.sameManaged(share.GetId(), replica.GetManagedFrom()) {
+	if exists && !tx.isForeign(old.GetProjectId(), share.GetProjectId()) {
+		if !sameByVersion(tx.s, sameShare, sameShare6)(old, share) || !tx.s.sameManaged(share.GetId(), replica.GetManagedFrom()) {
 			return nil, refuse(AlreadyExists, "id", "share %q exists with other content", share.GetId())
 		}
 		return old, nil
@@ -77,7 +77,8 @@ func (tx *txn) checkNewShare(s *tarnv1.Share, r *tarnv1.Replica) *Error {
 	return checkMetadata(s.GetMetadata())
 }
 
-// inheritType gives a new share its type's promise, but for what is its own.
+// inheritType gives a new share the extra specs of its type, except for the share's own keys. It
+// refuses if the type has changed since the request was planned.
 func (tx *txn) inheritType(s *tarnv1.Share) *Error {
 	t, ok := tx.s.ShareType(s.GetShareTypeId())
 	if !ok {
@@ -93,11 +94,11 @@ func (tx *txn) inheritType(s *tarnv1.Share) *Error {
 		return refuse(Aborted, "share_type_id", "share type %q changed while the share was placed; retry", t.GetName())
 	}
 	s.ShareTypeId, s.ShareTypeName = t.GetId(), t.GetName()
-	return tx.promise(s, s)
+	return tx.applySpecs(s, s)
 }
 
-// placement re-checks what the scheduler planned on: the host takes new replicas
-// and has the pool.
+// placement returns the host and pool that the scheduler chose, after checking that the host still
+// accepts new replicas and has the pool.
 func (tx *txn) placement(r *tarnv1.Replica) (*tarnv1.Host, *tarnv1.Pool, *Error) {
 	h, ok := tx.s.Host(r.GetHostId())
 	if !ok {
@@ -117,8 +118,8 @@ func (tx *txn) placement(r *tarnv1.Replica) (*tarnv1.Host, *tarnv1.Pool, *Error)
 	return h, p, nil
 }
 
-// checkCloneSource requires that a share made from a snapshot lands where the
-// snapshot can be cloned or pulled from.
+// checkCloneSource validates a share that is made from a snapshot. It must be placed on a pool where
+// the snapshot can be cloned or pulled from another replica.
 func (tx *txn) checkCloneSource(s *tarnv1.Share, h *tarnv1.Host, p *tarnv1.Pool) *Error {
 	if s.GetSnapshotId() == "" {
 		return nil
@@ -130,8 +131,8 @@ func (tx *txn) checkCloneSource(s *tarnv1.Share, h *tarnv1.Host, p *tarnv1.Pool)
 	source, _ := tx.s.Share(snap.GetShareId())
 	switch {
 	case !source.GetCreateShareFromSnapshotSupport():
-		return refuse(FailedPrecondition, "snapshot_id", "%sshare %s has no create_share_from_snapshot_support", tx.said("", "the type of "), source.GetId())
-	case reverting(source):
+		return refuse(FailedPrecondition, "snapshot_id", "%sshare %s has no create_share_from_snapshot_support", tx.wording("", "the type of "), source.GetId())
+	case isReverting(source):
 		return refuse(FailedPrecondition, "snapshot_id", "share %s is being reverted; wait until it is available", source.GetId())
 	case tx.s.SnapshotStatus(snap) != tarnv1.Status_STATUS_AVAILABLE || snap.GetGuid() == 0:
 		return refuse(FailedPrecondition, "snapshot_id", "snapshot %s is %s; wait until it is available",
@@ -161,7 +162,7 @@ func (tx *txn) reachable(snap *tarnv1.Snapshot, h *tarnv1.Host, p *tarnv1.Pool) 
 	return false
 }
 
-// domainOf is the replication domain of the pool that a replica is on.
+// domainOf returns the replication domain of a replica's pool.
 func (s *state) domainOf(r *tarnv1.Replica) string {
 	h, _ := s.Host(r.GetHostId())
 	p, _ := poolOf(h, r.GetPool())
@@ -170,7 +171,7 @@ func (s *state) domainOf(r *tarnv1.Replica) string {
 
 func (tx *txn) storeNewShare(s *tarnv1.Share, r *tarnv1.Replica, h *tarnv1.Host) {
 	s.CreatedAt, s.UpdatedAt = tx.now, nil
-	s.PendingSizeGib, s.AccessRevision, s.RootRevision = 0, 0, tx.firstRoot(s, r)
+	s.PendingSizeGib, s.AccessRevision, s.RootRevision = 0, 0, tx.initialRootRevision(s, r)
 	s.ResizeStatus, s.FormerAddresses, s.HomeZone = tarnv1.Status_STATUS_AVAILABLE, nil, ""
 	clearShareOutput(s)
 	s.Fencing = &tarnv1.Fencing{
@@ -189,7 +190,8 @@ func (tx *txn) storeNewShare(s *tarnv1.Share, r *tarnv1.Replica, h *tarnv1.Host)
 	tx.putReplica(first)
 }
 
-// newReplica is a replica as it begins: what the request may choose and nothing else.
+// newReplica returns the initial record of a replica. It copies from asked only the fields that a
+// request may set.
 func (tx *txn) newReplica(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host) *tarnv1.Replica {
 	r := &tarnv1.Replica{
 		Id: asked.GetId(), ShareId: s.GetId(), ProjectId: s.GetProjectId(),
@@ -204,7 +206,7 @@ func (tx *txn) newReplica(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host
 	return r
 }
 
-// fullName is host@backend#pool.
+// fullName returns a pool's name in the form host@backend#pool.
 func fullName(h *tarnv1.Host, pool string) string {
 	return h.GetName() + "@" + h.GetBackend() + "#" + pool
 }
@@ -252,13 +254,13 @@ func (tx *txn) saveShare(old, next *tarnv1.Share) *tarnv1.Share {
 		return old
 	}
 	next.UpdatedAt = tx.now
-	tx.rootWanted(old, next)
+	tx.markRootChange(old, next)
 	tx.putShare(next)
 	return next
 }
 
-// deleteShare marks the last replica, or all that tarn:replicas asks for. The record goes when the
-// active replica's host has confirmed.
+// deleteShare marks the share's replicas for deletion: the only one, or those that tarn:replicas
+// maintains. The record is removed when the active replica's host has confirmed.
 func (tx *txn) deleteShare(c *raftv1.DeleteShare) (*tarnv1.Share, *Error) {
 	s, ok := tx.s.Share(c.GetId())
 	if !ok {
@@ -285,7 +287,7 @@ func (tx *txn) checkShareDeletable(s *tarnv1.Share, force bool) *Error {
 	if err := checkUnlocked(tx.s.LocksOfShare(s.GetId())); err != nil {
 		return err
 	}
-	if n := tx.s.countReplicas(s.GetId()); n > 1 && !tx.s.goTogether(s) {
+	if n := tx.s.countReplicas(s.GetId()); n > 1 && !tx.s.deletesSecondaries(s) {
 		return refuse(FailedPrecondition, "id", "share has %d replicas; delete all but the active one first", n)
 	}
 	if snap, has := first(tx.s.SnapshotsOfShare(s.GetId())); has {
@@ -303,7 +305,8 @@ func (tx *txn) checkShareDeletable(s *tarnv1.Share, force bool) *Error {
 	return nil
 }
 
-// deletable are the resting statuses, and deleting itself: asking twice is no error.
+// deletable reports whether a share with this status may be deleted without force. It includes
+// deleting, so that the request is idempotent.
 func deletable(st tarnv1.Status) bool {
 	switch st {
 	case tarnv1.Status_STATUS_AVAILABLE, tarnv1.Status_STATUS_ERROR, tarnv1.Status_STATUS_DELETING,

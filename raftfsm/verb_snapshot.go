@@ -16,8 +16,8 @@ func (tx *txn) createSnapshot(c *raftv1.CreateSnapshot) (*tarnv1.Snapshot, *Erro
 	}
 	mine, _ := tx.s.Share(asked.GetShareId())
 	old, exists := tx.s.Snapshot(asked.GetId())
-	if exists && !tx.foreign(old.GetProjectId(), mine.GetProjectId()) {
-		if !sameBy(tx.s, SameSnapshot, sameSnapshot6)(old, asked) {
+	if exists && !tx.isForeign(old.GetProjectId(), mine.GetProjectId()) {
+		if !sameByVersion(tx.s, SameSnapshot, sameSnapshot6)(old, asked) {
 			return nil, refuse(AlreadyExists, "id", "snapshot %q exists with other content", asked.GetId())
 		}
 		return old, nil
@@ -49,7 +49,7 @@ func (tx *txn) createSnapshot(c *raftv1.CreateSnapshot) (*tarnv1.Snapshot, *Erro
 
 func (tx *txn) checkSnapshottable(s *tarnv1.Share, asked *tarnv1.Snapshot) *Error {
 	if !s.GetSnapshotSupport() {
-		return refuse(FailedPrecondition, "share_id", "%s", tx.said(
+		return refuse(FailedPrecondition, "share_id", "%s", tx.wording(
 			"the share has no snapshot_support; an operator can give it that: tarn share set "+s.GetId()+" --spec snapshot_support=true",
 			"the type of the share has no snapshot_support"))
 	}
@@ -123,7 +123,7 @@ func (tx *txn) saveSnapshot(old, next *tarnv1.Snapshot) *tarnv1.Snapshot {
 	return next
 }
 
-// deleteSnapshot marks the snapshot; its record goes with its last instance. Force
+// deleteSnapshot marks a snapshot for deletion; its record is removed with its last instance. Force
 // accepts any status and does not wait for hosts that are down.
 func (tx *txn) deleteSnapshot(c *raftv1.DeleteSnapshot) (*tarnv1.Snapshot, *Error) {
 	snap, ok := tx.s.Snapshot(c.GetId())
@@ -155,7 +155,7 @@ func (tx *txn) checkSnapshotDeletable(snap *tarnv1.Snapshot, force bool) *Error 
 	return tx.checkNotCloning("id", snap)
 }
 
-// checkNotCloning refuses what a share that is being made from the snapshot stands in the way of.
+// checkNotCloning returns a refusal while a share is being created from the snapshot.
 func (tx *txn) checkNotCloning(field string, snap *tarnv1.Snapshot) *Error {
 	for clone := range tx.s.SharesFromSnapshot(snap.GetId()) {
 		for r := range tx.s.replicasOf(clone.GetId()) {
@@ -167,8 +167,8 @@ func (tx *txn) checkNotCloning(field string, snap *tarnv1.Snapshot) *Error {
 	return nil
 }
 
-// condemnInstance drops an instance of which nothing can exist, or for which force
-// does not wait; the others wait for their host's word.
+// condemnInstance marks an instance for deletion or release by its host. It drops the record at once
+// if the snapshot cannot exist on that replica, or if force is set and the host is down.
 func (tx *txn) condemnInstance(snap *tarnv1.Snapshot, i *tarnv1.SnapshotInstance, force bool) {
 	s, _ := tx.s.Share(snap.GetShareId())
 	r, _ := tx.s.Replica(i.GetReplicaId())
@@ -190,7 +190,7 @@ func (tx *txn) condemnInstance(snap *tarnv1.Snapshot, i *tarnv1.SnapshotInstance
 	tx.putInstance(next)
 }
 
-// removeInstance takes one instance away, and the snapshot with the last one.
+// removeInstance deletes an instance, and with the last one also a snapshot that is being deleted.
 func (tx *txn) removeInstance(i *tarnv1.SnapshotInstance) {
 	tx.dropInstance(i)
 	tx.sweepSnapshot(i.GetSnapshotId())

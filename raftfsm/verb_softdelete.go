@@ -7,8 +7,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// softDeleteShare takes a share away from its clients: the new access revision makes its
-// hosts apply that nobody has access. Everything else of it stays.
+// softDeleteShare withdraws all client access to a share and schedules its deletion. The new access
+// revision makes the hosts apply this. Data, replicas and rules stay.
 func (tx *txn) softDeleteShare(c *raftv1.SoftDeleteShare) (*tarnv1.Share, *Error) {
 	s, ok := tx.s.Share(c.GetId())
 	want := c.GetExpectedRevision()
@@ -34,9 +34,9 @@ func (tx *txn) softDeleteShare(c *raftv1.SoftDeleteShare) (*tarnv1.Share, *Error
 	return tx.saveShare(s, next), nil
 }
 
-// restoreShare gives a softly deleted share back to its clients, until its time is over: the
-// leader may be deleting parts of it then. The time is the proposer's, because that of the state
-// stays ahead after a leader with a wrong clock.
+// restoreShare undoes a soft deletion. It refuses after the scheduled time, when the leader may
+// already be deleting parts of the share. It uses the proposer's time, because the state's clock stays
+// ahead after a leader with a wrong clock.
 func (tx *txn) restoreShare(c *raftv1.RestoreShare) (*tarnv1.Share, *Error) {
 	s, ok := tx.s.Share(c.GetId())
 	if !ok {
@@ -55,12 +55,13 @@ func (tx *txn) restoreShare(c *raftv1.RestoreShare) (*tarnv1.Share, *Error) {
 	return tx.saveShare(s, next), nil
 }
 
-// beingRemoved reports a status in which a host removes the replica. It goes on trying after an error.
+// beingRemoved reports whether a status makes the host remove the replica. That includes
+// error_deleting, because the host keeps retrying.
 func beingRemoved(st tarnv1.Status) bool {
-	return leaving(st) || st == tarnv1.Status_STATUS_ERROR_DELETING
+	return isLeaving(st) || st == tarnv1.Status_STATUS_ERROR_DELETING
 }
 
-// checkNotDeleted refuses what only a share in use needs.
+// checkNotDeleted returns a refusal if the share is soft-deleted.
 func checkNotDeleted(field string, s *tarnv1.Share) *Error {
 	if !s.GetIsSoftDeleted() {
 		return nil

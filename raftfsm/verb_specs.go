@@ -9,17 +9,17 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// promise gives a share its extra specs and the fields that follow from them. The proposer
-// has read the specs: what a value means is not for the state machine to say, but for
-// replication_type, on which its own rules stand.
-func (tx *txn) promise(s, asked *tarnv1.Share) *Error {
+// applySpecs copies the extra specs, and the fields derived from them, from asked to s. The proposer
+// has parsed the specs. Only replication_type is parsed here, because the state machine's own rules
+// depend on it.
+func (tx *txn) applySpecs(s, asked *tarnv1.Share) *Error {
 	specs := asked.GetExtraSpecs()
 	kind, known := replicationTypes[specs[extraspec.ReplicationTypeKey]]
 	if !known {
 		return refuse(InvalidArgument, "extra_specs."+extraspec.ReplicationTypeKey, "%q is not one of writable, readable, dr", specs[extraspec.ReplicationTypeKey])
 	}
 	if t, ok := tx.s.ShareType(s.GetShareTypeId()); ok && maps.Equal(specs, t.GetExtraSpecs()) {
-		specs = t.GetExtraSpecs() // shared by all shares that have the same
+		specs = t.GetExtraSpecs() // share one map among all shares of the type
 	}
 	s.ExtraSpecs, s.OwnSpecKeys, s.ReplicationType, s.Rpo = specs, asked.GetOwnSpecKeys(), kind, asked.GetRpo()
 	s.SnapshotSupport, s.CreateShareFromSnapshotSupport = asked.GetSnapshotSupport(), asked.GetCreateShareFromSnapshotSupport()
@@ -27,7 +27,7 @@ func (tx *txn) promise(s, asked *tarnv1.Share) *Error {
 	return nil
 }
 
-// followsType reports that specs are the type's, but for the share's own keys.
+// followsType reports whether specs equal the type's extra specs in all keys except own.
 func followsType(specs map[string]string, own []string, t *tarnv1.ShareType) bool {
 	for _, m := range []map[string]string{specs, t.GetExtraSpecs()} {
 		for key := range m {
@@ -41,9 +41,9 @@ func followsType(specs map[string]string, own []string, t *tarnv1.ShareType) boo
 	return true
 }
 
-// setShareSpecs replaces all that a share is promised.
+// setShareSpecs replaces all extra specs of a share.
 func (tx *txn) setShareSpecs(c *raftv1.SetShareSpecs) (*tarnv1.Share, *Error) {
-	old, next, err := tx.promised(c)
+	old, next, err := tx.planSpecs(c)
 	if err != nil {
 		return nil, err
 	}
@@ -55,13 +55,14 @@ func (tx *txn) setShareSpecs(c *raftv1.SetShareSpecs) (*tarnv1.Share, *Error) {
 	}
 	next = tx.saveShare(old, next)
 	if old.GetReplicationType() != next.GetReplicationType() {
-		tx.recast(next)
+		tx.updateReplicaRoles(next)
 	}
 	return next, nil
 }
 
-// promised is the share with its new promise, or why it cannot have that. It changes nothing.
-func (tx *txn) promised(c *raftv1.SetShareSpecs) (old, next *tarnv1.Share, err *Error) {
+// planSpecs returns the share before and after the command, or a refusal. It does not change the
+// state.
+func (tx *txn) planSpecs(c *raftv1.SetShareSpecs) (old, next *tarnv1.Share, err *Error) {
 	old, ok := tx.s.Share(c.GetId())
 	if !ok {
 		return nil, nil, missing("id", "share", c.GetId())
@@ -70,7 +71,7 @@ func (tx *txn) promised(c *raftv1.SetShareSpecs) (old, next *tarnv1.Share, err *
 		return nil, nil, stale("share", c.GetId(), old.GetRevision(), c.GetExpectedRevision())
 	}
 	next = changeShare(old)
-	if err := tx.promise(next, c.GetPromise()); err != nil {
+	if err := tx.applySpecs(next, c.GetPromise()); err != nil {
 		return nil, nil, err
 	}
 	if err := tx.checkReplicationChange(old, next); err != nil {
@@ -94,9 +95,9 @@ func (tx *txn) checkReplicationChange(old, next *tarnv1.Share) *Error {
 	switch {
 	case writable(old) || writable(next):
 		return refuse(FailedPrecondition, field, "a share is writable on all its replicas from its creation on or never; make a new share and copy the files")
-	case owner == nil || leaving(owner.GetStatus()):
+	case owner == nil || isLeaving(owner.GetStatus()):
 		return refuse(FailedPrecondition, field, "the share is %s", statusWord(owner.GetStatus()))
-	case fencing(old) || preparing(old) != nil:
+	case isFencing(old) || preparedPromotion(old) != nil:
 		return refuse(FailedPrecondition, field, "a promotion of the share is running; wait or cancel it first")
 	case Unsettled(old):
 		return refuse(FailedPrecondition, field, "the state was restored from a backup and it is not settled yet who may write the share; wait for its hosts, or decide about its unknown replicas")
@@ -112,8 +113,9 @@ func (tx *txn) checkReplicationChange(old, next *tarnv1.Share) *Error {
 	return nil
 }
 
-// recast gives the replicas of a share the state that its replication_type wants.
-func (tx *txn) recast(s *tarnv1.Share) {
+// updateReplicaRoles adjusts replica_state and cast_rules_to_readonly of a share's replicas to its
+// changed replication_type.
+func (tx *txn) updateReplicaRoles(s *tarnv1.Share) {
 	for _, r := range tx.s.ReplicasOfShare(s.GetId()) {
 		next := tx.changeReplica(r)
 		if r.GetId() != s.GetFencing().GetOwnerReplicaId() {
@@ -127,9 +129,10 @@ func (tx *txn) recast(s *tarnv1.Share) {
 	}
 }
 
-// PlanShareSpecs says what the command would make of the share if it were the next one.
+// PlanShareSpecs returns the share as it would be if c were the next command, without changing the
+// state.
 func (v *View) PlanShareSpecs(c *raftv1.SetShareSpecs) (*tarnv1.Share, *Error) {
-	_, next, err := begin(v.state).promised(c)
+	_, next, err := begin(v.state).planSpecs(c)
 	return next, err
 }
 

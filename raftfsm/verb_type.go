@@ -8,7 +8,8 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// replicationTypes are the values of the extra spec.
+// replicationTypes maps the values of the extra spec replication_type. The state machine has its own
+// copy, because accepting another value needs a new command version.
 var replicationTypes = map[string]tarnv1.ReplicationType{
 	"":         tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED,
 	"writable": tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE,
@@ -65,7 +66,7 @@ func sameType(a, b *tarnv1.ShareType) bool {
 	return proto.Equal(x, y)
 }
 
-// storeType keeps at most one default type.
+// storeType stores a share type. If it is the default, all other types stop being that.
 func (tx *txn) storeType(old, next *tarnv1.ShareType) {
 	next.CreatedAt, next.UpdatedAt = tx.now, nil
 	if old != nil {

@@ -12,10 +12,11 @@ import (
 )
 
 const (
-	// maxUsers bounds the table for those who want in: users that are revoked or expired
-	// make room, others do not. Revoked certificates count and are never refused.
+	// maxUsers is the table size at which creating a user first evicts revoked or expired users, and
+	// fails if there are none. Revoked certificates count, but revoking is never refused.
 	maxUsers = 100_000
-	// roomUsers is how many of them go at once, so that not every creation has to look.
+	// roomUsers is how many users are evicted at once, so that not every creation has to scan the
+	// table.
 	roomUsers = 1000
 )
 
@@ -61,7 +62,7 @@ func (tx *txn) createUser(c *raftv1.PutUser) (*tarnv1.User, *Error) {
 	}
 	if old, taken := tx.s.userNamed(u.GetName()); taken {
 		return nil, refuse(AlreadyExists, "name", "user %s is named %q; %s", old.GetUser().GetId(), u.GetName(),
-			tx.said("renew it for another token, or choose another name", "revoke it first"))
+			tx.wording("renew it for another token, or choose another name", "revoke it first"))
 	}
 	if err := tx.checkFormer(u); err != nil {
 		return nil, err
@@ -76,9 +77,9 @@ func (tx *txn) createUser(c *raftv1.PutUser) (*tarnv1.User, *Error) {
 	return u, nil
 }
 
-// makeRoomForUsers forgets users whose tokens are good for nothing any more, those first
-// that ended first. Whatever they did has their names in the audit log. Revoked
-// certificates stay: what keeps their holders out is that they are here.
+// makeRoomForUsers evicts users whose tokens have expired or were revoked, earliest first. Their names
+// remain in the audit log. Revoked certificates are never evicted, because only their records lock
+// their holders out.
 func (tx *txn) makeRoomForUsers() *Error {
 	if tx.s.minVersion == baseVersion {
 		return refuse(ResourceExhausted, "", "there are %d users", maxUsers)
@@ -97,7 +98,7 @@ func (tx *txn) makeRoomForUsers() *Error {
 		return refuse(ResourceExhausted, "", "there are %d users and revoked certificates, and no user's token has ended: "+
 			"find users that are not needed with `tarn user list`, and end one with `tarn user revoke` for each that you create", maxUsers)
 	}
-	// They come by id, which decides between equals.
+	// The input is sorted by id, so the stable sort breaks ties by id.
 	slices.SortStableFunc(all, func(a, b ended) int { return a.at.Compare(b.at) })
 	users := mutable(tx.own, &tx.s.users)
 	for _, e := range all[:min(len(all), roomUsers)] {
@@ -106,8 +107,8 @@ func (tx *txn) makeRoomForUsers() *Error {
 	return nil
 }
 
-// endOfUser tells when a user's token ended, if it did by now. What was never a user, a
-// certificate, has no role and no end.
+// endOfUser returns when a user's token expired or was revoked, and whether that has happened by now.
+// It returns false for a revoked certificate, which has no role.
 func endOfUser(u *tarnv1.User, now time.Time) (time.Time, bool) {
 	end := u.GetExpiresAt().AsTime()
 	if at := u.GetRevokedAt(); at != nil && at.AsTime().Before(end) {
@@ -116,8 +117,8 @@ func endOfUser(u *tarnv1.User, now time.Time) (time.Time, bool) {
 	return end, u.GetRole() != "" && !now.Before(end)
 }
 
-// revokeUser ends a user, or an identity that has a certificate. It stays revoked: a
-// certificate of that id could still be somewhere. The token's hash is forgotten.
+// revokeUser revokes a user or the identity of a certificate. Revocation is permanent, because a
+// certificate with that id may still exist. The token's hash is deleted.
 func (tx *txn) revokeUser(c *raftv1.RevokeUser) (*tarnv1.User, *Error) {
 	if c.GetId() == "" {
 		return nil, refuse(InvalidArgument, "id", "must be set")
@@ -163,12 +164,12 @@ func (v *View) Users() iter.Seq[*tarnv1.User] {
 	}
 }
 
-// Revoked tells whether an identity, a user's or a certificate's, is refused for good.
+// Revoked reports whether a user or the identity of a certificate has been revoked.
 func (v *View) Revoked(id string) bool {
 	u, ok := v.User(id)
 	return ok && u.GetRevokedAt() != nil
 }
 
-// UsersStamp is equal (==) in two views of one state machine only if they have the same
-// users and revocations. It keeps no more of the state alive than those.
+// UsersStamp returns a value that is equal (==) for two views of one state machine only if they have
+// the same users and revocations. Holding it keeps only the table of users in memory.
 func (v *View) UsersStamp() any { return v.users }

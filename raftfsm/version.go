@@ -8,29 +8,28 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// The log's commands have versions. A cluster is at the version that all its members
-// can apply (View.CommandVersion), which SetCommandVersion raises and nothing lowers;
-// a command that needs more is not proposed, see VersionOf. So a cluster whose nodes
-// are upgraded one by one goes on, and a node that is too old never meets what it
-// would have to stop at.
+// Commands have versions. The cluster's version (View.CommandVersion) is the highest that all its
+// members can apply; SetCommandVersion raises it, and it never falls. A command that needs a higher
+// version is not proposed, see VersionOf. A cluster thus keeps working during a rolling upgrade, and
+// an old node never receives a command that would halt it.
 //
-// A new version is due for a new verb, and for whatever makes Apply treat an old
-// command in another way. It is not due for a new field that Apply only stores: older
-// nodes keep fields that they do not know.
+// A new verb needs a new version, and so does any change in how Apply treats an existing command. A
+// new field that Apply only stores does not: older nodes preserve unknown fields.
 const (
-	// baseVersion is where every new log starts. It goes on when all members have answered once.
+	// baseVersion is the version of every new log. The leader raises it once all members have reported
+	// theirs.
 	baseVersion = 1
-	// Version6 has keys and prepared promotions, keeps audit records and users, says how long to
-	// wait for leases, and bounds what a share can have.
+	// Version6 adds idempotency keys, prepared promotions, audit records, users, the lease wait, and
+	// limits on a share's rules and lineage.
 	Version6 = 6
-	// Version7 has extra specs of single shares, forced promotions that begin as planned ones,
-	// losses that are kept, orders to destroy replicas' data, zones of pools, people who are more
-	// than their names, and shares that are locked, deleted softly, reverted or served in isolation.
-	// It has address pools and share networks. It bounds what one thing of a member's can hold.
+	// Version7 adds extra specs per share, forced promotions that begin as planned ones, recorded
+	// losses, removal orders, zones per pool, identification of people by id, and shares that are
+	// locked, soft-deleted, reverted or served in isolation. It also adds address pools, share
+	// networks and size limits on members' records.
 	Version7 = 7
-	// Version8 has retention policies of single replicas, and shares, snapshots and reverts that
-	// start from a state of a share's history. It has resets that stay, tarn:replicas, quotas that
-	// are forced, and the time since which a copy is behind.
+	// Version8 adds retention policies per replica, and shares, snapshots and reverts that start from
+	// a state in a share's history. It also adds persistent resets, tarn:replicas, forced quotas,
+	// Replica.behind_since, and audit hashes without the texts of refusals.
 	Version8 = 8
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version8
@@ -101,13 +100,14 @@ func usesHistory(cmd *raftv1.Command) bool {
 		cmd.GetCreateSnapshot().GetSnapshot().GetFromHistory() || cmd.GetRevertShare().GetGuid() != 0
 }
 
-// usesWantedReplicas reports whether a command brings tarn:replicas, which older nodes refuse to read.
+// usesWantedReplicas reports whether a command sets tarn:replicas, which older nodes reject as
+// unknown.
 func usesWantedReplicas(cmd *raftv1.Command) bool {
 	return WantedReplicas(cmd.GetCreateShare().GetShare()) > 0 || WantedReplicas(cmd.GetSetShareSpecs().GetPromise()) > 0 ||
 		cmd.GetPutShareType().GetShareType().GetExtraSpecs()[extraspec.ReplicasKey] != ""
 }
 
-// versionWith is what a verb of the first version needs with what came later.
+// versionWith returns Version7 if seven is true, else Version6 if six is true, else baseVersion.
 func versionWith(seven, six bool) uint32 {
 	switch {
 	case seven:
@@ -124,16 +124,16 @@ func promotionVersion(c *raftv1.PromoteReplica) uint32 {
 			c.GetConsent().GetHeadGuid() != 0 || len(c.GetConsent().GetLostGuids()) > 0)
 }
 
-// said is now, or before where the cluster is below Version7. Audit records have the texts
-// of refusals, and all nodes of a cluster have to make the same ones.
-func (tx *txn) said(now, before string) string {
+// wording selects the text of a refusal: before in a cluster below Version7, otherwise now. See
+// refusalHash for why the older text has to stay.
+func (tx *txn) wording(now, before string) string {
 	if tx.s.minVersion < Version7 {
 		return before
 	}
 	return now
 }
 
-// setCommandVersion raises what all members can apply; it never falls.
+// setCommandVersion raises the cluster's command version; it never lowers it.
 func (tx *txn) setCommandVersion(c *raftv1.SetCommandVersion) *Error {
 	tx.s.minVersion = max(tx.s.minVersion, c.GetVersion())
 	tx.s.outcomeBytes = 0 // outcomeSize depends on the version

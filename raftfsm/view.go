@@ -10,42 +10,42 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// View is the state at one index: immutable, safe for concurrent use, and cheap
-// to hold. The records it returns are shared by all readers: change a clone, never
-// them. Sequences are in the order of ids unless they say otherwise.
+// View is the state at one index: immutable, safe for concurrent use, and cheap to hold. The records
+// it returns are shared by all readers, so callers must clone a record before changing it. Sequences
+// are ordered by id unless documented otherwise.
 type View struct{ *state }
 
-// Index of the last command in the view; 0 for an empty state.
+// Index returns the log index of the last command in the view; 0 for an empty state.
 func (v *View) Index() uint64 { return v.index }
 
-// Time is the state's clock: the latest time a proposer stamped, never falling.
+// Time returns the state's clock: the latest time that a proposer stamped. It never decreases.
 func (v *View) Time() time.Time { return v.lastTime }
 
-// Hash chains all commands up to Index; for CheckHash.
+// Hash returns the hash chained over all commands up to Index, for CheckHash.
 func (v *View) Hash() []byte { h := v.hash; return h[:] }
 
-// CommandVersion is what every member of the cluster can apply; commands that need
-// more are not proposed.
+// CommandVersion returns the highest command version that every member of the cluster can apply.
+// Commands that need a higher one are not proposed.
 func (v *View) CommandVersion() uint32 { return v.minVersion }
 
-// LeaseWait is how long after its last possible grant a lease may still be held, by
-// whichever leader it was granted; 0 where no leader of Version6 has said so.
+// LeaseWait returns how long a lease granted by any earlier leader may remain valid; 0 until a leader
+// of Version6 has set it.
 func (v *View) LeaseWait() time.Duration { return v.leaseWait }
 
-// Restored reports that the state was once put back from a backup: such a log begins
-// RestoredGap above it, which no other one ever reaches.
+// Restored reports whether the cluster was ever restored from a backup. Only such a log reaches the
+// index RestoredGap.
 func (v *View) Restored() bool { return v.index >= RestoredGap }
 
-// ClusterID is empty until InitCluster.
+// ClusterID returns the cluster's id; it is empty until InitCluster.
 func (v *View) ClusterID() string { return v.clusterID }
 
-// Changed is closed when a later state than this view exists.
+// Changed returns a channel that is closed when a newer state than this view is published.
 func (v *View) Changed() <-chan struct{} { return v.changed }
 
-// HostRevision is the raft index of the last change that can alter what the host is
-// assigned: its replicas, their shares, siblings, rules, snapshots and sources. It never
-// falls, and after a restore it may be higher than on other nodes, so compare with <=.
-// The channel is closed by the next such change.
+// HostRevision returns the log index of the last change that can affect the host's assignments: its
+// replicas, their shares, siblings, rules, snapshots and sources. It never decreases, and after a
+// restore it may be higher than on other nodes, so compare with <=. The channel is closed by the next
+// such change.
 func (v *View) HostRevision(hostID string) (revision uint64, changed <-chan struct{}) {
 	if w, ok := v.watch.get(&hostWatch{host: hostID}); ok {
 		return w.revision, w.changed
@@ -53,8 +53,8 @@ func (v *View) HostRevision(hostID string) (revision uint64, changed <-chan stru
 	return 0, v.changed
 }
 
-// HostChanges are the shares for which the host may be assigned something else than at a
-// revision of its own, sorted; false if that is too long ago to tell.
+// HostChanges returns the sorted ids of the shares whose assignments on the host may have changed
+// after the host revision since. known is false if that revision is no longer tracked.
 func (v *View) HostChanges(hostID string, since uint64) (shares []string, known bool) {
 	w, ok := v.watch.get(&hostWatch{host: hostID})
 	if !ok || since < w.since {
@@ -101,13 +101,13 @@ func (v *View) ExpandRule(rule *tarnv1.AccessRule) *tarnv1.AccessRule {
 	return out
 }
 
-// ExpandReplica returns a clone whose export locations carry its state and zone.
-// Observations are the caller's to add.
+// ExpandReplica returns a clone of r with the status and state that the API shows, and with state and
+// zone in its export locations. The caller adds the observed fields.
 func (v *View) ExpandReplica(r *tarnv1.Replica) *tarnv1.Replica {
 	out := proto.CloneOf(r)
 	out.ExportLocations, out.Observed = expandExports(r), nil
 	if s, ok := v.Share(r.GetShareId()); ok {
-		out.Status, out.ReplicaState = shownReplica(s, r), ShownState(r)
+		out.Status, out.ReplicaState = shownReplicaStatus(s, r), ShownState(r)
 	}
 	return out
 }

@@ -8,7 +8,8 @@ import (
 	raftv1 "tarn/proto/tarn/raft/v1"
 )
 
-// HasProject says if Projects has the name, at once of a project that has something.
+// HasProject reports whether Projects contains name. It avoids the full scan for a project that has a
+// quota or any usage.
 func (v *View) HasProject(name string) bool {
 	if _, ok := v.QuotaLimits(name, "", ""); ok || v.used(name, "", "") != (amounts{}) {
 		return true
@@ -16,9 +17,9 @@ func (v *View) HasProject(name string) bool {
 	return slices.Contains(v.Projects(), name)
 }
 
-// Projects returns the names of all projects that something belongs to or was given to:
-// shares, snapshots, quotas, users, share types and join tokens. In linear time but for the
-// first two.
+// Projects returns the sorted names of all projects that appear in shares, snapshots, quotas, users,
+// share types or join tokens. It reads shares and snapshots through their usage rows, and scans the
+// other tables.
 func (v *View) Projects() []string {
 	names := map[string]bool{}
 	for u := range v.usage.all() {
@@ -44,7 +45,7 @@ func (v *View) Projects() []string {
 	return slices.Sorted(maps.Keys(names))
 }
 
-// JoinTokens yields the join tokens that can be used, or could until now.
+// JoinTokens yields the join tokens that have not expired by the state's clock, including used ones.
 func (v *View) JoinTokens() iter.Seq[*raftv1.JoinToken] {
 	return func(yield func(*raftv1.JoinToken) bool) {
 		for t := range v.tokens.all() {

@@ -1,7 +1,7 @@
 package raftfsm
 
-// Usage returns what a project uses, in all or of one user or of one share type, in a
-// fresh map by counted quota key. User and share type together are not counted.
+// Usage returns the quota usage of a project in a fresh map by quota key: in total, or of one user, or
+// of one share type. Usage is not tracked for a user and a share type together.
 func (v *View) Usage(project, user, shareType string) map[string]int64 {
 	used := v.used(project, user, shareType)
 	out := make(map[string]int64, len(usageKeys))

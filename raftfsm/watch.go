@@ -7,33 +7,33 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// hostWatch is the raft index of the last change that concerns a host. changed is
-// closed when a later one is published.
+// hostWatch holds the log index of the last change that concerns a host. changed is closed when a
+// later one is published.
 type hostWatch struct {
 	host     string
 	revision uint64
 	changed  chan struct{}
-	// recent are the shares that were concerned after the revision since, oldest first.
+	// recent lists the changes after the revision since, oldest first.
 	recent []concern
 	since  uint64
 }
 
-// concern is the shares for which a host's assignments may have changed at a revision.
+// concern lists the shares whose assignments on a host may have changed at a revision.
 type concern struct {
 	revision uint64
 	shares   []string
 }
 
-// Bounds of hostWatch.recent. Who needs more takes the whole set.
+// Bounds of hostWatch.recent. A host that has missed more receives all its assignments.
 const (
 	maxRecent       = 128
 	maxRecentShares = 4096
 )
 
-// next is the watch after a change at a revision that concerns shares.
+// next returns the watch that follows w after a change of the given shares at revision.
 func (w *hostWatch) next(revision uint64, shares map[string]struct{}) *hostWatch {
 	n := &hostWatch{host: w.host, revision: revision, changed: make(chan struct{}), since: w.since}
-	n.recent = append(slices.Clip(w.recent), concern{revision, slices.Sorted(maps.Keys(shares))}) // earlier states have it, too
+	n.recent = append(slices.Clip(w.recent), concern{revision, slices.Sorted(maps.Keys(shares))}) // Clip forces a copy: earlier states share the slice
 	kept := 0
 	for i, c := range slices.Backward(n.recent) {
 		if kept += len(c.shares); kept > maxRecentShares || len(n.recent)-i > maxRecent {
@@ -61,7 +61,7 @@ func (tx *txn) settleWatches() {
 		if ok {
 			tx.wake = append(tx.wake, old.changed)
 		} else {
-			old = &hostWatch{host: id, since: tx.s.index} // what was before is not known
+			old = &hostWatch{host: id, since: tx.s.index} // earlier changes are unknown
 		}
 		t.put(old.next(tx.s.index, tx.touchedHosts[id]))
 	}
@@ -105,7 +105,8 @@ func (tx *txn) touchShare(id string) {
 	}
 }
 
-// touchHost wakes a host for what it is assigned for a share; "" for what is of no share.
+// touchHost marks a host's assignment for a share as changed, so that its watchers are woken. shareID
+// is "" for a change that concerns no share.
 func (tx *txn) touchHost(id, shareID string) {
 	if id == "" || tx.touchedHosts == nil {
 		return

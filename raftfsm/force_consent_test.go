@@ -29,7 +29,7 @@ func TestForceBeginsAsPlanned(t *testing.T) {
 	n.replicated("s", "readable")
 	n.do(forceOf("s-r2", "op", time.Minute))
 	n.do(forceOf("s-r2", "op", time.Hour)) // repeated with another consent
-	if f := n.getShare("s").GetFencing(); fencing(n.getShare("s")) || f.GetPreparing().GetConsent().GetMaxLoss().AsDuration() != time.Hour {
+	if f := n.getShare("s").GetFencing(); isFencing(n.getShare("s")) || f.GetPreparing().GetConsent().GetMaxLoss().AsDuration() != time.Hour {
 		t.Fatalf("prepared: %v", f)
 	}
 	n.refused(FailedPrecondition, "op_id", lastResort("op")) // nothing has begun
@@ -85,7 +85,7 @@ func TestNothingBeginsBeforeTheSecondConsent(t *testing.T) {
 		if res := n.by(actor, c); res.Err != nil {
 			t.Fatal(res.Err)
 		}
-		return preparing(n.getShare("s"))
+		return preparedPromotion(n.getShare("s"))
 	}
 	p := ask("alice", time.Minute)
 	if got := p.GetUntil().AsTime().Sub(p.GetSince().AsTime()); got != longestWait {
@@ -101,7 +101,7 @@ func TestNothingBeginsBeforeTheSecondConsent(t *testing.T) {
 		t.Errorf("both agree: %v", p)
 	}
 	n.do(began(prepareOf("s-r2", "op")))
-	if f := n.getShare("s").GetFencing(); !fencing(n.getShare("s")) || f.GetSecond().GetGivenBy() != "alice" || f.GetAttestation() != "bob: looked" {
+	if f := n.getShare("s").GetFencing(); !isFencing(n.getShare("s")) || f.GetSecond().GetGivenBy() != "alice" || f.GetAttestation() != "bob: looked" {
 		t.Errorf("begun: %v", f)
 	}
 	n.do(lastResort("op"))

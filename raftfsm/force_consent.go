@@ -9,12 +9,12 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// A forced promotion begins as a planned one that carries a consent to a loss: the owner,
-// if it can, stops and sends the rest, and nothing is lost. Only when the leader sees that
-// this cannot end does it become a forced one (last_resort), under the same op_id. So a
-// consent decides what happens when the owner is gone, and never that it is passed over.
+// A forced promotion begins as a planned one that carries a consent to data loss. If the owner can, it
+// stops and sends its remaining data, and nothing is lost. Only when the leader sees that this cannot
+// finish does it switch to forced mode (last_resort), under the same op_id. A consent thus applies
+// only if the owner is gone; it never bypasses a working owner.
 
-// agreement is what was agreed to of a promotion, whether it is prepared or has begun.
+// agreement is the consent part of a promotion, common to Preparation and Fencing.
 type agreement interface {
 	GetConsent() *tarnv1.Consent
 	GetAttestation() string
@@ -24,9 +24,10 @@ type agreement interface {
 // awaitsSecond reports that one person has agreed where two are needed.
 func awaitsSecond(a agreement) bool { return a.GetSecond() != nil && a.GetSecond().GetGivenBy() == "" }
 
-// agreed is what stands after actor has asked for c: the second person's consent if he
-// asks for the same as the first one, else an agreement that begins anew.
-func (tx *txn) agreed(had agreement, c *raftv1.PromoteReplica, actor string) (*tarnv1.Consent, string, *tarnv1.SecondConsent) {
+// mergeConsent returns consent, attestation and second consent after actor has requested c. If a
+// second consent is pending and c asks for the same, another person completes it. Otherwise c starts a
+// new agreement.
+func (tx *txn) mergeConsent(had agreement, c *raftv1.PromoteReplica, actor string) (*tarnv1.Consent, string, *tarnv1.SecondConsent) {
 	second := had.GetSecond()
 	if second != nil && tx.sameConsent(had, c) {
 		if tx.anotherPerson(second.GetAskedBy(), actor) && second.GetGivenBy() == "" {
@@ -45,44 +46,47 @@ func (tx *txn) agreed(had agreement, c *raftv1.PromoteReplica, actor string) (*t
 	return consent, attestation, second
 }
 
-// consentToPrepared adds what actor agrees to to the promotion that is being prepared. Its
-// time begins anew with that.
+// consentToPrepared adds actor's consent to the promotion that is being prepared. It restarts the
+// preparation's timer, unless a complete consent existed before and still does.
 func (tx *txn) consentToPrepared(s *tarnv1.Share, c *raftv1.PromoteReplica, actor string) {
 	next := changeShare(s)
 	p := next.GetFencing().GetPreparing()
 	waited := p.GetConsent() == nil || awaitsSecond(p)
-	p.Consent, p.Attestation, p.Second = tx.agreed(p, c, actor)
+	p.Consent, p.Attestation, p.Second = tx.mergeConsent(p, c, actor)
 	if waited || awaitsSecond(p) {
-		p.Since, p.Until = tx.now, tx.untilSecond(p)
+		p.Since, p.Until = tx.now, tx.secondConsentDeadline(p)
 	}
 	tx.saveShare(s, next)
 }
 
-// untilSecond is when a promotion that waits for a second person is forgotten.
-func (tx *txn) untilSecond(p *tarnv1.Preparation) *timestamppb.Timestamp {
+// secondConsentDeadline returns when a preparation that awaits a second person expires; nil if it
+// awaits none.
+func (tx *txn) secondConsentDeadline(p *tarnv1.Preparation) *timestamppb.Timestamp {
 	if !awaitsSecond(p) {
 		return nil
 	}
 	return timestamppb.New(tx.now.AsTime().Add(longestWait))
 }
 
-// consentToPlanned adds it to a planned one that has begun. The owner goes on stopping.
+// consentToPlanned adds actor's consent to a planned promotion that has begun. The owner's demotion
+// continues.
 func (tx *txn) consentToPlanned(s *tarnv1.Share, c *raftv1.PromoteReplica, actor string) {
 	next := changeShare(s)
 	f := next.GetFencing()
-	f.Consent, f.Attestation, f.Second = tx.agreed(f, c, actor)
+	f.Consent, f.Attestation, f.Second = tx.mergeConsent(f, c, actor)
 	tx.saveShare(s, next)
 }
 
-// carryConsent takes what was agreed to over from a preparation into the promotion.
+// carryConsent copies the consent of a preparation into the promotion with the same op_id.
 func carryConsent(f *tarnv1.Fencing, p *tarnv1.Preparation) {
 	if p.GetConsent() != nil && p.GetOpId() == f.GetOpId() {
 		f.Consent, f.Attestation, f.Second = p.GetConsent(), p.GetAttestation(), p.GetSecond()
 	}
 }
 
-// lastResort makes a planned promotion a forced one, with the consent that it carries.
-func (tx *txn) lastResort(s *tarnv1.Share) *Error {
+// forceAsLastResort switches a planned promotion to forced mode. The promotion must carry a complete
+// consent.
+func (tx *txn) forceAsLastResort(s *tarnv1.Share) *Error {
 	f := s.GetFencing()
 	switch {
 	case f.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_FORCED:
@@ -98,8 +102,9 @@ func (tx *txn) lastResort(s *tarnv1.Share) *Error {
 	return nil
 }
 
-// spared refuses a cancel of the leader's that has not seen a consent.
-func (tx *txn) spared(c *raftv1.CancelPromotion, consent *tarnv1.Consent) *Error {
+// checkUnforced refuses a cancellation with unless_forced if the promotion carries a consent. The
+// leader may have planned the cancellation before that consent was given.
+func (tx *txn) checkUnforced(c *raftv1.CancelPromotion, consent *tarnv1.Consent) *Error {
 	if !c.GetUnlessForced() || consent == nil || tx.s.minVersion < Version7 {
 		return nil
 	}

@@ -8,14 +8,14 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// A replica that was made after the backup that a state was restored from, and promoted
-// since, is in no record of the state. Its host tells of its dataset all the same. Such a
-// one is adopted, as the replica that it is, or dismissed; until then nobody may write.
+// After a restore, the state has no record of a replica that was created and promoted after the
+// backup. Its host still reports the dataset. An operator must adopt or dismiss such an unknown
+// replica; until then writes to the share are blocked.
 
-// MaxUnknown bounds what a share keeps of them: hosts name them, and one may be hostile.
+// MaxUnknown bounds the unknown replicas of a share, because a hostile host could report any number.
 const MaxUnknown = 16
 
-// Undecided are the unknown replicas of a share that nobody has decided about.
+// Undecided returns the unknown replicas of a share that are neither adopted nor dismissed.
 func Undecided(s *tarnv1.Share) []*tarnv1.UnknownReplica {
 	return slices.DeleteFunc(slices.Clone(s.GetFencing().GetUnknownReplicas()), func(u *tarnv1.UnknownReplica) bool { return u.GetDismissedBy() != "" })
 }
@@ -29,8 +29,9 @@ func unknownOf(s *tarnv1.Share, replicaID string) *tarnv1.UnknownReplica {
 	return nil
 }
 
-// takeDown keeps what hosts have of replicas that the state does not know, above known.
-func (tx *txn) takeDown(next *tarnv1.Share, found []*tarnv1.UnknownReplica, known uint64) {
+// recordUnknown adds to next the reported replicas that are not in the state and have an epoch above
+// known.
+func (tx *txn) recordUnknown(next *tarnv1.Share, found []*tarnv1.UnknownReplica, known uint64) {
 	f := next.GetFencing()
 	for _, u := range found {
 		_, exists := tx.s.Replica(u.GetReplicaId())
@@ -44,8 +45,8 @@ func (tx *txn) takeDown(next *tarnv1.Share, found []*tarnv1.UnknownReplica, know
 	}
 }
 
-// farthest is the highest epoch that a share was under as far as is known.
-func farthest(f *tarnv1.Fencing) uint64 {
+// highestEpoch returns the highest epoch of the share and its unknown replicas.
+func highestEpoch(f *tarnv1.Fencing) uint64 {
 	n := f.GetEpoch()
 	for _, u := range f.GetUnknownReplicas() {
 		n = max(n, u.GetEpoch())
@@ -53,8 +54,8 @@ func farthest(f *tarnv1.Fencing) uint64 {
 	return n
 }
 
-// dismissUnknown takes down that the share goes on without one, and lets it go on if that
-// was the last thing that it waited for.
+// dismissUnknown records that the share continues without an unknown replica, and resumes the share if
+// nothing else blocks it.
 func (tx *txn) dismissUnknown(c *raftv1.DismissUnknownReplica) (*tarnv1.Share, *Error) {
 	s, ok := tx.s.Share(c.GetShareId())
 	if !ok {
@@ -70,15 +71,15 @@ func (tx *txn) dismissUnknown(c *raftv1.DismissUnknownReplica) (*tarnv1.Share, *
 	actor := cmp.Or(tx.actor, "somebody")
 	next := changeShare(s)
 	unknownOf(next, c.GetReplicaId()).DismissedBy = actor
-	tx.goOn(next)
+	tx.resumeIfSettled(next)
 	return tx.saveShare(s, next), nil
 }
 
-// goOn lets a share whose unknown replicas are all dismissed go on with its owner, above
-// every epoch that they have seen, when nothing else is open.
-func (tx *txn) goOn(next *tarnv1.Share) {
+// resumeIfSettled lets the owner continue under an epoch above those of the unknown replicas, once all
+// of them are dismissed and the share is neither unsettled nor being promoted.
+func (tx *txn) resumeIfSettled(next *tarnv1.Share) {
 	f := next.GetFencing()
-	if len(f.GetUnknownReplicas()) == 0 || Unsettled(next) || fencing(next) {
+	if len(f.GetUnknownReplicas()) == 0 || Unsettled(next) || isFencing(next) {
 		return
 	}
 	owner, _ := tx.owner(next)
@@ -87,15 +88,16 @@ func (tx *txn) goOn(next *tarnv1.Share) {
 	f.UnknownReplicas = nil
 }
 
-// decided drops the unknown replicas that a promotion was begun in the knowledge of: it has
-// ended above all of them. One that was found meanwhile is still to be decided about.
-func decided(f *tarnv1.Fencing) {
+// dropDecidedUnknown removes, at the end of a promotion, the unknown replicas that were dismissed or
+// known when it began: the new epoch is above theirs. One that was found later still needs a decision.
+func dropDecidedUnknown(f *tarnv1.Fencing) {
 	f.UnknownReplicas = slices.DeleteFunc(f.GetUnknownReplicas(), func(u *tarnv1.UnknownReplica) bool {
 		return u.GetDismissedBy() != "" || u.GetFoundAt().AsTime().Before(f.GetStartedAt().AsTime())
 	})
 }
 
-// checkAdoption: an unknown replica can only be made one where it lies.
+// checkAdoption refuses to adopt an unknown replica anywhere but on the host and pool where its
+// dataset is.
 func checkAdoption(s *tarnv1.Share, asked *tarnv1.Replica) *Error {
 	u := unknownOf(s, asked.GetId())
 	if u == nil || u.GetHostId() == asked.GetHostId() && u.GetPool() == asked.GetPool() && asked.GetManagedFrom() == "" {
@@ -104,8 +106,8 @@ func checkAdoption(s *tarnv1.Share, asked *tarnv1.Replica) *Error {
 	return refuse(FailedPrecondition, "id", "replica %s lies on pool %s of another host; adopt it there", asked.GetId(), u.GetPool())
 }
 
-// adopt makes a new record that of an unknown replica: it has its data already, and the
-// share waits for its word like for that of the others.
+// adopt turns r, a new record, into that of the unknown replica with the same id, if there is one. The
+// replica is available at once, and the share waits for it to report its epoch like the others.
 func (tx *txn) adopt(s *tarnv1.Share, r *tarnv1.Replica) {
 	if unknownOf(s, r.GetId()) == nil {
 		return

@@ -6,7 +6,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// The words of Manila for enums, as messages use them.
+// These functions spell enum values as Manila does, for use in refusals.
 
 func statusWord(s tarnv1.Status) string {
 	return strings.ToLower(strings.TrimPrefix(s.String(), "STATUS_"))

@@ -42,7 +42,8 @@ func checkMetadata(m map[string]string) *Error {
 	return nil
 }
 
-// editMetadata returns old with changes: a copy, nil when nothing is left.
+// changeMetadata returns a copy of old with the change applied; nil if no key remains. A nil change
+// returns old itself.
 func changeMetadata(old map[string]string, c *tarnv1.MetadataChange) (map[string]string, *Error) {
 	if c == nil {
 		return old, nil

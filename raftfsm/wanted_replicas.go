@@ -14,7 +14,7 @@ func WantedReplicas(s *tarnv1.Share) int {
 	return n
 }
 
-// homeZone is Share.home_zone of a share that is about to be stored.
+// homeZone returns Share.home_zone for a share that is about to be stored.
 func homeZone(s *tarnv1.Share, owner *tarnv1.Replica) string {
 	if WantedReplicas(s) == 0 {
 		return ""
@@ -22,9 +22,9 @@ func homeZone(s *tarnv1.Share, owner *tarnv1.Replica) string {
 	return cmp.Or(s.GetHomeZone(), owner.GetAvailabilityZone())
 }
 
-// goTogether reports that deleting a share deletes its secondaries: it has no more than tarn:replicas
-// asks for, and none is a dataset that is being taken over or given back.
-func (s *state) goTogether(share *tarnv1.Share) bool {
+// deletesSecondaries reports whether deleting a share may also delete its secondaries: it has no more
+// replicas than tarn:replicas asks for, and none is being adopted or unmanaged.
+func (s *state) deletesSecondaries(share *tarnv1.Share) bool {
 	staying := 0
 	for r := range s.replicasOf(share.GetId()) {
 		if Managing(r.GetStatus()) || Unmanaging(r.GetStatus()) {

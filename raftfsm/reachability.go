@@ -46,8 +46,9 @@ func (s *state) WantedPool(share *tarnv1.Share) (*tarnv1.AddressPool, *Error) {
 	return nil, refuse(NotFound, "extra_specs."+extraspec.AddressKey, "no address pool has %s: see `tarn address-pool list`", address)
 }
 
-// Unreachable returns what says why the share's clients could not reach a new replica on a host
-// in a zone, or "". It is nil for a share that they reach everywhere.
+// Unreachable returns a function that explains why the share's clients could not reach a new replica
+// on a given host and zone, or returns "" if they could. The function is nil for a share that is
+// reachable on every host.
 func (s *state) Unreachable(share *tarnv1.Share) func(h *tarnv1.Host, zone string) string {
 	if n, ok := s.ShareNetwork(share.GetShareNetworkId()); ok {
 		return func(h *tarnv1.Host, zone string) string {
@@ -69,7 +70,8 @@ func (s *state) Unreachable(share *tarnv1.Share) func(h *tarnv1.Host, zone strin
 	}
 }
 
-// ReplicaUnreachable says why clients could not reach a replica if it were active, or "".
+// ReplicaUnreachable returns why clients could not reach a replica if it were active; "" if they
+// could.
 func (s *state) ReplicaUnreachable(share *tarnv1.Share, r *tarnv1.Replica) string {
 	if !WantsAddress(share) {
 		return ""
@@ -84,8 +86,8 @@ func (s *state) ReplicaUnreachable(share *tarnv1.Share, r *tarnv1.Replica) strin
 	return ""
 }
 
-// EndsAddress reports that the service address of a share would not follow it to a replica, or with a
-// nil replica to a new one in a zone, because that is in another subnet of the share's network.
+// EndsAddress reports whether the share would lose its service address by moving to r, because r is in
+// another subnet of the share's network. With a nil r it answers for a new replica in zone.
 func (s *state) EndsAddress(share *tarnv1.Share, r *tarnv1.Replica, zone string) bool {
 	n, ok := s.ShareNetwork(share.GetShareNetworkId())
 	owner, _ := s.Replica(share.GetFencing().GetOwnerReplicaId())
@@ -120,10 +122,10 @@ func lacksTag(h *tarnv1.Host, capability, tag, purpose string) string {
 	return fmt.Sprintf("its host has no working [[interface]] with tag %q for %s (`tarn host show` says what is missing)", tag, purpose)
 }
 
-// checkFollows requires that the address of a share can follow to each of its replicas.
+// checkFollows refuses unless the share's service address can move to each of its replicas.
 func (tx *txn) checkFollows(share *tarnv1.Share) *Error {
 	for r := range tx.s.replicasOf(share.GetId()) {
-		if why := tx.s.ReplicaUnreachable(share, r); why != "" && !leaving(r.GetStatus()) {
+		if why := tx.s.ReplicaUnreachable(share, r); why != "" && !isLeaving(r.GetStatus()) {
 			return refuse(FailedPrecondition, "", "the replica of share %s in zone %s could not have the address: %s",
 				cmp.Or(share.GetName(), share.GetId()), r.GetAvailabilityZone(), why)
 		}

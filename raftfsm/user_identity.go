@@ -9,15 +9,15 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Rules and consents mean people. A person is an id, and keeps it with a new token; a name
-// can be given again, but never together with what was the former one's.
+// Policy rules and consents refer to people. A person is identified by a user id, which survives a
+// token renewal. A name can be reused, but the new user never inherits the rights of the former one.
 
-// checkFormer refuses the name of a revoked user, unless the command says that this is known.
+// checkFormer refuses the name of a revoked user, unless the command sets former_name.
 func (tx *txn) checkFormer(u *tarnv1.User) *Error {
 	if tx.s.minVersion < Version7 {
 		return nil
 	}
-	former := tx.s.formerly(u.GetName())
+	former := tx.s.revokedUserNamed(u.GetName())
 	if former != nil && !u.GetFormerName() {
 		return refuse(AlreadyExists, "name", "%q was the name of user %s, who was revoked: choose another one, or say that the former name is meant; rules of a policy for that name do not count for the new user",
 			u.GetName(), former.GetId())
@@ -26,8 +26,8 @@ func (tx *txn) checkFormer(u *tarnv1.User) *Error {
 	return nil
 }
 
-// formerly finds a revoked user of that name.
-func (s *state) formerly(name string) *tarnv1.User {
+// revokedUserNamed returns a revoked user with that name, or nil.
+func (s *state) revokedUserNamed(name string) *tarnv1.User {
 	for r := range s.users.all() {
 		if u := r.GetUser(); u.GetName() == name && u.GetRevokedAt() != nil {
 			return u
@@ -36,7 +36,7 @@ func (s *state) formerly(name string) *tarnv1.User {
 	return nil
 }
 
-// renewUser gives a user another token and end.
+// renewUser replaces a user's token and expiry time.
 func (tx *txn) renewUser(c *raftv1.PutUser) (*tarnv1.User, *Error) {
 	old, exists := tx.s.user(c.GetUser().GetId())
 	switch {
@@ -53,7 +53,7 @@ func (tx *txn) renewUser(c *raftv1.PutUser) (*tarnv1.User, *Error) {
 	return next, nil
 }
 
-// anotherPerson says if b can give the second consent where a gave the first.
+// anotherPerson reports whether actor b may give the second consent after actor a gave the first.
 func (tx *txn) anotherPerson(a, b string) bool {
 	if tx.s.minVersion < Version7 {
 		return a != b
@@ -61,15 +61,16 @@ func (tx *txn) anotherPerson(a, b string) bool {
 	return !samePerson(a, b)
 }
 
-// samePerson says if two actors of commands are one person: of one id, or of one name, which
-// a second one has only after the first was revoked.
+// samePerson reports whether two actors have the same id or the same user name. Two ids share a name
+// only if the first user was revoked.
 func samePerson(a, b string) bool {
 	nameA, idA := personOf(a)
 	nameB, idB := personOf(b)
 	return a == b || idA == idB || nameA != "" && nameA == nameB
 }
 
-// personOf takes an actor apart: user:NAME/ID, or a certificate's URI, which ends in its id.
+// personOf splits an actor into name and id. An actor is user:NAME/ID, or a certificate's URI, which
+// ends in the id and has no name.
 func personOf(actor string) (name, id string) {
 	at := strings.LastIndexByte(actor, '/')
 	if user, ok := strings.CutPrefix(actor, "user:"); ok && at > 0 {

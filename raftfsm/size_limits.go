@@ -4,15 +4,15 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// What members can make takes room in the state and in every backup. Numbers are under
-// quotas; these are the bounds of what one thing can hold. What was there before they came
-// stays, and can only get smaller.
+// Records that members create take space in the state and in every backup. Quotas limit their number;
+// these constants limit their size. Data that exceeded a limit before it was introduced stay, but
+// cannot grow.
 const (
 	// maxMetadata bounds the keys and values of one share, replica or snapshot, in bytes.
 	maxMetadata = 16 << 10
-	// maxRulesMetadata bounds those of all access rules of a share together.
+	// maxRulesMetadata bounds the metadata of all access rules of a share together, in bytes.
 	maxRulesMetadata = 64 << 10
-	// maxMessages bounds the user messages of a project; the oldest goes.
+	// maxMessages bounds the user messages of a project; the oldest is dropped.
 	maxMessages = 1000
 )
 
@@ -32,7 +32,8 @@ func (tx *txn) checkMetadataFits(old, next map[string]string) *Error {
 	return refuse(InvalidArgument, "metadata", "has %d bytes in all keys and values, %d are allowed", n, maxMetadata)
 }
 
-// checkRulesMetadata refuses an access rule whose metadata are too much for its share.
+// checkRulesMetadata refuses an access rule whose metadata would take its share above
+// maxRulesMetadata.
 func (tx *txn) checkRulesMetadata(shareID string, asked *tarnv1.AccessRule) *Error {
 	n := sizeOfMetadata(asked.GetMetadata())
 	if n == 0 || tx.s.minVersion < Version7 {
@@ -63,14 +64,14 @@ func (tx *txn) boundMessages(project string) {
 	}
 }
 
-// foreign says if what has the id that somebody chose is another project's. Then the id is
-// looked at last, as if nothing had it: a request that could not succeed anyway tells
-// nothing of other projects.
-func (tx *txn) foreign(owner, project string) bool {
+// isForeign reports whether the existing record with a caller-chosen id belongs to another project.
+// Verbs then report the collision only after all other checks, so that a request that would fail
+// anyway reveals nothing about other projects.
+func (tx *txn) isForeign(owner, project string) bool {
 	return tx.s.minVersion >= Version7 && owner != project
 }
 
-// refuseForeign is said of ids that cannot be had, and not why.
+// refuseForeign returns the refusal for an id of another project. It deliberately gives no reason.
 func refuseForeign() *Error {
 	return refuse(InvalidArgument, "id", "cannot be used: choose another one, or leave it out")
 }

@@ -9,13 +9,12 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// A state that was restored from a backup may be older than what hosts have seen: a share
-// was promoted since, and the owner that the state names was never told. Until all that
-// the state knows of have said under which epoch their data are, nobody may write; see
-// docs/internals/design/0002-control-plane.md.
+// A state restored from a backup may be older than the hosts' data: a share may have been promoted
+// after the backup, so that the recorded owner is outdated. Writes are therefore blocked until every
+// known replica has reported the epoch of its data; see docs/internals/design/0002-control-plane.md.
 
-// Unsettled says that nobody may write the share, because its state was restored and
-// somebody has newer data, or has not spoken yet.
+// Unsettled reports whether writes to the share are blocked after a restore: a replica has a newer
+// epoch or has not reported yet, or an unknown replica awaits a decision.
 func Unsettled(s *tarnv1.Share) bool {
 	f := s.GetFencing()
 	return f.GetNewerEpoch() != 0 || len(f.GetUnheardReplicaIds()) > 0 || len(Undecided(s)) > 0
@@ -25,7 +24,7 @@ func settle(f *tarnv1.Fencing) {
 	f.UnheardReplicaIds, f.NewerEpoch, f.NewerReplicaId = nil, 0, ""
 }
 
-// unsettle asks for the word of every replica of every share.
+// unsettle marks every replica of every share as not having reported its epoch.
 func (s *state) unsettle() {
 	own := &token{}
 	for _, share := range slices.Collect(s.shares.all()) {
@@ -34,7 +33,7 @@ func (s *state) unsettle() {
 		}
 		next := proto.CloneOf(share)
 		next.Fencing.UnheardReplicaIds = nil
-		next.ScheduledToBeDeletedAt = nil // somebody may have restored it since
+		next.ScheduledToBeDeletedAt = nil // the share may have been undeleted after the backup
 		for _, r := range s.ReplicasOfShare(share.GetId()) {
 			next.Fencing.UnheardReplicaIds = append(next.Fencing.UnheardReplicaIds, r.GetId())
 		}
@@ -42,15 +41,15 @@ func (s *state) unsettle() {
 	}
 }
 
-// foundEpochs takes down what hosts said. An owner that has the newest epoch itself, when
-// all others have spoken, goes on under the next one: the promotions that the state does
-// not know of ended with it.
-func (tx *txn) foundEpochs(t *raftv1.ShareTransition) bool {
+// recordFoundEpochs stores the epochs that hosts reported after a restore. If all replicas have
+// reported and the recorded owner has the newest epoch, it continues under the next epoch: the
+// promotions missing from the state ended at that replica.
+func (tx *txn) recordFoundEpochs(t *raftv1.ShareTransition) bool {
 	s, ok := tx.s.Share(t.GetId())
 	found := t.GetFound()
 	f := s.GetFencing()
 	if !ok || tx.s.index < RestoredGap || f.GetEpoch() != found.GetExpectedEpoch() {
-		return false // what was never restored knows everything itself
+		return false // a state that was never restored knows all epochs
 	}
 	next := changeShare(s)
 	f = next.GetFencing()
@@ -58,28 +57,28 @@ func (tx *txn) foundEpochs(t *raftv1.ShareTransition) bool {
 		return slices.Contains(found.GetHeardReplicaIds(), id)
 	})
 	known := f.GetEpoch()
-	if fencing(s) {
-		known++ // the floor of a promotion that runs
+	if isFencing(s) {
+		known++ // a running promotion may have used the next epoch
 	}
 	if newer := found.GetNewerEpoch(); newer > known && newer >= f.GetNewerEpoch() {
 		f.NewerEpoch, f.NewerReplicaId = newer, found.GetNewerReplicaId()
 	}
-	tx.takeDown(next, found.GetUnknown(), known)
-	if f.GetNewerEpoch() != 0 && f.GetNewerReplicaId() == f.GetOwnerReplicaId() && len(f.GetUnheardReplicaIds()) == 0 && len(Undecided(next)) == 0 && !fencing(s) {
+	tx.recordUnknown(next, found.GetUnknown(), known)
+	if f.GetNewerEpoch() != 0 && f.GetNewerReplicaId() == f.GetOwnerReplicaId() && len(f.GetUnheardReplicaIds()) == 0 && len(Undecided(next)) == 0 && !isFencing(s) {
 		f.Epoch = f.GetNewerEpoch()
 		settle(f)
 		f.Preparing = nil
 		tx.nextEpoch(f, found.GetHeadGuid())
 		f.UnknownReplicas = nil
 	}
-	tx.goOn(next)
+	tx.resumeIfSettled(next)
 	tx.saveShare(s, next)
 	return true
 }
 
-// forget drops a replica that is gone from those who have to speak. Whoever deletes the
-// newest copy has decided against it; that another has the same epoch is found anew.
-func (tx *txn) forget(shareID, replicaID string) {
+// forgetUnheard stops an unsettled share from waiting for a deleted replica. Deleting the replica with
+// the newest epoch discards that epoch; if another replica has it too, the leader finds it again.
+func (tx *txn) forgetUnheard(shareID, replicaID string) {
 	s, ok := tx.s.Share(shareID)
 	if !ok || !Unsettled(s) {
 		return
@@ -90,6 +89,6 @@ func (tx *txn) forget(shareID, replicaID string) {
 	if f.GetNewerReplicaId() == replicaID {
 		f.NewerEpoch, f.NewerReplicaId = 0, ""
 	}
-	tx.goOn(next)
+	tx.resumeIfSettled(next)
 	tx.saveShare(s, next)
 }
