@@ -14,17 +14,18 @@ import (
 	"tarn/raftfsm"
 )
 
-// objection is what of a loss nobody has agreed to.
+// objection describes the part of a loss that the consent does not cover.
 type objection struct {
-	// text goes on after "the promotion".
+	// text completes a sentence that begins with "the promotion".
 	text string
-	// wider is the consent that allows all of it; nil where no consent does.
+	// wider is the consent that would cover the whole loss; nil if no consent can.
 	wider *tarnv1.Consent
-	// attested: somebody vouches that the former host is off.
+	// attested is true if an operator has attested that the former owner's host is off.
 	attested bool
 }
 
-// advice says how to agree, or what else to do. An empty op begins anew.
+// advice returns the command that gives the wider consent, or else another remedy. With an empty opID
+// the command starts a new promotion.
 func (o *objection) advice(replicaID, opID string) string {
 	if o.wider == nil {
 		return "Promote that replica, or delete the snapshot."
@@ -32,7 +33,7 @@ func (o *objection) advice(replicaID, opID string) string {
 	return "To agree to that: " + Repetition(replicaID, opID, o.wider, o.attested)
 }
 
-// objectionTo holds a loss against a consent; nil for nothing.
+// objectionTo compares a loss with a consent. It returns nil if the consent covers the loss.
 func (r *round) objectionTo(s *shareFacts, consent *tarnv1.Consent, loss *tarnv1.LossReport) *objection {
 	o := &objection{wider: &tarnv1.Consent{}, attested: s.fencing.GetAttestation() != "" || s.fencing.GetPreparing().GetAttestation() != ""}
 	if consent != nil {
@@ -51,7 +52,7 @@ func (r *round) objectionTo(s *shareFacts, consent *tarnv1.Consent, loss *tarnv1
 		if !lost.GetReplicated() {
 			continue
 		}
-		if holder := r.holder(s, lost); holder != "" {
+		if holder := r.replicaHolding(s, lost); holder != "" {
 			return &objection{text: fmt.Sprintf("would lose snapshot %s (%s), which replica %s has", lost.GetSnapshotId(), lost.GetName(), holder)}
 		}
 		if !slices.Contains(consent.GetLostGuids(), lost.GetGuid()) {
@@ -71,7 +72,7 @@ func (r *round) objectionTo(s *shareFacts, consent *tarnv1.Consent, loss *tarnv1
 	return o
 }
 
-// lostTime is how much time's writes a loss is, as the state machine counts it.
+// lostTime returns the span of writes in a loss, computed as the state machine does.
 func (r *round) lostTime(s *shareFacts, loss *tarnv1.LossReport) time.Duration {
 	if !forceVersion(r.view) {
 		return loss.GetKeptAge().AsDuration()
@@ -82,9 +83,9 @@ func (r *round) lostTime(s *shareFacts, loss *tarnv1.LossReport) time.Duration {
 	return raftfsm.LostTime(loss, r.now)
 }
 
-// Objection says which part of a forced promotion's loss the consent does not cover, and how to
-// agree to it. It returns "" if the consent covers everything. It also does while the owner's
-// host is heard of, because nothing is lost then.
+// Objection returns which part of a forced promotion's loss the consent does not cover, and how to
+// agree to it. It returns "" if the consent covers everything, or if the owner's host still reports,
+// because nothing is lost then.
 func Objection(policy Policy, view *raftfsm.View, observed *observe.Snapshot, target *tarnv1.Replica, consent *tarnv1.Consent) string {
 	r := &round{policy: policy, view: view, obs: observed, now: observed.Now, batch: &raftv1.Transitions{}}
 	share, ok := view.Share(target.GetShareId())
@@ -103,7 +104,8 @@ func Objection(policy Policy, view *raftfsm.View, observed *observe.Snapshot, ta
 	return o.text + "; nothing was stopped. " + o.advice(target.GetId(), "")
 }
 
-// Repetition returns the shell command with which somebody agrees to a promotion.
+// Repetition returns the shell command with which an operator gives this consent to a forced
+// promotion.
 func Repetition(replicaID, opID string, consent *tarnv1.Consent, attest bool) string {
 	text := "tarn replica promote " + replicaID + " --force"
 	if opID != "" {

@@ -13,8 +13,8 @@ import (
 	"tarn/raftfsm"
 )
 
-// DrainBlockers says what the drain of a host waits for: one sentence for each replica, in the
-// order of the shares. It is empty if the host is not draining.
+// DrainBlockers returns the reasons why the drain of a host is waiting: one sentence for each replica,
+// in the order of the shares. It is empty if the host is not draining.
 func DrainBlockers(policy Policy, view *raftfsm.View, observed *observe.Snapshot, hostID string) []string {
 	h, _ := view.Host(hostID)
 	if !draining(h) {
@@ -23,11 +23,12 @@ func DrainBlockers(policy Policy, view *raftfsm.View, observed *observe.Snapshot
 	return DrainPreview(policy, view, observed, h)
 }
 
-// DrainPreview is DrainBlockers for a host as it would be when its drain had begun.
+// DrainPreview is like DrainBlockers, but uses the given record of the host in place of the stored
+// one. It shows the blockers of a drain that has not begun.
 func DrainPreview(policy Policy, view *raftfsm.View, observed *observe.Snapshot, host *tarnv1.Host) []string {
 	r := &round{policy: policy, view: view, obs: observed, now: observed.Now, supposed: host}
 	hostID := host.GetId()
-	out := r.undeleted(hostID)
+	out := r.pendingDeletions(hostID)
 	for _, shareID := range r.sharesOn(hostID) {
 		for _, step := range r.drainPlan(shareID) {
 			if leaving, ok := view.Replica(step.Leaving); !ok || leaving.GetHostId() != hostID {
@@ -46,9 +47,10 @@ func DrainPreview(policy Policy, view *raftfsm.View, observed *observe.Snapshot,
 	return out
 }
 
-// undeleted says which replicas are replaced already, and wait for a silent host to remove them.
-func (r *round) undeleted(hostID string) []string {
-	if _, silent := r.quiet(hostID); !silent {
+// pendingDeletions returns a blocker for each replica that is already replaced but waits for a silent
+// host to delete it.
+func (r *round) pendingDeletions(hostID string) []string {
+	if _, silent := r.hostSilence(hostID); !silent {
 		return nil
 	}
 	h, _ := r.view.Host(hostID)
@@ -65,8 +67,9 @@ func draining(h *tarnv1.Host) bool {
 	return h.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING
 }
 
-// drains proposes the next step for every replica on a draining host, of the round's shares.
-func (r *round) drains() {
+// stepDrains proposes the next step for every replica on a draining host, among the shares of this
+// round.
+func (r *round) stepDrains() {
 	var shares []string
 	for h := range r.view.Hosts() {
 		switch {
@@ -104,12 +107,12 @@ func (r *round) drainPlan(shareID string) []schedule.DrainStep {
 		Promoting: raftfsm.Unsettled(share) || f.GetPhase() != tarnv1.FencingPhase_FENCING_PHASE_ACTIVE || f.GetPreparing() != nil && !f.GetPreparing().GetCancelled(),
 	}
 	for _, rep := range r.view.ReplicasOfShare(shareID) {
-		h := r.drained(rep.GetHostId())
-		_, silent := r.quiet(rep.GetHostId())
+		h := r.hostForDrain(rep.GetHostId())
+		_, silent := r.hostSilence(rep.GetHostId())
 		plan.Replicas = append(plan.Replicas, schedule.DrainReplica{
 			ID: rep.GetId(), Replaces: rep.GetMetadata()[schedule.ReplacesKey], Host: h.GetName(), Draining: draining(h),
 			Down: silent || h.GetState() != tarnv1.HostState_HOST_STATE_UP, Owner: f.GetOwnerReplicaId() == rep.GetId(),
-			Status: rep.GetStatus(), State: rep.GetReplicaState(), Keyless: extraspec.Encrypted(share.GetExtraSpecs()) && !r.keyed(rep),
+			Status: rep.GetStatus(), State: rep.GetReplicaState(), Keyless: extraspec.Encrypted(share.GetExtraSpecs()) && !r.hasKey(rep),
 			Unreachable: r.view.ReplicaUnreachable(share, rep),
 		})
 	}
@@ -132,7 +135,7 @@ func (r *round) drainPlan(shareID string) []schedule.DrainStep {
 		if steps[i].Action == schedule.DrainPromote && share.GetResizeStatus() == tarnv1.Status_STATUS_REVERTING {
 			steps[i] = schedule.DrainStep{Leaving: steps[i].Leaving, Reason: fmt.Sprintf("share %s (%s) waits for the end of its revert", share.GetName(), shareID)}
 		}
-		if steps[i].Action == schedule.DrainPromote && r.pausing(f) {
+		if steps[i].Action == schedule.DrainPromote && r.inDrainPause(f) {
 			steps[i] = schedule.DrainStep{Leaving: steps[i].Leaving, Reason: fmt.Sprintf(
 				"share %s (%s) waits: its write permission changed less than %s ago", share.GetName(), shareID, r.policy.DrainPause)}
 		}
@@ -140,8 +143,8 @@ func (r *round) drainPlan(shareID string) []schedule.DrainStep {
 	return steps
 }
 
-// drained is a host as a drain sees it.
-func (r *round) drained(hostID string) *tarnv1.Host {
+// hostForDrain returns a host's record; in a preview, the supposed record of the previewed host.
+func (r *round) hostForDrain(hostID string) *tarnv1.Host {
 	if r.supposed.GetId() == hostID {
 		return r.supposed
 	}
@@ -149,11 +152,11 @@ func (r *round) drained(hostID string) *tarnv1.Host {
 	return h
 }
 
-// endsAddress reports that a step moves a share away from its service address, and that no operator
-// has agreed to that.
+// endsAddress reports whether a step would cost a share its service address without an operator's
+// consent.
 func (r *round) endsAddress(share *tarnv1.Share, step schedule.DrainStep) bool {
 	leaving, _ := r.view.Replica(step.Leaving)
-	if share.GetShareNetworkId() == "" || step.Leaving != share.GetFencing().GetOwnerReplicaId() || r.drained(leaving.GetHostId()).GetDrainEndsAddresses() {
+	if share.GetShareNetworkId() == "" || step.Leaving != share.GetFencing().GetOwnerReplicaId() || r.hostForDrain(leaving.GetHostId()).GetDrainEndsAddresses() {
 		return false
 	}
 	switch step.Action {
@@ -167,15 +170,16 @@ func (r *round) endsAddress(share *tarnv1.Share, step schedule.DrainStep) bool {
 	return false
 }
 
-// keyed reports that the replica's host has said that it has the key.
-func (r *round) keyed(rep *tarnv1.Replica) bool {
+// hasKey reports whether the replica's host has reported the share's encryption key as available.
+func (r *round) hasKey(rep *tarnv1.Replica) bool {
 	seen := r.obs.Replica(rep)
 	return seen != nil && seen.Report.GetKeyState() == tarnv1.KeyState_KEY_STATE_AVAILABLE
 }
 
-// pausing keeps a drain from promoting again and again when the owner does not
-// come to rest: a cancelled promotion leaves an entry in the lineage.
-func (r *round) pausing(f *tarnv1.Fencing) bool {
+// inDrainPause reports whether the share's epoch changed within the last DrainPause. A cancelled
+// promotion changes it too, so the pause keeps a drain from retrying endlessly when the owner cannot
+// stop.
+func (r *round) inDrainPause(f *tarnv1.Fencing) bool {
 	l := f.GetLineage()
 	return len(l) > 1 && r.within(l[len(l)-1].GetAt(), r.policy.DrainPause)
 }
@@ -201,8 +205,8 @@ func (r *round) drainStep(shareID string, step schedule.DrainStep) {
 	}
 }
 
-// replace adds a replica elsewhere that takes the place of one that leaves. When
-// there is no room the drain waits; DrainBlockers says so.
+// replace proposes a new replica to replace the leaving one. If no pool fits, the drain waits and
+// DrainBlockers gives the reason.
 func (r *round) replace(shareID, leaving string) {
 	place, err := r.placeFor(leaving)
 	if err != nil {
@@ -213,7 +217,8 @@ func (r *round) replace(shareID, leaving string) {
 	r.addReplica(share, place, &tarnv1.Replica{Keep: old.GetKeep(), Metadata: map[string]string{schedule.ReplacesKey: leaving}})
 }
 
-// addReplica proposes a new replica at a place. rep has its policy and metadata.
+// addReplica proposes a new replica on the chosen pool. rep supplies its retention policy and
+// metadata.
 func (r *round) addReplica(share *tarnv1.Share, place schedule.Placement, rep *tarnv1.Replica) {
 	rep.Id, rep.ShareId, rep.HostId, rep.Pool = r.ids(), share.GetId(), place.HostID, place.Pool
 	instances := make(map[string]string)
@@ -231,12 +236,12 @@ func (r *round) addReplica(share *tarnv1.Share, place schedule.Placement, rep *t
 func (r *round) placeFor(leaving string) (schedule.Placement, error) {
 	old, _ := r.view.Replica(leaving)
 	share, _ := r.view.Share(old.GetShareId())
-	place, err := r.stayOrMove(r.request(share, leaving), old.GetAvailabilityZone())
+	place, err := r.placePreferringZone(r.placementRequest(share, leaving), old.GetAvailabilityZone())
 	if err != nil || !r.view.EndsAddress(share, nil, place.Zone) {
 		return place, err
 	}
-	// A place that the service address can follow to is better.
-	req, reachable := r.request(share, leaving), r.view.Unreachable(share)
+	// Prefer a pool to which the service address can move.
+	req, reachable := r.placementRequest(share, leaving), r.view.Unreachable(share)
 	req.Unreachable = func(h *tarnv1.Host, zone string) string {
 		if r.view.EndsAddress(share, nil, zone) {
 			return "it is in another subnet"
@@ -249,8 +254,9 @@ func (r *round) placeFor(leaving string) (schedule.Placement, error) {
 	return place, nil
 }
 
-// request asks for the place of one more replica of a share. leaving is the replica that it replaces, if any.
-func (r *round) request(share *tarnv1.Share, leaving string) *schedule.Request {
+// placementRequest returns the scheduler's request for one more replica of a share. leaving is the id
+// of the replica that it replaces, if any.
+func (r *round) placementRequest(share *tarnv1.Share, leaving string) *schedule.Request {
 	req := &schedule.Request{
 		SizeGiB: max(share.GetSizeGib(), share.GetPendingSizeGib()), ShareProto: share.GetShareProto(),
 		ExtraSpecs: share.GetExtraSpecs(), ReplicationType: share.GetReplicationType(), Unreachable: r.view.Unreachable(share),
@@ -268,8 +274,8 @@ func (r *round) request(share *tarnv1.Share, leaving string) *schedule.Request {
 	return req
 }
 
-// stayOrMove keeps a replica's zone if there is room in it.
-func (r *round) stayOrMove(req *schedule.Request, zone string) (schedule.Placement, error) {
+// placePreferringZone places a replica in zone if a pool there fits, and otherwise in any zone.
+func (r *round) placePreferringZone(req *schedule.Request, zone string) (schedule.Placement, error) {
 	req.AvailabilityZone = zone
 	if place, err := schedule.Place(req, r.inventory()); err == nil {
 		return place, nil
@@ -282,14 +288,14 @@ func (r *round) inventory() *schedule.Inventory {
 	if r.inv == nil {
 		r.inv = Inventory(r.view, r.obs)
 		if r.supposed != nil {
-			r.inv.PutHost(r.supposed, func(string) schedule.Usage { return schedule.Usage{} }) // it takes nothing
+			r.inv.PutHost(r.supposed, func(string) schedule.Usage { return schedule.Usage{} }) // a draining host gets no replicas, so its usage is irrelevant
 		}
 	}
 	return r.inv
 }
 
-// Inventory returns the pools that hosts have registered, with what is promised on them and their
-// last measurements. observed may be nil. It costs O(hosts).
+// Inventory returns all registered pools with their provisioned sizes and latest measured capacities.
+// observed may be nil. It costs O(hosts).
 func Inventory(view *raftfsm.View, observed *observe.Snapshot) *schedule.Inventory {
 	inv := schedule.NewInventory()
 	for h := range view.Hosts() {

@@ -7,16 +7,16 @@ import (
 	"tarn/raftfsm"
 )
 
-// expireWait is for a share that was restored in its last moment, which this round may not have
-// seen. Later the log refuses to restore it.
+// expireWait delays the final deletion past the scheduled time, because this round may not yet see a
+// restore made at the last moment. The state machine refuses later restores.
 const expireWait = time.Minute
 
-// steadyClock is how long a leader has to have led since its clock was last set, before it deletes
-// by the calendar. That leaves time to correct a wrong clock.
+// steadyClock is how long a leader must have led, with no step of its clock, before it deletes expired
+// shares. That leaves time to correct a wrong clock.
 const steadyClock = time.Hour
 
-// expire deletes for good what was deleted softly and was not restored in time: snapshots and
-// secondaries first, since the share goes with its last replica.
+// expire permanently deletes a soft-deleted share whose time is up. Snapshots and secondaries go
+// first, since the share is deleted with its last replica.
 func (r *round) expire(s *shareFacts) {
 	if end := s.GetScheduledToBeDeletedAt(); end == nil || r.now.Before(end.AsTime().Add(expireWait)) || r.obs.Now.Sub(r.obs.Since) < steadyClock {
 		return

@@ -12,11 +12,11 @@ import (
 	"tarn/raftfsm"
 )
 
-// failover begins a forced promotion when a share's type allows that and its owner
-// is gone for certain. It only begins what it can end: the proof is there, or a
-// command can get it, before writes are taken away.
+// failover begins a forced promotion when the share's extra specs allow that and its owner is
+// certainly lost. It begins only a promotion that can complete: the fencing proof must exist, or be
+// obtainable by a STONITH command, before writes are blocked.
 func (r *round) failover(s *shareFacts) {
-	choice := r.automatic(s)
+	choice := r.chooseFailover(s)
 	switch {
 	case choice.target != nil:
 		r.propose(&raftv1.Command{Verb: &raftv1.Command_PromoteReplica{PromoteReplica: &raftv1.PromoteReplica{
@@ -30,7 +30,7 @@ func (r *round) failover(s *shareFacts) {
 	}
 }
 
-// lossOfOwner begins a message about an owner that is lost.
+// lossOfOwner returns the opening words of a user message about a lost owner.
 func (r *round) lossOfOwner(s *shareFacts) string {
 	if r.ownerPoolLost(s) {
 		return "The active replica's pool is lost"
@@ -38,24 +38,24 @@ func (r *round) lossOfOwner(s *shareFacts) string {
 	return "The active replica's host is silent"
 }
 
-// failoverChoice is what automatic failover does about a share: promote target for
-// the reason, or nothing, and if that is worth a word, why not.
+// failoverChoice is the decision of automatic failover for a share. With a target, reason justifies
+// promoting it. Without one, a non-empty reason tells the users why there is no failover.
 type failoverChoice struct {
 	target *tarnv1.Replica
 	reason string
 }
 
-func (r *round) automatic(s *shareFacts) failoverChoice {
+func (r *round) chooseFailover(s *shareFacts) failoverChoice {
 	maxAge := extraspec.AutoFailover(s.GetExtraSpecs())
 	if maxAge == 0 || !s.mirrors() || s.fenced() || raftfsm.Unsettled(s.Share) {
 		return failoverChoice{}
 	}
 	owner, ok := r.view.Replica(s.owner())
 	switch {
-	case !ok || r.pausing(s.fencing) && s.cancelledItself():
+	case !ok || r.inDrainPause(s.fencing) && s.cancelledItself():
 		return failoverChoice{}
 	case r.ownerPoolStaysLost(s):
-		return r.awayFromPool(s, owner, maxAge)
+		return r.chooseAfterPoolLoss(s, owner, maxAge)
 	case !r.silent(owner.GetHostId()):
 		return failoverChoice{}
 	}
@@ -65,41 +65,43 @@ func (r *round) automatic(s *shareFacts) failoverChoice {
 	if !r.provable(s, owner.GetHostId()) {
 		return failoverChoice{reason: "nothing on that host ends its writes, and no STONITH command is configured for it. An operator can promote and attest that it is off"}
 	}
-	return r.best(s, maxAge)
+	return r.bestTarget(s, maxAge)
 }
 
-// awayFromPool is the choice for an owner whose pool is lost.
-func (r *round) awayFromPool(s *shareFacts, owner *tarnv1.Replica, maxAge time.Duration) failoverChoice {
+// chooseAfterPoolLoss is chooseFailover for an owner whose host reports but has lost its pool.
+func (r *round) chooseAfterPoolLoss(s *shareFacts, owner *tarnv1.Replica, maxAge time.Duration) failoverChoice {
 	if !r.leaseProves(owner.GetHostId()) {
 		return failoverChoice{reason: "the end of a lease on its host is no proof. An operator can switch that host off, and take over"}
 	}
-	choice := r.best(s, maxAge)
+	choice := r.bestTarget(s, maxAge)
 	if choice.target != nil && !r.leaseEnds(s) {
-		return failoverChoice{} // the owner is giving up its standing right
+		return failoverChoice{} // wait until the owner has given up its standing right
 	}
 	return choice
 }
 
-// silent reports a host that is neither heard of nor can hold a lease.
+// silent reports whether a host has missed its reports and can no longer hold a lease.
 func (r *round) silent(hostID string) bool {
 	return r.obs.Missed(hostID) && r.obs.LeaseExpired(hostID, r.policy.Wait(r.view))
 }
 
-// cancelledItself reports that the last promotion was the leader's and came to nothing.
+// cancelledItself reports whether the last promotion was an automatic failover that was cancelled.
 func (s *shareFacts) cancelledItself() bool {
 	return s.fencing.GetAutomatic() && s.fencing.GetProof() == tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED
 }
 
-// provable reports that it can be proved that a silent host does not write.
+// provable reports whether tarn can prove, without an operator, that the share's lost owner does not
+// write.
 func (r *round) provable(s *shareFacts, hostID string) bool {
-	if r.ownerPoolLost(s) { // a host that is heard of is not switched off
+	if r.ownerPoolLost(s) { // STONITH is not used on a host that still reports
 		return r.leaseEnds(s) && r.leaseProves(hostID)
 	}
 	return r.stonith(hostID) != nil || r.leaseEnds(s)
 }
 
-// best finds the replica that was least behind at the last contact with the owner.
-func (r *round) best(s *shareFacts, maxAge time.Duration) failoverChoice {
+// bestTarget chooses the replica with the least lag at the last contact with the owner, provided that
+// lag is at most maxAge.
+func (r *round) bestTarget(s *shareFacts, maxAge time.Duration) failoverChoice {
 	found := failoverChoice{reason: "no other replica can take over"}
 	least := time.Duration(-1)
 	for _, rep := range s.replicas {
@@ -122,8 +124,8 @@ func (r *round) best(s *shareFacts, maxAge time.Duration) failoverChoice {
 	return found
 }
 
-// canTakeOver reports that a replica would serve if it were promoted, without the
-// loss of a snapshot that is promised to be safe.
+// canTakeOver reports whether a replica could serve if it were promoted, without losing a snapshot
+// that had been replicated.
 func (r *round) canTakeOver(s *shareFacts, rep *tarnv1.Replica) bool {
 	report := s.report(rep.GetId())
 	host, _ := r.view.Host(rep.GetHostId())
@@ -137,16 +139,16 @@ func (r *round) canTakeOver(s *shareFacts, rep *tarnv1.Replica) bool {
 		return false
 	case report.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED || fatal(report):
 		return false
-	case extraspec.Encrypted(s.GetExtraSpecs()) && !r.keyed(rep), r.view.ReplicaUnreachable(s.Share, rep) != "":
+	case extraspec.Encrypted(s.GetExtraSpecs()) && !r.hasKey(rep), r.view.ReplicaUnreachable(s.Share, rep) != "":
 		return false
 	}
-	return !slices.ContainsFunc(s.lost(report), (*tarnv1.LostSnapshot).GetReplicated)
+	return !slices.ContainsFunc(s.lostSnapshots(report), (*tarnv1.LostSnapshot).GetReplicated)
 }
 
-// behindAtContact is how far a replica was behind at the most when its owner's host
-// was last heard of. A leader that never heard that host takes its own beginning.
+// behindAtContact returns an upper bound for a replica's lag at the last contact with the owner's
+// host, and whether it is known. A leader that never had contact uses the start of its leadership.
 func (r *round) behindAtContact(s *shareFacts, rep *tarnv1.Replica) (time.Duration, bool) {
-	behind, known := r.obs.BehindSince(s.heard(rep.GetId()), s.tenure())
+	behind, known := r.obs.BehindSince(s.heard(rep.GetId()), s.firstOwnedEpoch())
 	if !known {
 		return 0, false
 	}
@@ -164,9 +166,9 @@ func (r *round) behindAtContact(s *shareFacts, rep *tarnv1.Replica) (time.Durati
 	return max(0, behind-r.obs.Now.Sub(contact)), true
 }
 
-// tenure is the first of the epochs that the owner has had without a break: a promotion that
-// was taken back gave it another one.
-func (s *shareFacts) tenure() uint64 {
+// firstOwnedEpoch returns the first epoch of the owner's uninterrupted ownership. That can span
+// several epochs, since a cancelled promotion starts a new one.
+func (s *shareFacts) firstOwnedEpoch() uint64 {
 	from := s.fencing.GetEpoch()
 	for _, l := range slices.Backward(s.fencing.GetLineage()) {
 		if l.GetOwnerReplicaId() != s.owner() {
@@ -177,9 +179,9 @@ func (s *shareFacts) tenure() uint64 {
 	return from
 }
 
-// follow keeps an automatic failover honest while it runs: users are told once, and
-// one whose target is gone as well is taken back, so that whoever returns may write.
-func (r *round) follow(s *shareFacts) {
+// superviseAutoFailover notifies the users once of a running automatic failover. It cancels the
+// failover if the target is lost too, so that the owner may write again if it returns.
+func (r *round) superviseAutoFailover(s *shareFacts) {
 	f := s.fencing
 	if !f.GetAutomatic() {
 		return
@@ -188,11 +190,11 @@ func (r *round) follow(s *shareFacts) {
 		" by itself ("+f.GetConsent().GetReason()+").")
 	target, ok := r.view.Replica(f.GetTargetReplicaId())
 	if f.GetProof() == tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED && (!ok || r.obs.Missed(target.GetHostId())) {
-		r.revert(s, f.GetOpId())
+		r.proposeCancel(s, f.GetOpId())
 	}
 }
 
-// say tells a share's users something once per key.
+// say adds a user message about a promotion, unless the resource already has one with this key.
 func (r *round) say(s *shareFacts, about resource, key, text string) {
 	for m := range r.view.MessagesOfProject(s.GetProjectId()) {
 		if m.GetResourceId() == about.id && m.GetRequestId() == key {
@@ -202,15 +204,14 @@ func (r *round) say(s *shareFacts, about resource, key, text string) {
 	r.batch.Messages = append(r.batch.Messages, r.message(s, about, actionPromote, detailUnknown, text, key))
 }
 
-// FailoverBlocked says why a share does not fail over although its type asks for that and its
-// owner is gone. It returns "" if there is nothing to say. It costs O(replicas and snapshots of
-// the share).
+// FailoverBlocked returns why a share with tarn:auto_failover does not fail over although its owner is
+// lost; "" if nothing blocks it. It costs O(replicas and snapshots of the share).
 func FailoverBlocked(policy Policy, view *raftfsm.View, observed *observe.Snapshot, share *tarnv1.Share) string {
 	if extraspec.AutoFailover(share.GetExtraSpecs()) == 0 {
 		return ""
 	}
 	r := &round{policy: policy, view: view, obs: observed, now: observed.Now, batch: &raftv1.Transitions{}}
-	choice := r.automatic(r.facts(share))
+	choice := r.chooseFailover(r.facts(share))
 	if choice.target != nil {
 		return ""
 	}

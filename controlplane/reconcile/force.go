@@ -6,20 +6,21 @@ import (
 	"tarn/raftfsm"
 )
 
-// A promotion that somebody has agreed to force is a planned one that carries a consent. As
-// long as its owner can stop and send the rest, that is what happens, and nothing is lost.
-// The leader makes it a forced one when it sees that this cannot end, if the loss is agreed to.
+// A forced promotion begins as a planned one that carries a consent to data loss. As long as the owner
+// can stop and send its remaining data, it does, and nothing is lost. The leader switches to forced
+// mode only when that cannot complete and the consent covers the loss.
 
-// forceVersion says if forced promotions begin as planned ones, by the log's version.
+// forceVersion reports whether forced promotions begin as planned ones at the cluster's command
+// version.
 func forceVersion(v *raftfsm.View) bool { return v.CommandVersion() >= raftfsm.Version7 }
 
-// awaitsSecond reports that nothing may begin before another person has agreed.
+// awaitsSecond reports whether a required second consent is still missing.
 func awaitsSecond(second *tarnv1.SecondConsent) bool {
 	return second != nil && second.GetGivenBy() == ""
 }
 
-// prepareForced decides about a promotion that is prepared and carries a consent, while its
-// target has not caught up; due tells that nothing more has to be decided in this round.
+// prepareForced advances a prepared promotion that carries a consent. It returns true if it has
+// handled the promotion for this round, and false if the rules of a planned promotion apply.
 func (r *round) prepareForced(s *shareFacts, target *tarnv1.Replica) (due bool) {
 	p := s.fencing.GetPreparing()
 	expired := r.timeUp(s)
@@ -32,7 +33,7 @@ func (r *round) prepareForced(s *shareFacts, target *tarnv1.Replica) (due bool) 
 		}
 		return true
 	case r.obstacle(s, target) != noObstacle, r.ownerSilent(s) && r.needsAttestation(s, p.GetAttestation()):
-		// Nothing stops for a promotion that could not end.
+		// Do not stop the owner for a promotion that could not complete.
 		if expired {
 			r.cancel(s, p.GetOpId(), target.GetId(), "it waited for "+r.forcedWaitsFor(s, target).Text, "")
 		}
@@ -40,15 +41,16 @@ func (r *round) prepareForced(s *shareFacts, target *tarnv1.Replica) (due bool) 
 	case r.ownerSilent(s):
 		r.takeOver(s, target)
 		return true
-	case expired, r.stuck(target, p), s.rolledBack(target):
-		// The owner is heard of: it stops and sends the rest, however much that is.
+	case expired, r.targetStalled(target, p), s.rolledBack(target):
+		// The owner still reports: it stops and sends its remaining data, however much that is.
 		r.begin(s)
 		return true
 	}
 	return false
 }
 
-// takeOver begins a promotion whose owner is silent, if its loss is agreed to.
+// takeOver begins a promotion whose owner is silent, or cancels it if the consent does not cover the
+// loss.
 func (r *round) takeOver(s *shareFacts, target *tarnv1.Replica) {
 	p := s.fencing.GetPreparing()
 	if o := r.objectionTo(s, p.GetConsent(), r.foresee(s, target).Loss); o != nil {
@@ -58,43 +60,44 @@ func (r *round) takeOver(s *shareFacts, target *tarnv1.Replica) {
 	r.begin(s)
 }
 
-// needsAttestation reports that only a person can say that the owner does not write, and that
-// none has.
+// needsAttestation reports whether the only possible proof that the owner does not write is an
+// operator's attestation, and no usable one was given.
 func (r *round) needsAttestation(s *shareFacts, attestation string) bool {
 	owner, ok := r.view.Replica(s.owner())
 	return ok && (attestation == "" || r.ownerPoolLost(s)) && !r.provable(s, owner.GetHostId())
 }
 
-// awaitsAttestation reports that the owner of a promotion fell silent after the promotion began,
-// and that only an operator can say that it does not write. The promotion waits for the operator
-// or for the owner.
+// awaitsAttestation reports whether the owner fell silent after the promotion began, and only an
+// operator can confirm that it does not write. The promotion then waits for the operator or for the
+// owner.
 func (r *round) awaitsAttestation(s *shareFacts) bool {
 	f := s.fencing
 	return f.GetConsent() != nil && forceVersion(r.view) && f.GetProof() == unproved && r.ownerSilent(s) && r.needsAttestation(s, f.GetAttestation())
 }
 
-// stuck reports that a target gets nothing more from an owner that is heard of.
-func (r *round) stuck(target *tarnv1.Replica, p *tarnv1.Preparation) bool {
+// targetStalled reports whether a preparation is at least StopTime old and its target has received
+// nothing for that long.
+func (r *round) targetStalled(target *tarnv1.Replica, p *tarnv1.Preparation) bool {
 	return r.now.Sub(p.GetSince().AsTime()) >= r.policy.StopTime && r.receivesNothing(target)
 }
 
-// receivesNothing reports that a replica has received nothing for as long as an owner may take to
-// stop.
+// receivesNothing reports whether a replica has received no data for StopTime.
 func (r *round) receivesNothing(target *tarnv1.Replica) bool {
 	seen := r.obs.Replica(target)
 	return seen == nil || r.obs.Now.Sub(seen.Moved) >= r.policy.StopTime
 }
 
-// forceInstead makes a planned promotion that cannot end a forced one, if it carries a consent.
-// done reports that the promotion was decided on. A loss that nobody has agreed to ends it.
+// forceInstead switches a planned promotion that cannot complete to forced mode, if it carries a
+// consent. It cancels the promotion if the consent does not cover the loss. done is true in both
+// cases.
 func (r *round) forceInstead(s *shareFacts) (done bool) {
 	f := s.fencing
 	target, ok := r.view.Replica(f.GetTargetReplicaId())
-	if f.GetConsent() == nil || !forceVersion(r.view) || !ok || awaitsSecond(f.GetSecond()) || !r.hopeless(s, target) {
+	if f.GetConsent() == nil || !forceVersion(r.view) || !ok || awaitsSecond(f.GetSecond()) || !r.mustForce(s, target) {
 		return false
 	}
 	if o := r.objectionTo(s, f.GetConsent(), r.foresee(s, target).Loss); o != nil {
-		r.giveBack(s, "it "+o.text, " "+o.advice(target.GetId(), ""))
+		r.cancelStopped(s, "it "+o.text, " "+o.advice(target.GetId(), ""))
 		return true
 	}
 	r.propose(&raftv1.Command{Verb: &raftv1.Command_PromoteReplica{PromoteReplica: &raftv1.PromoteReplica{
@@ -103,9 +106,9 @@ func (r *round) forceInstead(s *shareFacts) (done bool) {
 	return true
 }
 
-// hopeless reports that a planned promotion cannot end, and that a forced one can: the owner
-// is silent, or it did not stop in time, or what it holds does not arrive.
-func (r *round) hopeless(s *shareFacts, target *tarnv1.Replica) bool {
+// mustForce reports whether a planned promotion cannot complete but a forced one can: the owner is
+// silent, or did not stop in time, or its final snapshot does not reach the target.
+func (r *round) mustForce(s *shareFacts, target *tarnv1.Replica) bool {
 	f := s.fencing
 	owner, ok := r.view.Replica(s.owner())
 	if !ok || !r.revocable(s) || r.obstacle(s, target) != noObstacle {
@@ -122,12 +125,12 @@ func (r *round) hopeless(s *shareFacts, target *tarnv1.Replica) bool {
 	return proof != unproved || r.stonith(host) != nil && r.silent(host)
 }
 
-// adviceOnReturn is what can be done when an owner is back.
+// adviceOnReturn is the advice in the user message for an owner that has come back.
 const adviceOnReturn = " A promotion without --force moves the share without loss."
 
-// returned reports that the owner of a forced promotion that waits for a consent is there
-// again: it has what nobody agreed to lose.
-func (r *round) returned(s *shareFacts) bool {
+// ownerReturned reports whether the owner of a forced promotion reports again and the promotion can
+// still be cancelled. That owner still has the data that the promotion would lose.
+func (r *round) ownerReturned(s *shareFacts) bool {
 	owner, ok := r.view.Replica(s.owner())
 	return ok && forceVersion(r.view) && r.revocable(s) && r.obs.Heard(owner.GetHostId()) && !r.ownerPoolLost(s)
 }

@@ -13,8 +13,9 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// tellPruning tells a share's users once which snapshots a replica gave up to make room in its pool.
-func (r *round) tellPruning(s *shareFacts, rep *tarnv1.Replica, p *tarnv1.EarlyPruning) {
+// reportPruning adds a user message, once per event, about the snapshots that a replica removed early
+// because its pool was short of space.
+func (r *round) reportPruning(s *shareFacts, rep *tarnv1.Replica, p *tarnv1.EarlyPruning) {
 	if p == nil {
 		return
 	}
@@ -44,19 +45,22 @@ func (r *round) tellPruning(s *shareFacts, rep *tarnv1.Replica, p *tarnv1.EarlyP
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// rolledBack reports that a copy has newer data than the active replica, and waits for a decision.
+// rolledBack reports whether a secondary has newer data than the active replica, which was rolled
+// back, and waits for a decision.
 func (s *shareFacts) rolledBack(target *tarnv1.Replica) bool {
 	return s.report(target.GetId()).GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_ROLLED_BACK
 }
 
-// RollbackAdvice says why a copy of an active replica that was rolled back cannot be promoted as planned.
+// RollbackAdvice returns the text that explains why a planned promotion is impossible after the active
+// replica was rolled back, and lists the options.
 func RollbackAdvice(replicaID string) string {
 	return "the active replica was rolled back, and this copy has the newer data. To go on from them: `tarn replica promote " + replicaID +
 		" --force --reason 'mistaken rollback'`. To keep the rollback, write to the share, and promote when the copy is in sync"
 }
 
-// losesHistory says why a replica that was replaced may have states that its successor lacks; "" if it has
-// none. A successor has the same policy, but is sent only the history of the active replica.
+// losesHistory returns why deleting a replaced replica might lose states of the share's history; "" if
+// it would not. The replacement has the same retention policy, but receives only the history of the
+// active replica.
 func (r *round) losesHistory(share *tarnv1.Share, rep *tarnv1.Replica) string {
 	if extraspec.Keep(share, rep) == nil {
 		return ""
@@ -68,7 +72,7 @@ func (r *round) losesHistory(share *tarnv1.Share, rep *tarnv1.Replica) string {
 		}
 	}
 	seen := r.obs.Replica(rep)
-	_, silent := r.quiet(rep.GetHostId())
+	_, silent := r.hostSilence(rep.GetHostId())
 	switch {
 	case seen != nil && successor != nil && seen.Report.GetHistory() != nil && successor.Report.GetHistory() != nil:
 		if more := seen.Report.GetHistory().GetKeptStates() - successor.Report.GetHistory().GetKeptStates(); more > 0 {
@@ -77,5 +81,5 @@ func (r *round) losesHistory(share *tarnv1.Share, rep *tarnv1.Replica) string {
 	case rep.GetKeep() != "", seen == nil && !silent, successor == nil:
 		return "may have states of the share's history that its successor lacks: their hosts have not said"
 	}
-	return "" // of the share's policy, on a host that is lost or too old to say
+	return "" // rep follows the share's policy, and its host is lost or too old to report history
 }

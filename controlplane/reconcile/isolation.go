@@ -15,11 +15,13 @@ const (
 	standingEnds   = tarnv1.OnIsolation_ON_ISOLATION_ENDING
 )
 
-// standingCapability is that of hosts whose agents know standing rights.
+// standingCapability is advertised by hosts whose agents support standing rights: permissions to write
+// that do not expire.
 const standingCapability = "standing_rights"
 
-// isolation has the log say what the owner of a share does without the control plane.
-func (r *round) isolation(s *shareFacts) {
+// updateIsolation adds a transition if the share's on_isolation has to change. That field sets whether
+// the owner keeps serving when it is cut off from the control plane.
+func (r *round) updateIsolation(s *shareFacts) {
 	f := s.fencing
 	wanted := extraspec.ServesInIsolation(s.GetExtraSpecs(), r.obs.NoThirdVote) && !r.poolFailoverDue(s)
 	if !wanted && !raftfsm.MayStand(s.Share) || !MayBeWritten(s.Share) || r.view.CommandVersion() < raftfsm.Version7 {
@@ -32,8 +34,8 @@ func (r *round) isolation(s *shareFacts) {
 	}
 }
 
-// nextIsolation goes one step towards what is wanted. Nothing changes for a silent owner: it
-// would not hear of it.
+// nextIsolation returns the next value of on_isolation on the way to the wanted one. It keeps the
+// value while the owner is silent, because the owner would not learn of a change.
 func (r *round) nextIsolation(s *shareFacts, serve bool) tarnv1.OnIsolation {
 	is := s.fencing.GetOnIsolation()
 	owner, _ := r.view.Replica(s.owner())
@@ -52,8 +54,9 @@ func (r *round) nextIsolation(s *shareFacts, serve bool) tarnv1.OnIsolation {
 	return is
 }
 
-// leaseEnds reports that the owner of a share stops at the end of its lease. After a restore that
-// is unknown until the owner is heard of: it may have got a standing right since the backup.
+// leaseEnds reports whether the owner of a share is certain to stop when its lease expires. After a
+// restore that is unknown until the owner reports, since it may have got a standing right after the
+// backup.
 func (r *round) leaseEnds(s *shareFacts) bool {
 	owner, _ := r.view.Replica(s.owner())
 	host, _ := r.view.Host(owner.GetHostId())
@@ -61,9 +64,10 @@ func (r *round) leaseEnds(s *shareFacts) bool {
 	return !raftfsm.MayStand(s.Share) && !unknown && enforced(r.fenceClass(owner.GetHostId()))
 }
 
-// foreignEpoch handles an epoch that this log does not know although it was never restored: two
-// servers have each taken over, and the other one has given way. False: that is not the case.
-func (r *round) foreignEpoch(s *shareFacts, epoch uint64) bool {
+// passForeignEpoch handles a reported epoch that this log does not know although it was never
+// restored: each of two servers took over, and the other one has yielded. It returns false if the
+// share is not in that situation.
+func (r *round) passForeignEpoch(s *shareFacts, epoch uint64) bool {
 	if !raftfsm.MayStand(s.Share) || r.view.Index() >= raftfsm.RestoredGap {
 		return false
 	}

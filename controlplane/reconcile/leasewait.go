@@ -15,8 +15,8 @@ import (
 //   - A leader lowers the log's time to its own once it has led for as long as the log's
 //     time. No earlier lease can be left then.
 
-// Wait returns how long after a possible grant an owner may still write, whichever leader granted
-// the lease.
+// Wait returns how long after a possible grant an owner may still write, whichever leader granted the
+// lease.
 func (p Policy) Wait(v *raftfsm.View) time.Duration { return max(p.LeaseWait, v.LeaseWait()) }
 
 // MayGrant reports whether this leader may grant leases: the log must make later leaders wait long

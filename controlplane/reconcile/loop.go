@@ -14,7 +14,7 @@ import (
 	"tarn/raftfsm"
 )
 
-// State gives the replicated state.
+// State provides the replicated state.
 type State interface {
 	View() *raftfsm.View
 }
@@ -29,18 +29,19 @@ type Proposer interface {
 type Config struct {
 	State    State
 	Proposer Proposer
-	// Soft and Leases are the leader's memory. The caller of Run has called Lead of both.
+	// Soft and Leases are the leader's in-memory state. Call Lead on both before Run.
 	Soft   *observe.State
 	Leases *observe.Leases
 	Policy Policy
-	// ThirdVote reports that the control plane outlives the loss of any storage host; nil: it does.
+	// ThirdVote reports whether the control plane keeps its quorum after the loss of any storage host.
+	// A nil function means that it does.
 	ThirdVote func(*raftfsm.View) bool
 	// NewID makes ids of replicas, promotions and messages.
 	NewID  func() string
 	Logger *slog.Logger
-	// Interval is the pause between two rounds over all shares: lags grow and hosts fall silent
-	// without an event. Rounds in between look only at what has changed. A large cluster pauses for
-	// longer while all its hosts report in time. Default 500 ms.
+	// Interval is the pause between two rounds over all shares, which are needed because lags grow and
+	// hosts fall silent without an event. Rounds in between visit only changed shares. A large cluster
+	// pauses for longer while all its hosts report on time. Default 500 ms.
 	Interval time.Duration
 	// Measure is called after every round with the time that Step took; nil for none.
 	Measure func(took time.Duration, commands int)
@@ -79,9 +80,9 @@ func NewLoop(cfg Config) (*Loop, error) {
 	return &Loop{cfg: cfg}, nil
 }
 
-// Run calls Step and proposes its commands until ctx ends, with the leadership, and returns nil
-// then. It tries again if the log refuses for a while, as after a transfer of leadership that
-// failed. It may run again for the next leadership, one at a time.
+// Run calls Step and proposes its commands until ctx, which ends with the leadership, is done; then it
+// returns nil. It retries when proposals fail temporarily, as after a failed transfer of leadership.
+// Run may be called again for the next leadership, but not concurrently.
 func (l *Loop) Run(ctx context.Context) error {
 	l.past, l.last = memory{}, lastRound{}
 	for ctx.Err() == nil {
@@ -94,7 +95,7 @@ func (l *Loop) Run(ctx context.Context) error {
 			sleep(ctx, l.cfg.Interval)
 			continue
 		}
-		// A large cluster takes long to look over: think for a fifth of the time at most.
+		// A round is slow in a large cluster: spend at most a fifth of the time on planning.
 		sleep(ctx, 4*thought)
 		passed := max(0, begun.Sub(l.swept)).Truncate(l.cfg.Interval)
 		await(ctx, view, heard, l.swept.Add(passed+l.cfg.Interval))
@@ -102,11 +103,11 @@ func (l *Loop) Run(ctx context.Context) error {
 	return nil
 }
 
-// sweepShare is the part of the time, one in so many, that rounds over all shares take while
-// nothing is wrong. A host's reports have its shares looked at anyway.
+// sweepShare limits rounds over all shares to 1/sweepShare of the time while all hosts report on time.
+// Each report triggers a round over its own shares anyway.
 const sweepShare = 500
 
-// sweepDue reports that it is time to look at all shares.
+// sweepDue reports whether the next round has to visit all shares.
 func (l *Loop) sweepDue(view *raftfsm.View, observed *observe.Snapshot) bool {
 	since := observed.Now.Sub(l.swept)
 	if since < l.cfg.Interval {
@@ -144,9 +145,9 @@ func sleep(ctx context.Context, d time.Duration) {
 	}
 }
 
-// think is Step for the shares that need a look. The view is older than the snapshot of the
-// reports, as Step demands.
-func (l *Loop) think(view *raftfsm.View, now time.Time) []*raftv1.Command {
+// plan runs Step for the shares that need attention. The view is older than the snapshot of the
+// reports, as Step requires.
+func (l *Loop) plan(view *raftfsm.View, now time.Time) []*raftv1.Command {
 	reported := l.cfg.Soft.TakeNews()
 	observed := l.cfg.Soft.Snapshot(now, l.cfg.Leases)
 	observed.NoThirdVote = l.cfg.ThirdVote != nil && !l.cfg.ThirdVote(view)
@@ -165,10 +166,11 @@ func (l *Loop) think(view *raftfsm.View, now time.Time) []*raftv1.Command {
 	return commands
 }
 
-// round proposes what is due, one command after the other.
+// round plans the commands that are due and proposes them one by one. It returns the time spent on
+// planning.
 func (l *Loop) round(ctx context.Context, view *raftfsm.View) (thought time.Duration, err error) {
 	now := time.Now()
-	commands := l.think(view, now)
+	commands := l.plan(view, now)
 	thought = time.Since(now)
 	proposed := 0
 	due := l.past.due(commands, now)
@@ -208,7 +210,7 @@ func (p Policy) Watch(soft *observe.State, v *raftfsm.View, replicaID string) {
 	}
 }
 
-// note keeps the leader's memory of promotions.
+// note updates the leader's in-memory timers of promotions after a command was applied.
 func (l *Loop) note(cmd *raftv1.Command, result *raftfsm.Result) {
 	if result.Err != nil {
 		return

@@ -14,14 +14,14 @@ import (
 	"tarn/raftfsm"
 )
 
-// ShareForecast is what becomes of a share when the host that serves it is lost.
+// ShareForecast predicts the failover of one share when the host that serves it is lost.
 type ShareForecast struct {
 	Share *tarnv1.Share
 	// Target is the replica that would take over with the least loss. If it is nil, none can, and
 	// Obstacle has the reason.
 	Target *tarnv1.Replica
 	Forecast
-	// OpID is that of a promotion of Target that runs already. Waits is the reason for its wait.
+	// OpID identifies a promotion of Target that is already running. Waits is the reason why it waits.
 	OpID  string
 	Waits Wait
 }
@@ -32,18 +32,19 @@ type LostHost struct {
 	SilentFor  time.Duration
 	TakeoverIn time.Duration
 	Missing    tarnv1.MissingProof
-	// Pools are the lost pools of a host that is heard of. Only their shares are listed.
+	// Pools are the lost pools of a host that still reports. If there are any, only their shares are
+	// listed.
 	Pools []string
 	// Shares are sorted by name.
 	Shares []ShareForecast
 }
 
-// ForeseeHost returns what a forced failover of every share that a host serves would do. It costs
-// O(replicas and snapshots of the shares on the host).
+// ForeseeHost predicts a forced failover of every share that a host serves. It costs O(replicas and
+// snapshots of the shares on the host).
 func ForeseeHost(policy Policy, view *raftfsm.View, observed *observe.Snapshot, hostID string) LostHost {
 	r := &round{policy: policy, view: view, obs: observed, now: observed.Now, batch: &raftv1.Transitions{}}
 	var out LostHost
-	out.SilentFor, out.Silent = r.quiet(hostID)
+	out.SilentFor, out.Silent = r.hostSilence(hostID)
 	if seen := observed.Hosts[hostID]; !out.Silent && seen != nil && len(seen.LostPools) > 0 {
 		out.Silent, out.Pools = true, slices.Sorted(maps.Keys(seen.LostPools))
 		out.SilentFor = observed.Now.Sub(slices.MaxFunc(slices.Collect(maps.Values(seen.LostPools)), time.Time.Compare))
@@ -58,12 +59,12 @@ func ForeseeHost(policy Policy, view *raftfsm.View, observed *observe.Snapshot, 
 			continue
 		}
 		s := r.facts(share)
-		out.Shares = append(out.Shares, r.successor(s))
+		out.Shares = append(out.Shares, r.chooseTarget(s))
 		leasesEnd = leasesEnd && r.leaseEnds(s)
 	}
-	out.TakeoverIn, out.Missing = r.takeover(hostID, leasesEnd)
+	out.TakeoverIn, out.Missing = r.takeoverEstimate(hostID, leasesEnd)
 	if out.Pools != nil {
-		out.TakeoverIn, out.Missing = r.poolTakeover(hostID)
+		out.TakeoverIn, out.Missing = r.poolTakeoverEstimate(hostID)
 	}
 	slices.SortFunc(out.Shares, func(a, b ShareForecast) int {
 		return cmp.Or(cmp.Compare(a.Share.GetName(), b.Share.GetName()), cmp.Compare(a.Share.GetId(), b.Share.GetId()))
@@ -71,14 +72,14 @@ func ForeseeHost(policy Policy, view *raftfsm.View, observed *observe.Snapshot, 
 	return out
 }
 
-// successor finds the replica that would take a share over.
-func (r *round) successor(s *shareFacts) ShareForecast {
+// chooseTarget returns the forecast for the replica that would take over a share.
+func (r *round) chooseTarget(s *shareFacts) ShareForecast {
 	out := ShareForecast{Share: s.Share}
 	if s.fenced() {
-		return r.running(s, s.fencing.GetOpId(), s.fencing.GetTargetReplicaId())
+		return r.forecastRunning(s, s.fencing.GetOpId(), s.fencing.GetTargetReplicaId())
 	}
 	if p := s.fencing.GetPreparing(); p != nil && !p.GetCancelled() {
-		return r.running(s, p.GetOpId(), p.GetTargetReplicaId())
+		return r.forecastRunning(s, p.GetOpId(), p.GetTargetReplicaId())
 	}
 	var refusals []string
 	var obstacles []tarnv1.FailoverObstacle
@@ -88,7 +89,7 @@ func (r *round) successor(s *shareFacts) ShareForecast {
 		}
 		f := r.foresee(s, rep)
 		if f.Obstacle == "" {
-			f.hinder(r.reservation(s, rep, f.Loss))
+			f.addObstacle(r.bulkFailoverObstacle(s, rep, f.Loss))
 		}
 		if f.Obstacle != "" {
 			refusals, obstacles = append(refusals, r.hostName(rep)+": "+f.Obstacle), append(obstacles, f.Obstacles...)
@@ -101,15 +102,15 @@ func (r *round) successor(s *shareFacts) ShareForecast {
 	switch {
 	case out.Target != nil:
 	case len(refusals) == 0:
-		out.hinder(tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_REPLICA, "")
+		out.addObstacle(tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_REPLICA, "")
 	default:
 		out.Obstacle, out.Obstacles = strings.Join(refusals, "; "), obstacles
 	}
 	return out
 }
 
-// cost ranks the replicas that could take over by their age. One that the share's address cannot
-// follow to wins only if it is newer by more than the RPO.
+// cost ranks the replicas that could take over by the age of their data. A replica that clients could
+// not reach at the share's address wins only if it is newer by more than the RPO.
 func (r *round) cost(s *shareFacts, rep *tarnv1.Replica, loss *tarnv1.LossReport) time.Duration {
 	age := loss.GetKeptAge().AsDuration()
 	if r.view.ReplicaUnreachable(s.Share, rep) != "" {
@@ -118,14 +119,15 @@ func (r *round) cost(s *shareFacts, rep *tarnv1.Replica, loss *tarnv1.LossReport
 	return age
 }
 
-// running is a share that is promoted already: that goes on, under its own number.
-func (r *round) running(s *shareFacts, op, targetID string) ShareForecast {
+// forecastRunning returns the forecast for a share whose promotion is already running. That promotion
+// continues under its own op_id.
+func (r *round) forecastRunning(s *shareFacts, op, targetID string) ShareForecast {
 	out := ShareForecast{Share: s.Share}
 	target, ok := r.view.Replica(targetID)
 	if ok {
 		out.Forecast = r.foresee(s, target)
 	} else {
-		out.hinder(tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_REPLICA, "that replica is gone")
+		out.addObstacle(tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_REPLICA, "that replica is gone")
 	}
 	if out.Obstacle != "" {
 		out.Obstacle = fmt.Sprintf("a promotion to %s is running, and %s: `tarn replica cancel-promotion %s`", r.hostName(target), out.Obstacle, s.GetId())
@@ -136,14 +138,14 @@ func (r *round) running(s *shareFacts, op, targetID string) ShareForecast {
 	return out
 }
 
-// reservation is why a replica is not taken without a look at the single share, although
-// it could be promoted.
-func (r *round) reservation(s *shareFacts, rep *tarnv1.Replica, loss *tarnv1.LossReport) (tarnv1.FailoverObstacle, string) {
+// bulkFailoverObstacle returns why the failover of a whole host does not choose a replica, although an
+// operator could promote it for the single share.
+func (r *round) bulkFailoverObstacle(s *shareFacts, rep *tarnv1.Replica, loss *tarnv1.LossReport) (tarnv1.FailoverObstacle, string) {
 	if s.report(rep.GetId()).GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED {
 		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_DATA_DAMAGED, ""
 	}
 	for _, lost := range loss.GetLostSnapshots() {
-		if lost.GetReplicated() && r.holder(s, lost) != "" {
+		if lost.GetReplicated() && r.replicaHolding(s, lost) != "" {
 			return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_SNAPSHOT_MISSING, "it lacks snapshot " + cmp.Or(lost.GetName(), lost.GetSnapshotId()) + ", which another replica has"
 		}
 	}

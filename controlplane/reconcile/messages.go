@@ -15,11 +15,11 @@ const (
 	actionDelete  = "007"
 
 	detailUnknown = "001"
-	// detailDriver is Manila's "storage driver" class: the host could not do it.
+	// detailDriver is Manila's "storage driver" class: the operation failed on the host.
 	detailDriver = "010"
 )
 
-// resource names what a message is about.
+// resource identifies the subject of a user message.
 type resource struct{ kind, id string }
 
 func resourceOf(s *shareFacts, rep *tarnv1.Replica) resource {
@@ -32,9 +32,9 @@ func resourceOf(s *shareFacts, rep *tarnv1.Replica) resource {
 func shareResource(s *shareFacts) resource          { return resource{"SHARE", s.GetId()} }
 func snapshotResource(snap *snapshotFacts) resource { return resource{"SHARE_SNAPSHOT", snap.GetId()} }
 
-// complain tells the users of the share's project of what a host could not do. It is only
-// called beside a transition, so that it is said once.
-func (r *round) complain(s *shareFacts, about resource, action, text string) {
+// reportFailure adds a user message about an operation that failed on a host. It does not deduplicate,
+// so callers use it only together with a transition, which happens once.
+func (r *round) reportFailure(s *shareFacts, about resource, action, text string) {
 	r.batch.Messages = append(r.batch.Messages, r.message(s, about, action, detailDriver, text, ""))
 }
 
@@ -94,8 +94,8 @@ func Sentence(e *tarnv1.ReplicaError) string {
 	return "The storage host could not do it. Ask the operator; the replica's error says more."
 }
 
-// fault is what keeps a secondary from following, its own trouble or its source's;
-// nil when no storage is at fault.
+// fault returns the storage error that keeps a secondary from replicating, on its own host or its
+// source's; nil if there is none.
 func (s *shareFacts) fault(report *tarnv1.ReplicaReport) *tarnv1.ReplicaError {
 	for _, e := range []*tarnv1.ReplicaError{report.GetError(), s.report(s.owner()).GetError()} {
 		if storageFault(e) {
@@ -105,14 +105,14 @@ func (s *shareFacts) fault(report *tarnv1.ReplicaReport) *tarnv1.ReplicaError {
 	return nil
 }
 
-// storageFault reports an error that the agent retries but that somebody has to
-// mend. One that comes and goes with a network or a source is no news to users.
+// storageFault reports whether an error needs a person to fix it, although the agent retries.
+// Transient errors of the network or the source are not reported to users.
 func storageFault(e *tarnv1.ReplicaError) bool {
 	switch e.GetCode() {
 	case tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_OUT_OF_SPACE,
 		tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_QUOTA_EXCEEDED,
 		tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_POOL_UNAVAILABLE,
-		tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING, // renamed
+		tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING, // with retrying: the dataset was renamed
 		tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STREAM_CORRUPT,
 		tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STREAM_REFUSED,
 		tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STORAGE_UNRESPONSIVE,

@@ -11,18 +11,18 @@ import (
 )
 
 const (
-	// littleBehind is a lag that is small: with a snapshot every second, and the time that it
-	// travels, there is hardly less while a client writes.
+	// littleBehind is the lag at which a target counts as caught up. With one snapshot a second plus
+	// the transfer time, the lag hardly gets smaller while a client writes.
 	littleBehind = 5 * time.Second
-	// catchUpTime is how long a target may try to get below it. Then the share's RPO is
-	// enough: a share that is written faster than that is sent has no better moment.
+	// catchUpTime is how long a target may try to get below littleBehind. After that a lag within the
+	// RPO suffices: a share that is written faster than it is sent will not reach a better moment.
 	catchUpTime = 15 * time.Second
 	// overdue is how late a report may be.
 	overdue = time.Second
 )
 
-// prepare decides on a planned promotion before anything stops. The owner is told to stop when
-// its target has caught up, so that little is left to send while nobody may write.
+// prepare advances a promotion that has not stopped its owner yet. The owner is stopped when the
+// target has caught up, so that little is left to send while writes are blocked.
 func (r *round) prepare(s *shareFacts) {
 	p := s.fencing.GetPreparing()
 	if p == nil || p.GetCancelled() {
@@ -33,7 +33,7 @@ func (r *round) prepare(s *shareFacts) {
 	case !ok || target.GetId() == s.owner() || deleting(target) || raftfsm.Unmanaging(target.GetStatus()):
 		r.cancel(s, p.GetOpId(), p.GetTargetReplicaId(), "its target is no replica any more that could take over", "")
 	case p.GetConsent() == nil && r.ownerSilent(s):
-		r.abandoned(s, p.GetOpId(), target.GetId())
+		r.cancelOwnerGone(s, p.GetOpId(), target.GetId())
 	case r.obs.Missed(target.GetHostId()):
 		r.cancel(s, p.GetOpId(), target.GetId(), "its target's host is silent", "")
 	case r.prepareForced(s, target):
@@ -55,22 +55,22 @@ func (r *round) cancelLate(s *shareFacts, target *tarnv1.Replica) {
 		r.cancel(s, p.GetOpId(), target.GetId(), "files of the share are open on the host of the active replica"+opened+by, adviceOnOpen)
 		return
 	}
-	r.cancel(s, p.GetOpId(), target.GetId(), "the replica has not caught up since "+clock(p.GetSince().AsTime())+", and it waited for "+r.lacks(s, target, false).Text, adviceOnLag)
+	r.cancel(s, p.GetOpId(), target.GetId(), "the replica has not caught up since "+clock(p.GetSince().AsTime())+", and it waited for "+r.whyNotReady(s, target, false).Text, adviceOnLag)
 }
 
-// begin has the owner stop.
+// begin proposes the command that stops the owner for the prepared promotion.
 func (r *round) begin(s *shareFacts) {
 	owner, _ := r.view.Replica(s.owner())
-	r.moving().stopping[owner.GetHostId()]++
-	r.propose(r.view.Beginning(s.Share, r.stopTime(s)))
+	r.countMoves().stopping[owner.GetHostId()]++
+	r.propose(r.view.BeginPromotionCommand(s.Share, r.stopTime(s)))
 }
 
-// adviceOnLag is what can be done about a target that does not catch up.
+// adviceOnLag is the advice in the user message about a target that does not catch up.
 const adviceOnLag = " Promote again when `tarn replica show` says that the replica is in sync and little behind, give it longer with --quiesce-wait-time (1h at the most), " +
 	"or promote with --at-once: writes are refused then until it has the rest."
 
-// stopTime is how long the owner may take to stop: what is left of the time that the
-// promotion was given.
+// stopTime returns how long the owner may take to stop: the rest of the promotion's own timeout, or
+// StopTime if it has none.
 func (r *round) stopTime(s *shareFacts) *durationpb.Duration {
 	if s.fencing.GetPreparing().GetUntil() == nil {
 		return durationpb.New(r.policy.StopTime)
@@ -78,12 +78,12 @@ func (r *round) stopTime(s *shareFacts) *durationpb.Duration {
 	return durationpb.New(max(time.Second, r.timeLeft(s)))
 }
 
-// ready reports that a prepared promotion would stop writes for a short time only.
+// ready reports whether a prepared promotion would block writes only briefly if it began now.
 func (r *round) ready(s *shareFacts, target *tarnv1.Replica) bool {
-	return r.caughtUp(s, target) && r.free(s)
+	return r.caughtUp(s, target) && r.noOpenFiles(s)
 }
 
-// caughtUp reports that the target of a prepared promotion lacks little of what its owner has.
+// caughtUp reports whether the target of a prepared promotion is healthy and nearly up to date.
 func (r *round) caughtUp(s *shareFacts, target *tarnv1.Replica) bool {
 	p := s.fencing.GetPreparing()
 	host, _ := r.view.Host(target.GetHostId())
@@ -92,7 +92,7 @@ func (r *round) caughtUp(s *shareFacts, target *tarnv1.Replica) bool {
 	lag, known := r.obs.Lag(seen)
 	switch {
 	case !known || r.obs.Now.Sub(seen.At) > r.obs.ReportInterval+overdue:
-		return false // Its word was good, but it has not said it again.
+		return false // The lag is unknown, or its report is too old.
 	case len(report.GetDifferingProperties()) > 0:
 		return false
 	case !report.GetReady() || host.GetState() != tarnv1.HostState_HOST_STATE_UP:
@@ -105,8 +105,9 @@ func (r *round) caughtUp(s *shareFacts, target *tarnv1.Replica) bool {
 	return r.stopsBriefly(s, target, lag)
 }
 
-// enough is the lag that a prepared promotion may begin with by now.
-func (r *round) enough(s *shareFacts) time.Duration {
+// acceptableLag returns the lag with which a prepared promotion may begin now. It rises to the RPO
+// after catchUpTime.
+func (r *round) acceptableLag(s *shareFacts) time.Duration {
 	if r.now.Sub(s.fencing.GetPreparing().GetSince().AsTime()) < catchUpTime {
 		return littleBehind
 	}

@@ -14,9 +14,9 @@ import (
 	"tarn/raftfsm"
 )
 
-// promotion advances the share's promotion by at most one step per round: the
-// next one follows from what this one committed.
-func (r *round) promotion(s *shareFacts) {
+// stepPromotion advances the share's promotion by at most one step per round, because each step
+// depends on the commit of the previous one.
+func (r *round) stepPromotion(s *shareFacts) {
 	if !s.fenced() {
 		r.prepare(s)
 		return
@@ -26,43 +26,43 @@ func (r *round) promotion(s *shareFacts) {
 	}
 	switch s.fencing.GetMode() {
 	case tarnv1.PromotionMode_PROMOTION_MODE_PLANNED:
-		r.planned(s)
+		r.stepPlanned(s)
 	case tarnv1.PromotionMode_PROMOTION_MODE_FORCED:
-		r.forced(s)
+		r.stepForced(s)
 	}
 }
 
-// planned decides on a planned promotion whose owner was told to stop. Nobody may write
-// meanwhile. So if the target is gone and the owner is there, the owner serves again.
-func (r *round) planned(s *shareFacts) {
+// stepPlanned advances a planned promotion whose owner has been ordered to stop. Writes are blocked
+// meanwhile, so it cancels the promotion if the target is lost while the owner is alive.
+func (r *round) stepPlanned(s *shareFacts) {
 	f := s.fencing
 	stopped := f.GetProof() != tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED
 	switch {
-	case !stopped && r.demotion(s):
+	case !stopped && r.commitDemotion(s):
 	case r.targetGone(s):
-		r.giveBack(s, "its target's host is silent", adviceOnSilence)
+		r.cancelStopped(s, "its target's host is silent", adviceOnSilence)
 	case r.heldOpen(s) != "" && r.revocable(s):
-		r.giveBack(s, "the active replica could not stop, as files of the share are open on its host"+opened+r.heldOpen(s), adviceOnOpen)
+		r.cancelStopped(s, "the active replica could not stop, as files of the share are open on its host"+opened+r.heldOpen(s), adviceOnOpen)
 	case !r.arrived(s) && r.forceInstead(s):
 	case stopped:
 		switch differing := s.report(f.GetTargetReplicaId()).GetDifferingProperties(); {
 		case r.arrived(s) && f.GetConsent() == nil && r.revocable(s) && len(differing) > 0:
-			r.giveBack(s, "its target cannot be given the share's "+strings.Join(differing, ", "), adviceOnStill)
+			r.cancelStopped(s, "its target cannot be given the share's "+strings.Join(differing, ", "), adviceOnStill)
 		case r.arrived(s):
 			r.activate(s, f.GetFinalGuid())
 		case r.ownerGone(s):
-			r.giveBack(s, "the active replica's host is silent since it stopped, and the target lacks its last snapshot", adviceOnLoss)
+			r.cancelStopped(s, "the active replica's host is silent since it stopped, and the target lacks its last snapshot", adviceOnLoss)
 		case r.targetStuck(s):
-			r.giveBack(s, "its target has received nothing of the last snapshot for "+r.policy.StopTime.String(), adviceOnStill)
+			r.cancelStopped(s, "its target has received nothing of the last snapshot for "+r.policy.StopTime.String(), adviceOnStill)
 		}
 	case f.GetConsent() == nil && r.revocable(s) && r.ownerDown(s):
-		r.abandoned(s, f.GetOpId(), f.GetTargetReplicaId())
+		r.cancelOwnerGone(s, f.GetOpId(), f.GetTargetReplicaId())
 	case r.ownerPoolLost(s) && raftfsm.MayStand(s.Share) && r.revocable(s): // a standing right cannot end during a promotion
-		r.giveBack(s, "the active replica's pool is lost", adviceOnLoss)
+		r.cancelStopped(s, "the active replica's pool is lost", adviceOnLoss)
 	case r.awaitsAttestation(s):
-		r.withhold(s, "The promotion waits for "+r.plannedWaitsFor(s).Text+".")
+		r.reportWaiting(s, "The promotion waits for "+r.plannedWaitsFor(s).Text+".")
 	case r.revocable(s) && r.timeUp(s):
-		r.giveBack(s, "the active replica did not come to rest within quiesce_wait_time", adviceOnRest)
+		r.cancelStopped(s, "the active replica did not come to rest within quiesce_wait_time", adviceOnRest)
 	}
 }
 
@@ -80,7 +80,7 @@ func (p Policy) Deadline(f *tarnv1.Fencing) (opID string, since, until time.Time
 	return opID, from.AsTime(), to.AsTime()
 }
 
-// timeLeft is what a planned promotion has left of its time.
+// timeLeft returns the time until the current phase of a planned promotion times out.
 func (r *round) timeLeft(s *shareFacts) time.Duration {
 	op, since, until := r.policy.Deadline(s.fencing)
 	return until.Sub(since) - r.obs.Elapsed(op, since, r.now)
@@ -88,26 +88,27 @@ func (r *round) timeLeft(s *shareFacts) time.Duration {
 
 func (r *round) timeUp(s *shareFacts) bool { return r.timeLeft(s) <= 0 }
 
-// arrived reports that the target of a planned promotion has its owner's last snapshot.
+// arrived reports whether the target of a planned promotion has the owner's final snapshot.
 func (r *round) arrived(s *shareFacts) bool {
 	final := s.fencing.GetFinalGuid()
 	return final != 0 && (s.report(s.fencing.GetTargetReplicaId()).GetHeadGuid() == final || r.tookOver(s))
 }
 
-// revocable reports that the target of a promotion is not its owner already. In a restored
-// state it may be: the backup is older than the end of the promotion, and the epoch that the
-// former owner would get again has been given out.
+// revocable reports whether a promotion may be cancelled because its target is certainly not the owner
+// yet. After a restore it may be: the promotion may have completed after the backup, and the epoch
+// that a cancellation would give to the former owner would then be in use.
 func (r *round) revocable(s *shareFacts) bool { return !raftfsm.Unsettled(s.Share) && !r.tookOver(s) }
 
-// tookOver reports that the target of a promotion says that it ended before the restore.
+// tookOver reports whether, in a restored cluster, the target reports itself active under the next
+// epoch: the promotion completed after the backup.
 func (r *round) tookOver(s *shareFacts) bool {
 	said := s.report(s.fencing.GetTargetReplicaId())
 	return r.view.Restored() && said.GetObservedRole() == tarnv1.Role_ROLE_ACTIVE && said.GetObservedEpoch() == s.fencing.GetEpoch()+1
 }
 
-// targetGone reports that a promotion's target is gone and its owner is there. The owner counts
-// as there only if it has reported since the target was missed. Otherwise both may be lost
-// together, and the report of one was only due later.
+// targetGone reports whether a promotion's target is lost while its owner is alive. The owner counts
+// as alive only if it has reported since the target timed out. Otherwise both may have failed
+// together, with the owner's report merely due later.
 func (r *round) targetGone(s *shareFacts) bool {
 	owner, known := r.view.Replica(s.owner())
 	target, ok := r.view.Replica(s.fencing.GetTargetReplicaId())
@@ -124,23 +125,23 @@ func (r *round) targetGone(s *shareFacts) bool {
 	return r.obs.Hosts[owner.GetHostId()].At.After(missed)
 }
 
-// targetStuck reports that an owner that has stopped is there, but that its target received
-// nothing until the time was up. The promotion cannot end then, and the owner serves again.
+// targetStuck reports whether a promotion has timed out with its owner alive but its target receiving
+// nothing. It cannot complete then, so the owner should serve again.
 func (r *round) targetStuck(s *shareFacts) bool {
 	owner, known := r.view.Replica(s.owner())
 	target, ok := r.view.Replica(s.fencing.GetTargetReplicaId())
 	return known && ok && r.revocable(s) && r.obs.Heard(owner.GetHostId()) && r.timeUp(s) && r.receivesNothing(target)
 }
 
-// ownerGone reports that an owner that has stopped is gone, with its last snapshot, and that its
-// share can fail over by itself. Without automatic failover the promotion waits for the owner.
+// ownerGone reports whether a stopped owner was lost before it sent its final snapshot, and the share
+// can fail over automatically. Without automatic failover the promotion waits for the owner.
 func (r *round) ownerGone(s *shareFacts) bool {
 	owner, known := r.view.Replica(s.owner())
 	return known && extraspec.AutoFailover(s.GetExtraSpecs()) > 0 && !raftfsm.MayStand(s.Share) &&
 		r.revocable(s) && r.silent(owner.GetHostId()) && r.provable(s, owner.GetHostId())
 }
 
-// What can be done when a planned promotion was taken back.
+// Advice in the user messages about cancelled planned promotions.
 const (
 	adviceOnRest = " Promote again when nobody has files of the share open on its host any more, or give it longer with --quiesce-wait-time (1h at the most)."
 
@@ -151,8 +152,9 @@ const (
 	adviceOnSilence = " Promote again when that host is back, or another replica."
 )
 
-// demotion commits the owner's word that it has stopped.
-func (r *round) demotion(s *shareFacts) bool {
+// commitDemotion proposes CommitDemotion if the owner has acknowledged that it stopped, and reports
+// whether it did.
+func (r *round) commitDemotion(s *shareFacts) bool {
 	f := s.fencing
 	ack := s.report(s.owner()).GetDemoteAck()
 	if !acknowledges(ack, f) || ack.GetHeadGuid() == 0 {
@@ -169,32 +171,32 @@ func acknowledges(ack *tarnv1.DemoteAck, f *tarnv1.Fencing) bool {
 	return ack != nil && ack.GetOpId() == f.GetOpId() && ack.GetEpoch() == f.GetEpoch()
 }
 
-// cancel takes the preparation of a planned promotion back, and tells the share's users why
-// and what next.
+// cancel cancels a promotion that is still being prepared. The user message gives the reason why and
+// the advice next.
 func (r *round) cancel(s *shareFacts, op, target, why, next string) {
-	r.revoke(s, op, target, why+". Nothing has changed."+next)
+	r.cancelWithMessage(s, op, target, why+". Nothing has changed."+next)
 }
 
-// giveBack takes a planned promotion back for which writes have been refused.
-func (r *round) giveBack(s *shareFacts, why, next string) {
+// cancelStopped cancels a promotion that has already blocked writes, and notifies the users.
+func (r *round) cancelStopped(s *shareFacts, why, next string) {
 	f := s.fencing
 	state := ". The active replica goes on, and nothing is lost; writes were refused meanwhile."
 	if r.ownerSilent(s) {
 		state = ". Nobody serves the share until that host is back or another replica has taken over."
 	}
-	r.revoke(s, f.GetOpId(), f.GetTargetReplicaId(), why+state+next)
+	r.cancelWithMessage(s, f.GetOpId(), f.GetTargetReplicaId(), why+state+next)
 }
 
-func (r *round) revoke(s *shareFacts, op, target, text string) {
-	r.revert(s, op)
+func (r *round) cancelWithMessage(s *shareFacts, op, target, text string) {
+	r.proposeCancel(s, op)
 	m := r.message(s, resource{"SHARE_REPLICA", target}, actionPromote, detailDriver, "The promotion was cancelled: "+text, "")
 	m.MemberMessage = s.withoutNames(m.GetUserMessage())
 	r.batch.Messages = append(r.batch.Messages, m)
 }
 
-// revert takes a promotion back as it is seen here: somebody who forces it in the same
-// moment wants it, and decides.
-func (r *round) revert(s *shareFacts, op string) {
+// proposeCancel proposes to cancel a promotion. If this view shows no consent, it sets unless_forced,
+// so that an operator who forces the promotion concurrently prevails.
+func (r *round) proposeCancel(s *shareFacts, op string) {
 	f, p := s.fencing, s.fencing.GetPreparing()
 	forced := p.GetOpId() == op && p.GetConsent() != nil || s.fenced() && f.GetOpId() == op && f.GetConsent() != nil && !f.GetAutomatic()
 	r.propose(&raftv1.Command{Verb: &raftv1.Command_CancelPromotion{CancelPromotion: &raftv1.CancelPromotion{
@@ -209,7 +211,7 @@ func (r *round) activate(s *shareFacts, head uint64) {
 	}}})
 }
 
-// lossNotice tells the share's users what the promotion loses; nil for nothing.
+// lossNotice returns the user message about the data that the promotion loses; nil if it loses none.
 func (r *round) lossNotice(s *shareFacts) *tarnv1.UserMessage {
 	l := s.fencing.GetLoss()
 	if r.view.CommandVersion() < raftfsm.Version7 || l == nil || raftfsm.NothingLost(l) {
@@ -221,19 +223,19 @@ func (r *round) lossNotice(s *shareFacts) *tarnv1.UserMessage {
 		l.GetKeptCreatedAt().AsTime().Format(time.RFC3339), len(l.GetLostSnapshots())), s.fencing.GetOpId())
 }
 
-// forced decides on a forced promotion. Until a loss is recorded, an owner that is there again
-// has all data, and goes on if the target is gone.
-func (r *round) forced(s *shareFacts) {
+// stepForced advances a forced promotion. Until a loss is committed, an owner that has come back still
+// has all data, so the promotion is cancelled if the target is lost.
+func (r *round) stepForced(s *shareFacts) {
 	f := s.fencing
 	if f.GetLoss() == nil && forceVersion(r.view) && r.targetGone(s) {
-		r.giveBack(s, "its target's host is silent", adviceOnSilence)
+		r.cancelStopped(s, "its target's host is silent", adviceOnSilence)
 		return
 	}
-	r.follow(s)
+	r.superviseAutoFailover(s)
 	if !f.GetSealed() {
 		r.seal(s)
 	}
-	if f.GetProof() == tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED && r.demotion(s) {
+	if f.GetProof() == tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED && r.commitDemotion(s) {
 		return
 	}
 	switch {
@@ -257,15 +259,15 @@ func (r *round) seal(s *shareFacts) {
 	}}})
 }
 
-// loss says what a forced failover leaves behind. It is exact only when the
-// former owner has said how it ended.
+// loss returns the loss report of a forced failover. It is exact only if the former owner has
+// acknowledged its demotion.
 func (r *round) loss(s *shareFacts, proof tarnv1.FencingProof) *tarnv1.LossReport {
 	f := s.fencing
 	target := s.report(f.GetTargetReplicaId())
 	l := &tarnv1.LossReport{
 		EpochFrom: f.GetEpoch(), EpochTo: f.GetEpoch() + 1, KeptGuid: f.GetSealedGuid(),
 		KeptCreatedAt: target.GetSealAck().GetHeadCreatedAt(), LastKnownDirtyBytes: -1, Bound: "at_least",
-		LostSnapshots: s.lost(target),
+		LostSnapshots: s.lostSnapshots(target),
 	}
 	if l.KeptCreatedAt == nil {
 		l.KeptCreatedAt = target.GetHeadCreatedAt()
@@ -283,15 +285,15 @@ func (r *round) loss(s *shareFacts, proof tarnv1.FencingProof) *tarnv1.LossRepor
 		if f.GetFinalGuid() == f.GetSealedGuid() {
 			l.LastKnownDirtyBytes = 0
 		} else if l.LastKnownDirtyBytes == 0 {
-			// The final snapshot holds what was dirty, and the target does not hold it.
+			// The final snapshot contains the dirty data, and the target does not have that snapshot.
 			l.LastKnownDirtyBytes = -1
 		}
 	}
 	return l
 }
 
-// lost lists the users' snapshots that the new lineage does not have.
-func (s *shareFacts) lost(target *tarnv1.ReplicaReport) []*tarnv1.LostSnapshot {
+// lostSnapshots returns the users' snapshots that are missing in the target's report.
+func (s *shareFacts) lostSnapshots(target *tarnv1.ReplicaReport) []*tarnv1.LostSnapshot {
 	var out []*tarnv1.LostSnapshot
 	for i := range s.snapshots {
 		snap := &s.snapshots[i]
@@ -305,7 +307,7 @@ func (s *shareFacts) lost(target *tarnv1.ReplicaReport) []*tarnv1.LostSnapshot {
 	return out
 }
 
-// replicated reports that the snapshot was acknowledged by a replica beside the owner.
+// replicated reports whether the snapshot is available on a replica other than the owner.
 func (s *shareFacts) replicated(snap *snapshotFacts) bool {
 	for id, inst := range snap.on {
 		if id != s.owner() && inst.GetStatus() == tarnv1.Status_STATUS_AVAILABLE {
@@ -315,11 +317,11 @@ func (s *shareFacts) replicated(snap *snapshotFacts) bool {
 	return false
 }
 
-// keptAge is how far the target was behind at the most when the failover was
-// decided: by its measured lag, or else by the age of its head.
+// keptAge returns an upper bound for the target's lag when the failover began: from its measured lag,
+// or else from the age of its newest snapshot.
 func (r *round) keptAge(s *shareFacts, keptAt *timestamppb.Timestamp) time.Duration {
 	started := s.fencing.GetStartedAt().AsTime()
-	if lag, known := r.obs.BehindSince(s.heard(s.fencing.GetTargetReplicaId()), s.tenure()); known {
+	if lag, known := r.obs.BehindSince(s.heard(s.fencing.GetTargetReplicaId()), s.firstOwnedEpoch()); known {
 		return max(0, lag-r.obs.Running(s.fencing.GetOpId(), started, r.now))
 	}
 	if keptAt == nil {

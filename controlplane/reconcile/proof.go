@@ -17,8 +17,8 @@ const (
 	unclear  = tarnv1.FenceClass_FENCE_CLASS_UNSPECIFIED
 )
 
-// StonithRule says which hosts a configured command can switch off. Step needs to know only when
-// that is due. The command itself is the caller's.
+// StonithRule names the hosts that a configured command can switch off. This package only decides when
+// that is due (StonithDue); the caller runs the command.
 type StonithRule struct {
 	// Hosts are patterns of host names as path.Match has them, such as "nas-*".
 	Hosts []string
@@ -27,7 +27,7 @@ type StonithRule struct {
 	Always bool
 }
 
-// Fits reports that the rule applies to the host of this name.
+// Fits reports whether the rule applies to the host with this name.
 func (r StonithRule) Fits(host string) bool {
 	return slices.ContainsFunc(r.Hosts, func(pattern string) bool {
 		ok, err := path.Match(pattern, host)
@@ -35,7 +35,7 @@ func (r StonithRule) Fits(host string) bool {
 	})
 }
 
-// stonith is the rule for a host; nil if it cannot be switched off.
+// stonith returns the first rule that applies to a host; nil if it cannot be switched off.
 func (r *round) stonith(hostID string) *StonithRule {
 	host, ok := r.view.Host(hostID)
 	if !ok {
@@ -49,20 +49,20 @@ func (r *round) stonith(hostID string) *StonithRule {
 	return nil
 }
 
-// prove commits the proof that the owner has stopped, with what the failover
-// leaves behind, unless that is more than the operator agreed to.
+// prove proposes the proof that the owner has stopped, together with the loss report, unless the loss
+// exceeds the operator's consent.
 func (r *round) prove(s *shareFacts) {
 	proof, detail := r.proof(s)
 	if proof == unproved || s.report(s.fencing.GetTargetReplicaId()) == nil {
-		return // What is lost cannot be said before the target has said what it holds.
+		return // The loss is unknown until the target has reported its snapshots.
 	}
 	loss := r.loss(s, proof)
 	if objection := r.objection(s, loss); objection != "" {
-		if r.returned(s) {
-			r.giveBack(s, "the host of the active replica is back, with what would have been lost", adviceOnReturn)
+		if r.ownerReturned(s) {
+			r.cancelStopped(s, "the host of the active replica is back, with what would have been lost", adviceOnReturn)
 			return
 		}
-		r.withhold(s, objection)
+		r.reportWaiting(s, objection)
 		return
 	}
 	r.propose(&raftv1.Command{Verb: &raftv1.Command_CommitProof{CommitProof: &raftv1.CommitProof{
@@ -87,14 +87,14 @@ func (r *round) proof(s *shareFacts) (tarnv1.FencingProof, string) {
 	if off := r.obs.Stonith[f.GetOpId()]; off.Proof != "" {
 		return tarnv1.FencingProof_FENCING_PROOF_STONITH, off.Proof
 	}
-	// A host that talks is not off, whoever says so.
+	// An attestation that the host is off does not count while the host reports.
 	if word := f.GetAttestation(); word != "" && !f.GetAutomatic() && !r.obs.Heard(host) {
 		return tarnv1.FencingProof_FENCING_PROOF_OPERATOR_ATTESTED, word
 	}
 	return unproved, ""
 }
 
-// fenceClass is the weaker of what the host registered and what it last said.
+// fenceClass returns the weaker of the host's registered and last reported fence classes.
 func (r *round) fenceClass(hostID string) tarnv1.FenceClass {
 	host, ok := r.view.Host(hostID)
 	if !ok {
@@ -121,8 +121,8 @@ func className(c tarnv1.FenceClass) string {
 	return "nothing"
 }
 
-// objection says what of a loss nobody has agreed to yet, for a promotion that waits for
-// that; "" for nothing.
+// objection returns the user message for a forced promotion whose loss lacks a consent or a second
+// consent; "" if the loss is covered.
 func (r *round) objection(s *shareFacts, loss *tarnv1.LossReport) string {
 	f := s.fencing
 	if o := r.objectionTo(s, f.GetConsent(), loss); o != nil {
@@ -139,8 +139,8 @@ func (r *round) objection(s *shareFacts, loss *tarnv1.LossReport) string {
 	return ""
 }
 
-// holder is a replica that can be reached and has a snapshot that would be lost.
-func (r *round) holder(s *shareFacts, lost *tarnv1.LostSnapshot) string {
+// replicaHolding returns the id of a reachable secondary that has the snapshot; "" if there is none.
+func (r *round) replicaHolding(s *shareFacts, lost *tarnv1.LostSnapshot) string {
 	for _, rep := range s.replicas {
 		if rep.GetId() != s.owner() && r.obs.Heard(rep.GetHostId()) && hasSnapshot(s.report(rep.GetId()), lost.GetSnapshotId(), lost.GetGuid()) {
 			return rep.GetId()
@@ -149,8 +149,8 @@ func (r *round) holder(s *shareFacts, lost *tarnv1.LostSnapshot) string {
 	return ""
 }
 
-// withhold says once per promotion that it waits for a larger consent.
-func (r *round) withhold(s *shareFacts, objection string) {
+// reportWaiting notifies the users, once per promotion, that it waits for a consent or an attestation.
+func (r *round) reportWaiting(s *shareFacts, objection string) {
 	r.say(s, resource{"SHARE_REPLICA", s.fencing.GetTargetReplicaId()}, s.fencing.GetOpId(), objection)
 }
 
@@ -163,9 +163,9 @@ type Shot struct {
 	OpIDs []string
 }
 
-// StonithDue returns the hosts to switch off now, sorted by id. A host is due if it is silent,
-// cannot hold a lease, and owns a share whose forced promotion lacks only the proof. Attempts that
-// observed has are not repeated.
+// StonithDue returns the hosts to switch off now, sorted by id. A host is due if it is silent, cannot
+// hold a lease, and owns a share whose forced promotion lacks only the proof. Attempts recorded in
+// observed are not repeated.
 func StonithDue(policy Policy, view *raftfsm.View, observed *observe.Snapshot) []Shot {
 	if len(policy.Stonith) == 0 {
 		return nil
@@ -177,7 +177,7 @@ func StonithDue(policy Policy, view *raftfsm.View, observed *observe.Snapshot) [
 		if f.GetMode() != tarnv1.PromotionMode_PROMOTION_MODE_FORCED || !f.GetSealed() || f.GetProof() != unproved {
 			continue
 		}
-		if host, rule, ok := r.shot(r.facts(share)); ok {
+		if host, rule, ok := r.stonithTarget(r.facts(share)); ok {
 			out = addShot(out, host, rule, f.GetOpId())
 		}
 	}
@@ -195,7 +195,7 @@ func compare(a, b string) int {
 	return 1
 }
 
-func (r *round) shot(s *shareFacts) (hostID string, rule int, due bool) {
+func (r *round) stonithTarget(s *shareFacts) (hostID string, rule int, due bool) {
 	owner, ok := r.view.Replica(s.owner())
 	if !ok || !s.fenced() || s.report(s.fencing.GetTargetReplicaId()) == nil || !r.silent(owner.GetHostId()) {
 		return "", 0, false

@@ -7,9 +7,9 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// purges takes orders back that their hosts have carried out, and tells the users of
-// the share whose data that were.
-func (r *round) purges() {
+// finishPurges ends the purge orders that their hosts have carried out, and notifies the users of each
+// affected share.
+func (r *round) finishPurges() {
 	for h := range r.view.Hosts() {
 		if len(h.GetPurges()) == 0 || !r.obs.Heard(h.GetId()) {
 			continue
@@ -28,23 +28,23 @@ func (r *round) purges() {
 	}
 }
 
-// removals takes back the orders to destroy replicas' data that are carried out. Data that a
-// host keeps because they may be the only ones of their kind are an orphan again.
-func (r *round) removals() {
+// finishRemovals ends the removal orders that their hosts have carried out. It also ends an order
+// whose host keeps the data because they may be the only copy; those data become an orphan.
+func (r *round) finishRemovals() {
 	for o := range r.view.Removals() {
 		seen := r.obs.Report(o.GetReplicaId())
 		if seen == nil || seen.Stale || seen.HostID != o.GetHostId() || seen.Report.GetObservedRole() != tarnv1.Role_ROLE_DELETING {
 			continue
 		}
-		if seen.Report.GetGone() || o.GetKeepUnsent() && kept(seen.Report) {
+		if seen.Report.GetGone() || o.GetKeepUnsent() && keepsUnsent(seen.Report) {
 			r.batch.Removals = append(r.batch.Removals, &raftv1.RemovalTransition{ReplicaId: o.GetReplicaId()})
 		}
 	}
 }
 
-// kept reports that a host does not destroy a replica's data, since nobody else may have all
-// of them.
-func kept(report *tarnv1.ReplicaReport) bool {
+// keepsUnsent reports whether a host refuses to destroy a replica because it may have writes that no
+// other replica has.
+func keepsUnsent(report *tarnv1.ReplicaReport) bool {
 	return fatal(report) && report.GetObservedRole() == tarnv1.Role_ROLE_DELETING &&
 		report.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DIVERGED
 }

@@ -22,13 +22,13 @@ func (r *round) replica(s *shareFacts, rep *tarnv1.Replica) {
 	}
 	switch {
 	case deleting(rep):
-		r.deletion(s, rep, report, t)
+		r.trackDeletion(s, rep, report, t)
 	case raftfsm.Unmanaging(rep.GetStatus()):
-		r.release(s, rep, report, t)
+		r.trackUnmanage(s, rep, report, t)
 	case report == nil:
 		r.replicaState(s, rep, nil, rep.GetStatus(), t)
 	default:
-		r.living(s, rep, report, t)
+		r.updateLiveReplica(s, rep, report, t)
 	}
 	if !changes(t) {
 		r.checkpoint(rep, report)
@@ -39,8 +39,8 @@ func (r *round) replica(s *shareFacts, rep *tarnv1.Replica) {
 	r.unused = nil
 }
 
-// transition returns an empty transition: the last one again if it came to nothing,
-// as nearly all do.
+// transition returns an empty transition for rep. It reuses the previous one if that stayed empty, as
+// nearly all do.
 func (r *round) transition(rep *tarnv1.Replica) *raftv1.ReplicaTransition {
 	if r.unused == nil {
 		r.unused = &raftv1.ReplicaTransition{}
@@ -59,30 +59,30 @@ func deleting(rep *tarnv1.Replica) bool {
 	return rep.GetStatus() == tarnv1.Status_STATUS_DELETING || rep.GetStatus() == tarnv1.Status_STATUS_ERROR_DELETING
 }
 
-func (r *round) deletion(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport, t *raftv1.ReplicaTransition) {
+func (r *round) trackDeletion(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport, t *raftv1.ReplicaTransition) {
 	switch {
 	case report.GetGone():
-		// The share goes with its active replica, so that one is the last.
+		// The share's record is removed with its active replica, so that one has to go last.
 		t.Gone = s.owner() != rep.GetId() || !slices.ContainsFunc(s.replicas, func(o *tarnv1.Replica) bool { return o != rep && deleting(o) })
-	case s.owner() != rep.GetId() && kept(report):
-		t.Gone = true // As a replica: its data are an orphan from now on.
-		r.complain(s, shareResource(s), actionDelete, keptUnsent)
+	case s.owner() != rep.GetId() && keepsUnsent(report):
+		t.Gone = true // Only the record goes; the data become an orphan.
+		r.reportFailure(s, shareResource(s), actionDelete, keptUnsent)
 	case fatal(report) && rep.GetStatus() == tarnv1.Status_STATUS_DELETING && report.GetObservedRole() == tarnv1.Role_ROLE_DELETING:
 		t.Status = tarnv1.Status_STATUS_ERROR_DELETING
 		t.Error = report.GetError()
-		r.complain(s, resourceOf(s, rep), actionDelete, deleteFailed(report.GetError()))
+		r.reportFailure(s, resourceOf(s, rep), actionDelete, deleteFailed(report.GetError()))
 	}
 }
 
-func (r *round) living(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport, t *raftv1.ReplicaTransition) {
+func (r *round) updateLiveReplica(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport, t *raftv1.ReplicaTransition) {
 	status := r.status(s, rep, report)
-	if status != rep.GetStatus() || s.launches(rep, report) {
+	if status != rep.GetStatus() || s.firstLaunch(rep, report) {
 		t.Status = status
 	}
-	r.errors(s, rep, report, status, t)
+	r.updateError(s, rep, report, status, t)
 	r.replicaState(s, rep, report, status, t)
-	r.exports(s, rep, report, t)
-	r.tellPruning(s, rep, report.GetEarlyPruning())
+	r.updateExports(s, rep, report, t)
+	r.reportPruning(s, rep, report.GetEarlyPruning())
 	if report.GetAppliedAccessRevision() > rep.GetAppliedAccessRevision() {
 		t.AppliedAccessRevision = proto.Uint64(report.GetAppliedAccessRevision())
 	}
@@ -97,7 +97,7 @@ func (r *round) living(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.Replic
 	}
 }
 
-// fatal reports an error that the agent does not get over by itself.
+// fatal reports whether a report has an error that the agent does not retry.
 func fatal(report *tarnv1.ReplicaReport) bool {
 	return report.GetError().GetCode() != 0 && !report.GetError().GetRetrying()
 }
@@ -108,24 +108,26 @@ func (s *shareFacts) serves(rep *tarnv1.Replica, report *tarnv1.ReplicaReport) b
 		report.GetObservedRole() == tarnv1.Role_ROLE_ACTIVE && report.GetObservedEpoch() == s.fencing.GetEpoch()
 }
 
-// follows reports that a secondary has its dataset and data in it.
+// follows reports whether rep is a secondary that is ready and has at least one snapshot.
 func (s *shareFacts) follows(rep *tarnv1.Replica, report *tarnv1.ReplicaReport) bool {
 	return s.owner() != rep.GetId() && report.GetReady() && report.GetHeadGuid() != 0
 }
 
-// launches reports that a replica which was made available by hand is so in fact, which
-// the state has to know: only then a dataset that is missing later is a loss.
-func (s *shareFacts) launches(rep *tarnv1.Replica, report *tarnv1.ReplicaReport) bool {
-	return rep.GetStatus() == tarnv1.Status_STATUS_AVAILABLE && rep.GetLaunchedAt() == nil && !s.fenced() && s.well(rep, report)
+// firstLaunch reports whether a replica that was manually reset to available now works for the first
+// time. The state must record that in launched_at, because only afterwards does a missing dataset
+// count as data loss.
+func (s *shareFacts) firstLaunch(rep *tarnv1.Replica, report *tarnv1.ReplicaReport) bool {
+	return rep.GetStatus() == tarnv1.Status_STATUS_AVAILABLE && rep.GetLaunchedAt() == nil && !s.fenced() && s.isHealthy(rep, report)
 }
 
-// well reports that a replica does what its role asks of it.
-func (s *shareFacts) well(rep *tarnv1.Replica, report *tarnv1.ReplicaReport) bool {
+// isHealthy reports whether a replica serves as the owner or follows as a secondary, without a fatal
+// error.
+func (s *shareFacts) isHealthy(rep *tarnv1.Replica, report *tarnv1.ReplicaReport) bool {
 	return !fatal(report) && (s.serves(rep, report) || s.follows(rep, report))
 }
 
 func (r *round) status(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport) tarnv1.Status {
-	well := s.well(rep, report)
+	well := s.isHealthy(rep, report)
 	switch rep.GetStatus() {
 	case tarnv1.Status_STATUS_CREATING, tarnv1.Status_STATUS_CREATING_FROM_SNAPSHOT, tarnv1.Status_STATUS_ERROR:
 		if well {
@@ -149,45 +151,47 @@ func (r *round) status(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.Replic
 	return rep.GetStatus()
 }
 
-func (r *round) errors(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport, status tarnv1.Status, t *raftv1.ReplicaTransition) {
+func (r *round) updateError(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport, status tarnv1.Status, t *raftv1.ReplicaTransition) {
 	switch {
 	case busyForeign(rep, report):
-		r.blocked(s, rep, report, t)
+		r.reportBusy(s, rep, report, t)
 	case fatal(report) && rep.GetError().GetCode() != report.GetError().GetCode():
 		t.Error = report.GetError()
 		action := actionUpdate
 		if rep.GetLaunchedAt() == nil && rep.GetStatus() != tarnv1.Status_STATUS_AVAILABLE {
 			action = actionCreate
 		}
-		r.complain(s, resourceOf(s, rep), action, Sentence(report.GetError()))
+		r.reportFailure(s, resourceOf(s, rep), action, Sentence(report.GetError()))
 	case !fatal(report) && rep.GetError() != nil && status == tarnv1.Status_STATUS_AVAILABLE:
 		t.ClearError = true
 	}
 }
 
-// replicaState applies the law that in_sync is a measured fact.
+// replicaState sets a secondary's replica_state in t from measurements; nothing else makes a replica
+// in_sync.
 func (r *round) replicaState(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport, status tarnv1.Status, t *raftv1.ReplicaTransition) {
 	if !s.mirrors() || s.owner() == rep.GetId() || (s.fenced() && s.fencing.GetTargetReplicaId() == rep.GetId()) {
 		return
 	}
-	if want := r.measured(s, rep, report, status); want != rep.GetReplicaState() {
+	if want := r.measuredState(s, rep, report, status); want != rep.GetReplicaState() {
 		t.ReplicaState = want
 		if rep.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC && r.view.CommandVersion() >= raftfsm.Version8 {
 			t.BehindSince = timestamppb.New(r.now.Add(-r.obs.BehindFor(rep)))
 		}
 		if fault := s.fault(report); fault != nil && want == tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC {
-			r.complain(s, resourceOf(s, rep), actionUpdate, "The replica has fallen behind. "+Sentence(fault))
+			r.reportFailure(s, resourceOf(s, rep), actionUpdate, "The replica has fallen behind. "+Sentence(fault))
 		}
 	}
 }
 
-// mirrors reports a type with one active replica and secondaries that follow it.
+// mirrors reports whether the share has one active replica with secondaries: replication_type readable
+// or dr.
 func (s *shareFacts) mirrors() bool {
 	t := s.GetReplicationType()
 	return t == tarnv1.ReplicationType_REPLICATION_TYPE_READABLE || t == tarnv1.ReplicationType_REPLICATION_TYPE_DR
 }
 
-func (r *round) measured(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport, status tarnv1.Status) tarnv1.ReplicaState {
+func (r *round) measuredState(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport, status tarnv1.Status) tarnv1.ReplicaState {
 	const (
 		inSync    = tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC
 		outOfSync = tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC
@@ -207,26 +211,26 @@ func (r *round) measured(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.Repl
 	return outOfSync
 }
 
-// hold is how far beyond the RPO a lag may go before in_sync is lost, so that a
-// replica at the edge does not flap. A lag grows as time passes: beyond RPO plus
-// hold it has been beyond the RPO for that long.
-func hold(rpo time.Duration) time.Duration { return max(2*time.Second, rpo/4) }
+// syncHysteresis returns how far the lag may exceed the RPO before a replica loses in_sync, so that a
+// replica near the limit does not flap. Lag grows with time, so a lag above RPO plus hysteresis has
+// exceeded the RPO for that long.
+func syncHysteresis(rpo time.Duration) time.Duration { return max(2*time.Second, rpo/4) }
 
 func (r *round) staysInSync(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport) bool {
 	rpo := assignment.RPO(s.Share)
-	limit := rpo + hold(rpo)
+	limit := rpo + syncHysteresis(rpo)
 	seen := s.heard(rep.GetId())
 	lag, known := r.obs.Lag(seen)
 	switch {
 	case report == nil && known:
 		return lag <= limit
 	case report == nil:
-		// A new leader has heard nothing yet; the old one had.
+		// A new leader has no reports yet: trust the state for a while.
 		return r.obs.Now.Sub(r.obs.Since) <= max(limit, 2*r.obs.TTL)
 	}
 	current := report.GetObservedEpoch() == s.fencing.GetEpoch() && report.GetObservedRole() == tarnv1.Role_ROLE_SECONDARY
 	if !known {
-		// Before the agent has acted on its new role it has nothing to say.
+		// The agent reports no lag until it has taken up its new role.
 		return !current && r.obs.Now.Sub(seen.At) <= limit
 	}
 	return lag <= limit && (!current || s.holdsAll(rep, report, true)) && report.GetResyncGeneration() >= rep.GetResyncGeneration()
@@ -240,9 +244,9 @@ func (r *round) entersInSync(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.
 		report.GetResyncGeneration() >= rep.GetResyncGeneration() && s.holdsAll(rep, report, false)
 }
 
-// holdsAll reports that every snapshot that users may rely on is on the replica:
-// those available on the owner, or, for a replica that is in sync already, those
-// that were available on itself.
+// holdsAll reports whether the replica has every snapshot that users may rely on: those available on
+// the owner or, with own set, those recorded as available on the replica itself. own is for a replica
+// that is already in sync.
 func (s *shareFacts) holdsAll(rep *tarnv1.Replica, report *tarnv1.ReplicaReport, own bool) bool {
 	where := s.owner()
 	if own {

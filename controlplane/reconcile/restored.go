@@ -10,22 +10,22 @@ import (
 	"tarn/raftfsm"
 )
 
-// spoken is what a host said of the epoch that a replica's data are under.
-type spoken struct {
+// epochReport is a host's statement of the epoch of a replica's data.
+type epochReport struct {
 	replica *tarnv1.Replica
 	report  *tarnv1.ReplicaReport
 	epoch   uint64
 }
 
-// lastEpoch is above what any share ever gets to. A host that names more is broken or
-// hostile, and the epoch after its own would not be a higher one.
+// lastEpoch is higher than any epoch that a share can reach. A host that reports more is broken or
+// hostile, and incrementing its epoch could overflow.
 const lastEpoch = 1 << 48
 
-// speaks returns it; false while the host does not know: it is silent, or its pool is not
-// there, or the dataset was renamed, which is retried, or what it says cannot be. One that
-// is missing, or was not made yet, has no newer data.
-func speaks(rep *tarnv1.Replica, report *tarnv1.ReplicaReport) (spoken, bool) {
-	s := spoken{replica: rep, report: report, epoch: report.GetObservedEpoch()}
+// reportedEpoch returns the epoch of a replica's data according to its report. It returns false while
+// that is unknown: the host is silent, its pool is unavailable, the dataset was renamed, or the epoch
+// is implausible. A dataset that is missing or not yet created has epoch 0.
+func reportedEpoch(rep *tarnv1.Replica, report *tarnv1.ReplicaReport) (epochReport, bool) {
+	s := epochReport{replica: rep, report: report, epoch: report.GetObservedEpoch()}
 	missing := report.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING && !report.GetError().GetRetrying()
 	switch {
 	case report == nil || s.epoch > lastEpoch:
@@ -39,22 +39,22 @@ func speaks(rep *tarnv1.Replica, report *tarnv1.ReplicaReport) (spoken, bool) {
 	return s, false
 }
 
-// restored notes what the hosts of a restored share say, and which of them has seen an
-// epoch that the state does not know. That is possible only after a restore or two takeovers:
-// epochs are committed before a host hears of them. While a promotion runs, its sides have their
-// floor one above.
-func (r *round) restored(s *shareFacts) {
+// settleRestored records which replicas of a share have reported their epochs after a restore, and
+// whether one has an epoch that the state does not know. That is possible only after a restore or two
+// concurrent takeovers, because epochs are committed before hosts learn of them. During a promotion
+// the next epoch counts as known, since both sides use it as their floor.
+func (r *round) settleRestored(s *shareFacts) {
 	if s.fencing == nil || r.view.CommandVersion() < raftfsm.Version6 {
 		return
 	}
-	var newest *spoken
+	var newest *epochReport
 	var heard []string
 	for _, rep := range s.replicas {
-		said, ok := speaks(rep, s.report(rep.GetId()))
+		said, ok := reportedEpoch(rep, s.report(rep.GetId()))
 		if !ok {
 			continue
 		}
-		if slices.Contains(s.fencing.GetUnheardReplicaIds(), rep.GetId()) && r.told() {
+		if slices.Contains(s.fencing.GetUnheardReplicaIds(), rep.GetId()) && r.allHostsReported() {
 			heard = append(heard, rep.GetId())
 		}
 		if newest == nil || s.newer(&said, newest) {
@@ -67,20 +67,20 @@ func (r *round) restored(s *shareFacts) {
 	}
 	found := &raftv1.FoundEpochs{ExpectedEpoch: s.fencing.GetEpoch(), HeardReplicaIds: heard}
 	if newest != nil && newest.epoch > known {
-		if r.foreignEpoch(s, newest.epoch) {
+		if r.passForeignEpoch(s, newest.epoch) {
 			return
 		}
 		found.NewerEpoch, found.NewerReplicaId, found.HeadGuid = newest.epoch, newest.replica.GetId(), newest.report.GetHeadGuid()
 	}
-	found.Unknown = r.unknown(s, known)
+	found.Unknown = r.newUnknownReplicas(s, known)
 	if len(heard) > 0 || len(found.GetUnknown()) > 0 || s.news(found) {
-		r.found(s, found)
+		r.proposeFound(s, found)
 	}
 }
 
-// newer says that a has to be taken for the last owner rather than b: by its epoch, then
-// because it is one by its marks, then because the state names it.
-func (s *shareFacts) newer(a, b *spoken) bool {
+// newer reports whether a is more likely the last owner than b. The higher epoch wins, then the
+// replica that reports itself active, then the owner in the state.
+func (s *shareFacts) newer(a, b *epochReport) bool {
 	switch active := tarnv1.Role_ROLE_ACTIVE; {
 	case a.epoch != b.epoch:
 		return a.epoch > b.epoch
@@ -90,7 +90,8 @@ func (s *shareFacts) newer(a, b *spoken) bool {
 	return a.replica.GetId() == s.owner()
 }
 
-// news says that the state does not have this yet, or can go on by it.
+// news reports whether found is worth a transition: it differs from the state, or lets the owner
+// resume.
 func (s *shareFacts) news(found *raftv1.FoundEpochs) bool {
 	switch {
 	case found.GetNewerEpoch() == 0:
@@ -104,33 +105,33 @@ func (s *shareFacts) news(found *raftv1.FoundEpochs) bool {
 		found.GetNewerReplicaId() == s.owner() && !s.fenced() && len(s.fencing.GetUnheardReplicaIds()) == 0 && len(raftfsm.Undecided(s.Share)) == 0
 }
 
-func (r *round) found(s *shareFacts, found *raftv1.FoundEpochs) {
+func (r *round) proposeFound(s *shareFacts, found *raftv1.FoundEpochs) {
 	r.batch.Shares = append(r.batch.Shares, &raftv1.ShareTransition{Id: s.GetId(), Found: found})
 	if len(found.GetUnknown()) > 0 {
-		r.complain(s, shareResource(s), actionPromote,
+		r.reportFailure(s, shareResource(s), actionPromote,
 			"The control plane was restored from a backup, and a host has newer data of this share, in a replica that the backup does not know. Nobody may write until the operator has decided about it.")
 	}
 	if found.GetNewerEpoch() > s.fencing.GetNewerEpoch() && found.GetNewerReplicaId() != s.owner() {
-		r.complain(s, shareResource(s), actionPromote,
+		r.reportFailure(s, shareResource(s), actionPromote,
 			"The control plane was restored from a backup that is older than a promotion of this share. Another replica than the active one has its newest data, so that nobody may write. Ask the operator to promote that replica by force.")
 	}
 }
 
-// unsettled says what a restored share waits for, and what an operator can do.
-func (r *round) unsettled(s *shareFacts, detail bool) string {
+// describeUnsettled returns the reason why a restored share is waiting, with advice for the operator.
+func (r *round) describeUnsettled(s *shareFacts, detail bool) string {
 	f := s.fencing
-	if text := r.undecided(s, detail); text != "" {
+	if text := r.describeUndecided(s, detail); text != "" {
 		return text
 	}
 	if f.GetNewerEpoch() != 0 && f.GetNewerReplicaId() != s.owner() {
 		return fmt.Sprintf("an operator: the state was restored from a backup of epoch %d, and replica %s has data of epoch %d; promote that one with --force",
-			f.GetEpoch(), r.called(s, f.GetNewerReplicaId(), detail), f.GetNewerEpoch())
+			f.GetEpoch(), r.describeReplica(s, f.GetNewerReplicaId(), detail), f.GetNewerEpoch())
 	}
 	var names []string
 	for _, id := range f.GetUnheardReplicaIds() {
-		names = append(names, r.called(s, id, detail))
+		names = append(names, r.describeReplica(s, id, detail))
 	}
-	if !r.told() {
+	if !r.allHostsReported() {
 		return "every host to say what it has, after the restore; " + restoredPatience.String() + " at the most"
 	}
 	if len(names) == 0 {
@@ -140,8 +141,9 @@ func (r *round) unsettled(s *shareFacts, detail bool) string {
 		"; start their hosts, or, if they are lost for good, delete these replicas with --force"
 }
 
-// called names a replica; its host is for operators.
-func (r *round) called(s *shareFacts, id string, detail bool) string {
+// describeReplica returns a replica's id and zone. With detail, which is for operators, it adds the
+// host.
+func (r *round) describeReplica(s *shareFacts, id string, detail bool) string {
 	for _, rep := range s.replicas {
 		if rep.GetId() != id {
 			continue

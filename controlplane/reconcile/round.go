@@ -30,14 +30,14 @@ type Policy struct {
 	// PrepareTime is how long the target of a planned promotion may take to catch up if the
 	// request names no time. Clients can write meanwhile.
 	PrepareTime time.Duration
-	// StopTime is how long an owner may then take to stop, while nobody may write.
+	// StopTime is how long the owner may then take to stop. Writes are blocked meanwhile.
 	StopTime time.Duration
 	// Stonith says which hosts can be switched off; the first rule that fits a host
 	// counts. None by default.
 	Stonith []StonithRule
 }
 
-// DefaultPolicy is what production runs with.
+// DefaultPolicy returns the durations used in production.
 func DefaultPolicy() Policy {
 	return Policy{
 		LeaseWait: 15 * time.Second, CheckpointEvery: time.Minute, MessageTTL: 30 * 24 * time.Hour, DrainPause: 5 * time.Minute,
@@ -64,16 +64,16 @@ func Step(policy Policy, view *raftfsm.View, observed *observe.Snapshot, now tim
 
 func (r *round) step() []*raftv1.Command {
 	r.batch, r.queued = &raftv1.Transitions{}, map[string][]string{}
-	r.hosts()
-	r.purges()
-	r.removals()
+	r.updateHostStates()
+	r.finishPurges()
+	r.finishRemovals()
 	for share := range sharesIn(r.view, r.news) {
 		r.share(share)
 	}
 	if r.news == nil {
-		r.checkpoints()
+		r.flushCheckpoints()
 	}
-	r.drains()
+	r.stepDrains()
 	return r.commands()
 }
 
@@ -84,20 +84,20 @@ type round struct {
 	obs    *observe.Snapshot
 	now    time.Time
 	ids    func() string
-	// news are the shares to look at; nil for all.
+	// news is the set of shares to visit; nil means all.
 	news map[string]bool
 
 	batch *raftv1.Transitions
 	rest  []*raftv1.Command
 	// unused is an empty transition to be filled in next.
 	unused *raftv1.ReplicaTransition
-	// stale are head checkpoints that could be written; due says that one has to be.
+	// stale holds the head checkpoints that could be written; due is true if one of them must be.
 	stale []*raftv1.ReplicaTransition
 	due   bool
-	// strange is what hosts have of unknown replicas, by share, once it was looked for.
+	// strange caches the reported unknown replicas by share; looked is true once it is filled.
 	strange map[string][]*tarnv1.UnknownReplica
 	looked  bool
-	// moves are counted when a promotion needs them (see moving).
+	// moves is computed on first use by countMoves.
 	moves *moves
 	// queued are the shares whose promotion by a drain has to wait, by the owner's host.
 	queued map[string][]string
@@ -105,7 +105,7 @@ type round struct {
 	fenced []*tarnv1.Fencing
 	// inv is built when a drain needs it.
 	inv *schedule.Inventory
-	// supposed takes the place of its host, in the preview of a drain.
+	// supposed replaces the stored record of its host in the preview of a drain.
 	supposed *tarnv1.Host
 }
 
@@ -125,15 +125,15 @@ func (r *round) command(c *raftv1.Command) *raftv1.Command {
 
 func (r *round) propose(c *raftv1.Command) { r.rest = append(r.rest, r.command(c)) }
 
-// hosts moves hosts between up and down, once per change.
-func (r *round) hosts() {
+// updateHostStates adds a transition for each host that has come up or gone down.
+func (r *round) updateHostStates() {
 	for h := range r.view.Hosts() {
 		want := h.GetState()
 		switch {
 		case r.obs.Heard(h.GetId()):
 			want = tarnv1.HostState_HOST_STATE_UP
 		case r.obs.Missed(h.GetId()) && !r.within(h.GetUpdatedAt(), r.obs.TTL) && !r.within(h.GetCreatedAt(), r.obs.TTL):
-			// Not one that has only just registered and not reported yet.
+			// A host that has only just registered gets time for its first report.
 			want = tarnv1.HostState_HOST_STATE_DOWN
 		}
 		if want != h.GetState() {
@@ -142,14 +142,14 @@ func (r *round) hosts() {
 	}
 }
 
-// within reports that no more than d has passed since a stamp of the state. One that is of
-// the future is from a leader whose clock was ahead; where that is more than d it says
-// nothing: waiting for that moment could take years.
+// within reports whether a timestamp of the state is at most d away from now. A timestamp in the
+// future comes from a leader whose clock was ahead. If it is more than d ahead it is ignored, because
+// waiting for it could take years.
 func (r *round) within(stamp *timestamppb.Timestamp, d time.Duration) bool {
 	return r.now.Sub(stamp.AsTime()).Abs() <= d
 }
 
-// until is when what is said now for d ends by the state's clock, which may be ahead.
+// until returns the time d from now. It counts from the state's clock if that is ahead of this node's.
 func (r *round) until(d time.Duration) *timestamppb.Timestamp {
 	from := r.now
 	if r.view.Time().After(from) {
@@ -158,14 +158,14 @@ func (r *round) until(d time.Duration) *timestamppb.Timestamp {
 	return timestamppb.New(from.Add(d))
 }
 
-// shareFacts is one share with what was last heard of its replicas.
+// shareFacts is one share with its replicas, their latest reports and its snapshots.
 type shareFacts struct {
 	*tarnv1.Share
 	fencing  *tarnv1.Fencing
 	replicas []*tarnv1.Replica
-	// seen has what was heard of replicas, in their order.
+	// seen holds the latest report of each replica, in the order of replicas.
 	seen []*observe.ReplicaSeen
-	// snapshots are loaded when a share has any.
+	// snapshots is nil for a share without snapshots.
 	snapshots []snapshotFacts
 }
 
@@ -195,22 +195,22 @@ func (r *round) share(share *tarnv1.Share) {
 	s := r.facts(share)
 	for _, rep := range s.replicas {
 		r.replica(s, rep)
-		r.snapshotsOn(s, rep)
+		r.updateInstances(s, rep)
 	}
-	r.resize(s)
-	r.root(s)
-	r.reverted(s)
-	r.restored(s)
-	r.isolation(s)
+	r.finishResize(s)
+	r.finishRootChange(s)
+	r.finishRevert(s)
+	r.settleRestored(s)
+	r.updateIsolation(s)
 	r.failover(s)
-	r.promotion(s)
+	r.stepPromotion(s)
 	r.replenish(s)
 	r.expire(s)
 }
 
 func (s *shareFacts) owner() string { return s.fencing.GetOwnerReplicaId() }
 
-// report is what the present session of a replica's host last said of it, or nil.
+// report returns a replica's latest report from the current session of its agent, or nil.
 func (s *shareFacts) report(replicaID string) *tarnv1.ReplicaReport {
 	if seen := s.heard(replicaID); seen != nil && !seen.Stale {
 		return seen.Report
@@ -218,7 +218,7 @@ func (s *shareFacts) report(replicaID string) *tarnv1.ReplicaReport {
 	return nil
 }
 
-// heard is the last word on a replica, of whatever session, or nil.
+// heard returns a replica's latest report from any session of its agent, or nil.
 func (s *shareFacts) heard(replicaID string) *observe.ReplicaSeen {
 	for i, rep := range s.replicas {
 		if rep.GetId() == replicaID {
@@ -232,9 +232,9 @@ func (s *shareFacts) fenced() bool {
 	return s.fencing.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING
 }
 
-// checkpoints writes durable heads: all that have moved when one is overdue, so
-// that a cluster writes once a minute and not once per replica and minute.
-func (r *round) checkpoints() {
+// flushCheckpoints writes all queued head checkpoints as soon as one is due, so that the cluster
+// writes one log entry a minute and not one per replica.
+func (r *round) flushCheckpoints() {
 	if r.due {
 		r.batch.Replicas = append(r.batch.Replicas, r.stale...)
 	}

@@ -10,18 +10,18 @@ import (
 	"tarn/raftfsm"
 )
 
-// Owner is what Served has to know of a share's active replica.
+// Owner is the input of Served: the facts about a share's active replica.
 type Owner struct {
 	// Replica is the share's owner; nil if there is none.
 	Replica *tarnv1.Replica
 	// Host is the name of its host; empty for callers that may not know it.
 	Host string
-	// Heard is what the leader has heard of the replica and its host until Now.
+	// Heard is the leader's latest information about the replica and its host, as of Now.
 	Heard observe.Contact
 	Now   time.Time
 	// LeaseExpired is true if the host can hold no lease any more.
 	LeaseExpired bool
-	// Waits is the answer of WaitingFor, if nobody may write.
+	// Waits is the result of WaitingFor, set if writes to the share are blocked.
 	Waits Wait
 }
 
@@ -32,14 +32,14 @@ const (
 	notServed    = tarnv1.ServingState_SERVING_STATE_NOT_SERVED
 )
 
-// MayBeWritten reports that a share may be written. If nobody may write it, WaitingFor has the
+// MayBeWritten reports whether the state allows writes to a share. If not, WaitingFor returns the
 // reason.
 func MayBeWritten(share *tarnv1.Share) bool {
 	return share.GetFencing().GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_ACTIVE && !raftfsm.Unsettled(share)
 }
 
-// Served says whether clients reach a share. What may end by itself counts as CHANGING for two
-// report intervals, and as trouble after that.
+// Served returns whether clients can reach a share, and if not, why. A condition that may be transient
+// counts as CHANGING for two report intervals, and as NOT_SERVED after that.
 func Served(share *tarnv1.Share, o Owner) *tarnv1.Serving {
 	f := share.GetFencing()
 	switch {
@@ -50,11 +50,11 @@ func Served(share *tarnv1.Share, o Owner) *tarnv1.Serving {
 	case share.GetIsSoftDeleted():
 		return down(tarnv1.ServingCause_SERVING_CAUSE_SOFT_DELETED, time.Time{}, "it was deleted softly")
 	case f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING:
-		return o.promoted(f)
+		return o.servingInPromotion(f)
 	case raftfsm.Unsettled(share):
 		return down(tarnv1.ServingCause_SERVING_CAUSE_RESTORED, o.Heard.Since, "nobody may write after the restore; it waits for "+o.Waits.Text)
 	}
-	heard := o.contact()
+	heard := o.servingByContact()
 	if heard.GetState() == notServed {
 		if raftfsm.MayStand(share) {
 			heard.Reason += " (if it is only cut off, it serves the clients that reach it)"
@@ -62,7 +62,7 @@ func Served(share *tarnv1.Share, o Owner) *tarnv1.Serving {
 		return heard
 	}
 	if o.Replica.GetLaunchedAt() == nil {
-		return o.made()
+		return o.servingBeforeLaunch()
 	}
 	if heard != nil {
 		return heard
@@ -70,7 +70,7 @@ func Served(share *tarnv1.Share, o Owner) *tarnv1.Serving {
 	if since, lost := o.Heard.Host.PoolLost(o.Replica.GetPool()); lost {
 		return down(tarnv1.ServingCause_SERVING_CAUSE_POOL_LOST, since, o.host()+" has lost the share's pool")
 	}
-	return o.reported(f)
+	return o.servingByReport(f)
 }
 
 func down(cause tarnv1.ServingCause, since time.Time, reason string) *tarnv1.Serving {
@@ -81,8 +81,9 @@ func down(cause tarnv1.ServingCause, since time.Time, reason string) *tarnv1.Ser
 	return s
 }
 
-// passing reports that something began so short a time ago that it may end by itself.
-func (o Owner) passing(since time.Time) bool { return o.Now.Sub(since) < 2*o.Heard.ReportInterval }
+// isRecent reports whether since is less than two report intervals ago, so that a condition may still
+// be transient.
+func (o Owner) isRecent(since time.Time) bool { return o.Now.Sub(since) < 2*o.Heard.ReportInterval }
 
 func (o Owner) host() string {
 	if o.Host == "" {
@@ -91,54 +92,55 @@ func (o Owner) host() string {
 	return o.Host + ", which holds it,"
 }
 
-// told is what the agent said, for whoever may know.
-func (o Owner) told(e *tarnv1.ReplicaError) string {
+// errorText returns the agent's own message for callers that may know the host, and the Sentence for
+// all others.
+func (o Owner) errorText(e *tarnv1.ReplicaError) string {
 	if o.Host != "" && e.GetMessage() != "" {
 		return e.GetMessage()
 	}
 	return Sentence(e)
 }
 
-// promoted is for a share whose owner was told to stop.
-func (o Owner) promoted(f *tarnv1.Fencing) *tarnv1.Serving {
+// servingInPromotion returns the serving state of a share whose owner was ordered to stop.
+func (o Owner) servingInPromotion(f *tarnv1.Fencing) *tarnv1.Serving {
 	since := f.GetStartedAt().AsTime()
 	switch {
 	case o.Waits.Reason == tarnv1.WaitReason_WAIT_REASON_CONSENT:
 		return down(tarnv1.ServingCause_SERVING_CAUSE_CONSENT, since, "a promotion waits for "+o.Waits.Text)
-	case f.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED && o.passing(since):
+	case f.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_PLANNED && o.isRecent(since):
 		return &tarnv1.Serving{State: changing, Reason: "it passes to another replica"}
 	}
 	return down(tarnv1.ServingCause_SERVING_CAUSE_PROMOTION, since, "a promotion waits for "+o.Waits.Text)
 }
 
-// made is for a share that was never served.
-func (o Owner) made() *tarnv1.Serving {
+// servingBeforeLaunch returns the serving state of a share that has never been served.
+func (o Owner) servingBeforeLaunch() *tarnv1.Serving {
 	switch o.Replica.GetStatus() {
 	case tarnv1.Status_STATUS_ERROR, tarnv1.Status_STATUS_MANAGE_ERROR:
-		return down(tarnv1.ServingCause_SERVING_CAUSE_ERROR, o.Replica.GetError().GetSince().AsTime(), "it could not be made: "+o.told(o.Replica.GetError()))
+		return down(tarnv1.ServingCause_SERVING_CAUSE_ERROR, o.Replica.GetError().GetSince().AsTime(), "it could not be made: "+o.errorText(o.Replica.GetError()))
 	}
 	if seen := o.Heard.Replica; seen != nil && seen.Report.GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_EXPORT_FAILED {
-		return down(tarnv1.ServingCause_SERVING_CAUSE_ERROR, seen.Report.GetError().GetSince().AsTime(), o.told(seen.Report.GetError()))
+		return down(tarnv1.ServingCause_SERVING_CAUSE_ERROR, seen.Report.GetError().GetSince().AsTime(), o.errorText(seen.Report.GetError()))
 	}
 	return &tarnv1.Serving{State: changing, Reason: "it is being made"}
 }
 
-// contact says what follows from the silence of the owner's host; nil while it is heard of.
-func (o Owner) contact() *tarnv1.Serving {
+// servingByContact returns the serving state if the owner's host is silent; nil while it reports.
+func (o Owner) servingByContact() *tarnv1.Serving {
 	h := o.Heard
 	switch {
 	case h.Host == nil && o.Now.Sub(h.Since) <= 2*h.TTL:
 		return &tarnv1.Serving{State: unknownState, Reason: "the leader has just begun; " + o.host() + " has not reported yet"}
 	case h.Host == nil:
 		return down(tarnv1.ServingCause_SERVING_CAUSE_HOST_SILENT, time.Time{}, o.host()+" is not heard of")
-	case o.Now.Sub(h.Host.At) > h.TTL, o.LeaseExpired && !o.passing(h.Host.At):
+	case o.Now.Sub(h.Host.At) > h.TTL, o.LeaseExpired && !o.isRecent(h.Host.At):
 		return down(tarnv1.ServingCause_SERVING_CAUSE_HOST_SILENT, h.Host.At, o.host()+" is not heard of")
 	}
 	return nil
 }
 
-// reported goes by the word of the owner's host.
-func (o Owner) reported(f *tarnv1.Fencing) *tarnv1.Serving {
+// servingByReport returns the serving state according to the report of the owner's host.
+func (o Owner) servingByReport(f *tarnv1.Fencing) *tarnv1.Serving {
 	seen := o.Heard.Replica
 	if seen == nil || seen.Stale {
 		if !o.LeaseExpired || o.Now.Sub(o.Heard.Since) <= 2*o.Heard.TTL {
@@ -155,10 +157,10 @@ func (o Owner) reported(f *tarnv1.Fencing) *tarnv1.Serving {
 		since = seen.Idle
 	}
 	switch {
-	case o.passing(since):
+	case o.isRecent(since):
 		return &tarnv1.Serving{State: changing, Reason: o.host() + " is about to serve it"}
 	case r.GetError() != nil:
-		return down(tarnv1.ServingCause_SERVING_CAUSE_ERROR, since, o.told(r.GetError()))
+		return down(tarnv1.ServingCause_SERVING_CAUSE_ERROR, since, o.errorText(r.GetError()))
 	case o.LeaseExpired:
 		return down(tarnv1.ServingCause_SERVING_CAUSE_NO_LEASE, since, o.host()+" has no lease")
 	case r.GetMountpoint() == "":
@@ -167,7 +169,7 @@ func (o Owner) reported(f *tarnv1.Fencing) *tarnv1.Serving {
 	return down(tarnv1.ServingCause_SERVING_CAUSE_NOT_EXPORTED, since, o.host()+" does not export it")
 }
 
-// ownedSince is when the replica became the owner: before that it was not to be served.
+// ownedSince returns when the current epoch began. The owner was not expected to serve before that.
 func (o Owner) ownedSince(f *tarnv1.Fencing) time.Time {
 	if l := f.GetLineage(); len(l) > 0 {
 		return l[len(l)-1].GetAt().AsTime()

@@ -7,11 +7,11 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Planned promotions need the owner: it stops and sends its last changes. When nothing
-// comes from its host, they are refused or taken back, and the same words say what works.
+// A planned promotion needs the owner, which stops and sends its last changes. When the owner's host
+// is silent, the promotion is refused or cancelled. Both cases use the text of Refusal.
 
-// Refusal says why a planned promotion of the replica cannot end, and what can be done. Only
-// operators see the name of the host.
+// Refusal returns why a planned promotion of the replica cannot complete, and the forced alternative.
+// Only operators see the name of the host.
 func (f Forecast) Refusal(replicaID string, operator bool) string {
 	who, then := "the host that holds the share", "an operator can take over by force, "
 	if operator {
@@ -34,16 +34,16 @@ func (f Forecast) Refusal(replicaID string, operator bool) string {
 	default:
 		then += "in at most " + roundUp(f.TakeoverIn, time.Second).String()
 	}
-	return silence + then + ", and loses " + f.losing() + ": " + command
+	return silence + then + ", and loses " + f.describeLoss() + ": " + command
 }
 
-// losing says what a forced promotion would lose.
-func (f Forecast) losing() string {
+// describeLoss returns, in words, the data that a forced promotion would lose.
+func (f Forecast) describeLoss() string {
 	if f.Loss == nil {
 		return "what the replica does not have, which is not known"
 	}
 	text := "at most the last " + roundUp(f.BeforeSilence(), 100*time.Millisecond).String() + " before that and what was written since"
-	if f.Loss.GetLastContact() == nil && f.Loss.GetKeptCreatedAt() != nil { // this leader does not know when it fell silent
+	if f.Loss.GetLastContact() == nil && f.Loss.GetKeptCreatedAt() != nil { // this leader does not know when the host fell silent
 		text = "what was written after " + f.Loss.GetKeptCreatedAt().AsTime().Format(time.RFC3339)
 	}
 	switch n := len(f.Loss.GetLostSnapshots()); n {
@@ -56,27 +56,28 @@ func (f Forecast) losing() string {
 	}
 }
 
-// roundUp rounds for "at most".
+// roundUp rounds d up to a multiple of unit, for upper bounds in messages.
 func roundUp(d, unit time.Duration) time.Duration { return (d + unit - 1).Truncate(unit) }
 
-// abandoned takes a planned promotion back whose owner is gone before it stopped.
-func (r *round) abandoned(s *shareFacts, op, targetID string) {
+// cancelOwnerGone cancels a planned promotion whose owner was lost before it stopped.
+func (r *round) cancelOwnerGone(s *shareFacts, op, targetID string) {
 	target, _ := r.view.Replica(targetID)
-	r.revoke(s, op, targetID, r.foresee(s, target).Refusal(targetID, false)+".")
+	r.cancelWithMessage(s, op, targetID, r.foresee(s, target).Refusal(targetID, false)+".")
 }
 
-// ownerSilent reports that nothing comes from the host of the share's owner, or that its pool is lost.
+// ownerSilent reports whether the owner's host is overdue with its report, or has lost the owner's
+// pool.
 func (r *round) ownerSilent(s *shareFacts) bool {
 	owner, ok := r.view.Replica(s.owner())
 	if !ok {
 		return false
 	}
-	_, silent := r.quiet(owner.GetHostId())
+	_, silent := r.hostSilence(owner.GetHostId())
 	return silent || r.ownerPoolLost(s)
 }
 
-// ownerDown reports that the owner's host has been silent for so long that it counts as down. A
-// promotion that refuses writes already is not given up for one late report.
+// ownerDown reports whether the owner has been silent, or its pool lost, for long enough to count as
+// down. A promotion that already blocks writes is not cancelled for one late report.
 func (r *round) ownerDown(s *shareFacts) bool {
 	owner, ok := r.view.Replica(s.owner())
 	return ok && r.obs.Missed(owner.GetHostId()) || r.ownerPoolStaysLost(s)

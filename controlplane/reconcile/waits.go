@@ -13,7 +13,7 @@ import (
 // Wait is the reason why a promotion waits. The zero value is no reason.
 type Wait struct {
 	Reason tarnv1.WaitReason
-	// Text goes on after "waits for".
+	// Text completes a sentence that ends in "waits for".
 	Text string
 }
 
@@ -25,7 +25,7 @@ func WaitingFor(policy Policy, view *raftfsm.View, observed *observe.Snapshot, s
 	f := s.fencing
 	switch {
 	case raftfsm.Unsettled(share) && !s.fenced():
-		return Wait{tarnv1.WaitReason_WAIT_REASON_RESTORE, r.unsettled(s, detail)}
+		return Wait{tarnv1.WaitReason_WAIT_REASON_RESTORE, r.describeUnsettled(s, detail)}
 	case !s.fenced() && f.GetPreparing() != nil && !f.GetPreparing().GetCancelled():
 		return r.preparingFor(s, detail)
 	case !s.fenced():
@@ -45,7 +45,7 @@ var (
 	lastPoolLease = Wait{tarnv1.WaitReason_WAIT_REASON_LEASE_END, "the last lease of the active replica, whose pool is lost, to run out"}
 )
 
-// preparingFor says why a promotion that is being prepared waits, and how long.
+// preparingFor returns why a promotion that is being prepared waits, and when it times out.
 func (r *round) preparingFor(s *shareFacts, detail bool) Wait {
 	target, ok := r.view.Replica(s.fencing.GetPreparing().GetTargetReplicaId())
 	if !ok {
@@ -55,7 +55,7 @@ func (r *round) preparingFor(s *shareFacts, detail bool) Wait {
 	switch {
 	case w != Wait{}:
 	case !r.ready(s, target):
-		w = r.lacks(s, target, detail)
+		w = r.whyNotReady(s, target, detail)
 	case !r.mayStop(s):
 		return Wait{tarnv1.WaitReason_WAIT_REASON_TURN, fmt.Sprintf("its turn: a host stops %d shares at a time", stopsAtOnce)}
 	default:
@@ -66,8 +66,8 @@ func (r *round) preparingFor(s *shareFacts, detail bool) Wait {
 	return w
 }
 
-// lacks says why the target of a prepared promotion is not ready.
-func (r *round) lacks(s *shareFacts, target *tarnv1.Replica, detail bool) Wait {
+// whyNotReady returns why a prepared promotion cannot begin yet.
+func (r *round) whyNotReady(s *shareFacts, target *tarnv1.Replica, detail bool) Wait {
 	by, looked := r.openBy(s)
 	switch differing := s.report(target.GetId()).GetDifferingProperties(); {
 	case len(differing) > 0:
@@ -81,11 +81,11 @@ func (r *round) lacks(s *shareFacts, target *tarnv1.Replica, detail bool) Wait {
 	case !looked && r.caughtUp(s, target):
 		return Wait{tarnv1.WaitReason_WAIT_REASON_CATCH_UP, "the host of the active replica to say who has files of the share open there"}
 	}
-	return Wait{tarnv1.WaitReason_WAIT_REASON_CATCH_UP, r.behind(s, target)}
+	return Wait{tarnv1.WaitReason_WAIT_REASON_CATCH_UP, r.describeLag(s, target)}
 }
 
-// behind says how far the target of a prepared promotion is behind.
-func (r *round) behind(s *shareFacts, target *tarnv1.Replica) string {
+// describeLag returns the text for the wait until the target of a prepared promotion has caught up.
+func (r *round) describeLag(s *shareFacts, target *tarnv1.Replica) string {
 	seen := s.heard(target.GetId())
 	lag, known := r.obs.Lag(seen)
 	switch {
@@ -94,14 +94,14 @@ func (r *round) behind(s *shareFacts, target *tarnv1.Replica) string {
 	case r.stopsBriefly(s, target, lag):
 		return "the target to be in sync"
 	}
-	if takes, known := r.toSend(s, target); known && takes < endless {
+	if takes, known := r.sendTime(s, target); known && takes < endless {
 		return fmt.Sprintf("the target to catch up, for which the rest takes %s to send", takes.Round(100*time.Millisecond))
 	}
 	return fmt.Sprintf("the target to catch up, which is %s behind", lag.Round(100*time.Millisecond))
 }
 
-// forcedWaitsFor says why a prepared promotion waits because it carries a consent; nothing if it
-// waits like any other.
+// forcedWaitsFor returns the waits that are specific to a prepared promotion with a consent. It
+// returns the zero Wait if the promotion waits like a planned one.
 func (r *round) forcedWaitsFor(s *shareFacts, target *tarnv1.Replica) Wait {
 	p := s.fencing.GetPreparing()
 	owner, _ := r.view.Replica(s.owner())
@@ -118,13 +118,14 @@ func (r *round) forcedWaitsFor(s *shareFacts, target *tarnv1.Replica) Wait {
 	case r.ownerPoolLost(s) && r.leaseProves(owner.GetHostId()):
 		return lastPoolLease
 	case r.needsAttestation(s, p.GetAttestation()):
-		return wordOf(target.GetId(), p.GetOpId(), p.GetConsent())
+		return attestationWait(target.GetId(), p.GetOpId(), p.GetConsent())
 	}
 	return leaderBegins
 }
 
-// wordOf is the wait for an operator's word, where silence proves nothing.
-func wordOf(replicaID, opID string, consent *tarnv1.Consent) Wait {
+// attestationWait returns the wait for an operator's attestation, needed where an expired lease proves
+// nothing.
+func attestationWait(replicaID, opID string, consent *tarnv1.Consent) Wait {
 	return Wait{tarnv1.WaitReason_WAIT_REASON_ATTESTATION,
 		"an operator, who makes sure that the silent host of the active replica is off, as nothing there ends its writes, and types: " +
 			Repetition(replicaID, opID, consent, true)}
@@ -135,7 +136,7 @@ func (r *round) plannedWaitsFor(s *shareFacts) Wait {
 	f := s.fencing
 	switch {
 	case r.awaitsAttestation(s):
-		return wordOf(f.GetTargetReplicaId(), f.GetOpId(), f.GetConsent())
+		return attestationWait(f.GetTargetReplicaId(), f.GetOpId(), f.GetConsent())
 	case f.GetConsent() != nil && r.ownerPoolLost(s):
 		return lastPoolLease
 	case f.GetConsent() != nil && r.ownerSilent(s):

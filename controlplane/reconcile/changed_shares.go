@@ -9,19 +9,22 @@ import (
 	"tarn/raftfsm"
 )
 
-// lastRound is what a round has looked at. The zero value has seen nothing.
+// lastRound is the state that one round passes to the next. With the zero value the next round visits
+// all shares.
 type lastRound struct {
 	index uint64
-	// promoting shares are looked at in each round: they wait for clocks and for each other.
+	// promoting lists the shares under promotion. Every round visits them, because they wait for
+	// timeouts and for each other.
 	promoting []string
-	// queued are the shares that a drain would promote if it were their turn, by the owner's host.
+	// queued lists, by the owner's host, the shares that wait for their turn to be promoted by a
+	// drain.
 	queued map[string][]string
 }
 
-// note remembers a round.
+// note stores the results of round r for the next one.
 func (l *lastRound) note(r *round) {
 	l.index, l.promoting = r.view.Index(), nil
-	for _, share := range r.promoting() {
+	for _, share := range r.promotingShares() {
 		l.promoting = append(l.promoting, share.GetId())
 	}
 	if r.news == nil {
@@ -32,8 +35,8 @@ func (l *lastRound) note(r *round) {
 	}
 }
 
-// promoting returns the shares that are being promoted. A round's news have all of those.
-func (r *round) promoting() (shares []*tarnv1.Share) {
+// promotingShares returns the shares that are being promoted. r.news always contains all of them.
+func (r *round) promotingShares() (shares []*tarnv1.Share) {
 	for share := range sharesIn(r.view, r.news) {
 		if f := share.GetFencing(); f.GetPreparing() != nil || f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING {
 			shares = append(shares, share)
@@ -42,7 +45,7 @@ func (r *round) promoting() (shares []*tarnv1.Share) {
 	return shares
 }
 
-// sharesIn yields the shares in news by id, and all if it is nil.
+// sharesIn yields the shares in news in the order of their ids, or all shares if news is nil.
 func sharesIn(view *raftfsm.View, news map[string]bool) iter.Seq[*tarnv1.Share] {
 	if news == nil {
 		return view.Shares()
@@ -56,9 +59,9 @@ func sharesIn(view *raftfsm.View, news map[string]bool) iter.Seq[*tarnv1.Share] 
 	return slices.Values(shares)
 }
 
-// news returns the shares whose records or reports have changed since the round, and those that
-// are being promoted. It adds the next of each queue, and takes them out of it. It returns nil if
-// any share may be concerned.
+// news returns the shares that the next round has to visit: those whose records or reports have
+// changed, those being promoted, and the head of each drain queue, which it dequeues. It returns nil
+// if all shares have to be visited.
 func (l *lastRound) news(view *raftfsm.View, reported map[string]struct{}) map[string]bool {
 	if l.queued == nil {
 		return nil

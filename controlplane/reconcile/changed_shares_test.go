@@ -67,7 +67,7 @@ func TestNewsHaveTheNextOfADrain(t *testing.T) {
 			w.apply(cmd)
 		}
 		last.note(r)
-		if prepared := len((&round{view: w.fsm.View()}).promoting()); prepared > preparesAtOnce+stopsAtOnce {
+		if prepared := len((&round{view: w.fsm.View()}).promotingShares()); prepared > preparesAtOnce+stopsAtOnce {
 			t.Fatalf("%d promotions run at the same time", prepared)
 		}
 		w.now = w.now.Add(tick)

@@ -11,14 +11,14 @@ import (
 	raftv1 "tarn/proto/tarn/raft/v1"
 )
 
-// Bounds of how long a command that changed nothing rests before it is tried again.
+// Bounds of the backoff before a command that had no effect is proposed again.
 const (
 	firstRest = time.Second
 	longRest  = time.Minute
 )
 
-// memory keeps the log free of repetitions. Step asks for what is missing; when
-// the state machine refuses it, the same question comes up in every round.
+// memory rate-limits repeated commands. If the state machine refuses a command, Step returns it again
+// in every round, which would flood the log.
 type memory struct {
 	asked  map[string]asked
 	tidied time.Time
@@ -30,8 +30,7 @@ type asked struct {
 	seen  time.Time
 }
 
-// due returns the commands to propose now. One that comes up again is held back
-// for a time that doubles.
+// due returns the commands to propose now. A repeated command is held back with exponential backoff.
 func (m *memory) due(commands []*raftv1.Command, now time.Time) []*raftv1.Command {
 	if m.asked == nil {
 		m.asked = make(map[string]asked)
@@ -60,15 +59,15 @@ func (m *memory) due(commands []*raftv1.Command, now time.Time) []*raftv1.Comman
 	return out
 }
 
-// forget is for commands that did not come into the log.
+// forget clears the backoff of commands that did not reach the log.
 func (m *memory) forget(commands []*raftv1.Command) {
 	for _, cmd := range commands {
 		delete(m.asked, subject(cmd))
 	}
 }
 
-// subject names what a command is about, the same for each attempt: ids that are
-// made anew for each and stamps of time are left out.
+// subject returns a key that is equal for all attempts of a command. It leaves out timestamps and
+// freshly generated ids.
 func subject(cmd *raftv1.Command) string {
 	switch v := cmd.GetVerb().(type) {
 	case *raftv1.Command_Transitions:

@@ -14,36 +14,36 @@ import (
 	"tarn/raftfsm"
 )
 
-// handover is how long a forced promotion takes beside the wait for the last lease: the
-// target is sealed, two commits follow, and the target begins to serve.
-const handover = 2 * time.Second
+// takeoverOverhead is how long a forced promotion takes besides waiting for the last lease: the target
+// is sealed, two commits follow, and the target begins to serve.
+const takeoverOverhead = 2 * time.Second
 
-// Forecast is what a forced promotion of a replica would do if it began now.
+// Forecast predicts the outcome of a forced promotion of a replica that began now.
 type Forecast struct {
 	// Host of the active replica; nil if there is none.
 	Host *tarnv1.Host
-	// Silent is true if the next report of that host is overdue, so that a planned promotion
-	// cannot end. SilentFor is the time since the host was last heard of.
+	// Silent is true if the next report of that host is overdue, so that a planned promotion cannot
+	// complete. SilentFor is the time since the last contact with the host.
 	Silent    bool
 	SilentFor time.Duration
-	// PoolLost is true if the host is heard of and has lost the share's pool. Silent is true then, too,
-	// and SilentFor is the time since the pool was lost.
+	// PoolLost is true if the host still reports but has lost the share's pool. Silent is then true
+	// too, and SilentFor is the time since the pool was lost.
 	PoolLost bool
-	// TakeoverIn is the longest time until the target serves, if no proof is Missing. It is 0
-	// while the host is heard of, because the host then reports when it has stopped.
+	// TakeoverIn is the longest time until the target serves, if no proof is Missing. It is 0 while
+	// the host still reports, because the host then acknowledges when it has stopped.
 	TakeoverIn time.Duration
 	// Missing is the proof that is needed beside the host's silence; unspecified if none is.
 	Missing tarnv1.MissingProof
-	// Loss is the most that would be lost; nil if the target has not reported what it holds.
+	// Loss is the largest possible loss; nil if the target has not reported its snapshots.
 	Loss *tarnv1.LossReport
-	// Obstacle says why the promotion could not end; "" if it could.
+	// Obstacle explains why the promotion could not complete; "" if it could.
 	Obstacle string
-	// Obstacles has the same for programs.
+	// Obstacles is the machine-readable form of Obstacle.
 	Obstacles []tarnv1.FailoverObstacle
 }
 
-// BeforeSilence returns how far, at the most, the target was behind when the owner's host was
-// last heard of. Later writes come on top, because the host may be cut off and still serve.
+// BeforeSilence returns an upper bound for the target's lag at the last contact with the owner's host.
+// Later writes may be lost in addition, because the host may be partitioned and still serve.
 func (f Forecast) BeforeSilence() time.Duration {
 	return max(0, f.Loss.GetKeptAge().AsDuration()-f.SilentFor)
 }
@@ -60,9 +60,9 @@ func Foresee(policy Policy, view *raftfsm.View, observed *observe.Snapshot, repl
 
 func (r *round) foresee(s *shareFacts, target *tarnv1.Replica) Forecast {
 	var out Forecast
-	out.hinder(r.obstacle(s, target), "")
+	out.addObstacle(r.obstacle(s, target), "")
 	if s.report(target.GetId()) != nil {
-		// The very function that makes the report when the promotion is proved.
+		// Use the same function that writes the loss report of a real promotion.
 		out.Loss = r.loss(r.asForced(s, target), unproved)
 	}
 	owner, ok := r.view.Replica(s.owner())
@@ -71,22 +71,22 @@ func (r *round) foresee(s *shareFacts, target *tarnv1.Replica) Forecast {
 	}
 	host := owner.GetHostId()
 	out.Host, _ = r.view.Host(host)
-	out.SilentFor, out.Silent = r.quiet(host)
+	out.SilentFor, out.Silent = r.hostSilence(host)
 	if out.Silent {
-		out.TakeoverIn, out.Missing = r.takeover(host, r.leaseEnds(s))
+		out.TakeoverIn, out.Missing = r.takeoverEstimate(host, r.leaseEnds(s))
 	} else if since, lost := r.poolLost(owner); lost {
 		out.Silent, out.PoolLost, out.SilentFor = true, true, r.obs.Now.Sub(since)
-		out.TakeoverIn, out.Missing = r.poolTakeover(host)
+		out.TakeoverIn, out.Missing = r.poolTakeoverEstimate(host)
 	}
 	return out
 }
 
-// poolTakeover is takeover for a host that is heard of, and has lost a pool.
-func (r *round) poolTakeover(hostID string) (in time.Duration, missing tarnv1.MissingProof) {
+// poolTakeoverEstimate is takeoverEstimate for a host that still reports but has lost a pool.
+func (r *round) poolTakeoverEstimate(hostID string) (in time.Duration, missing tarnv1.MissingProof) {
 	if !r.leaseProves(hostID) {
 		missing = tarnv1.MissingProof_MISSING_PROOF_ATTESTATION
 	}
-	return r.obs.ReportInterval + r.policy.Wait(r.view) + handover, missing
+	return r.obs.ReportInterval + r.policy.Wait(r.view) + takeoverOverhead, missing
 }
 
 const noObstacle = tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_UNSPECIFIED
@@ -104,17 +104,17 @@ var obstacleText = map[tarnv1.FailoverObstacle]string{
 	tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_POOL_LOST:     "its pool is gone or suspended",
 }
 
-// hinder notes an obstacle, if it is one. text takes the place of its usual words.
-func (f *Forecast) hinder(o tarnv1.FailoverObstacle, text string) {
+// addObstacle records o unless it is noObstacle. A non-empty text replaces its entry in obstacleText.
+func (f *Forecast) addObstacle(o tarnv1.FailoverObstacle, text string) {
 	if o != noObstacle {
 		f.Obstacle, f.Obstacles = cmp.Or(text, obstacleText[o]), append(f.Obstacles, o)
 	}
 }
 
-// takeover is how long a forced promotion takes whose owner is on a silent host, and what
-// it needs beside that silence.
-func (r *round) takeover(hostID string, leaseEnds bool) (in time.Duration, missing tarnv1.MissingProof) {
-	in = r.obs.LeaseLeft(hostID, r.policy.Wait(r.view)) + handover
+// takeoverEstimate returns how long a forced promotion away from a silent host would take, and which
+// proof it would need besides the expiry of the lease.
+func (r *round) takeoverEstimate(hostID string, leaseEnds bool) (in time.Duration, missing tarnv1.MissingProof) {
+	in = r.obs.LeaseLeft(hostID, r.policy.Wait(r.view)) + takeoverOverhead
 	switch rule := r.stonith(hostID); {
 	case rule != nil && (rule.Always || !leaseEnds):
 		missing = tarnv1.MissingProof_MISSING_PROOF_STONITH
@@ -124,10 +124,10 @@ func (r *round) takeover(hostID string, leaseEnds bool) (in time.Duration, missi
 	return in, missing
 }
 
-// quiet says how long ago a host was last heard of, and whether that is too long: its next
-// report is overdue and no lease of its was renewed. A leader that has not heard of a host
-// yet gives it longer, unless the state has it as down.
-func (r *round) quiet(hostID string) (since time.Duration, silent bool) {
+// hostSilence returns the time since a host's last report or lease renewal, and whether its next
+// report is overdue. A host that has not yet reported to this leader gets a longer timeout, unless the
+// state has it as down.
+func (r *round) hostSilence(hostID string) (since time.Duration, silent bool) {
 	since = r.obs.Now.Sub(r.obs.LastSign(hostID))
 	if r.obs.Hosts[hostID] != nil {
 		return since, since > r.obs.ReportInterval+overdue
@@ -136,8 +136,8 @@ func (r *round) quiet(hostID string) (since time.Duration, silent bool) {
 	return since, since > r.obs.TTL || host.GetState() == tarnv1.HostState_HOST_STATE_DOWN
 }
 
-// asForced is the share as it would be if the replica were sealed for a forced promotion
-// now. One that is sealed already stays as it is.
+// asForced returns the share's facts as they would be if target were sealed for a forced promotion
+// now. It returns s itself if target is already sealed.
 func (r *round) asForced(s *shareFacts, target *tarnv1.Replica) *shareFacts {
 	if f := s.fencing; s.fenced() && f.GetSealed() && f.GetTargetReplicaId() == target.GetId() {
 		return s
@@ -149,11 +149,11 @@ func (r *round) asForced(s *shareFacts, target *tarnv1.Replica) *shareFacts {
 	return &out
 }
 
-// obstacle is why a replica could not take over, even by force.
+// obstacle returns why a replica could not take over even by force, or noObstacle.
 func (r *round) obstacle(s *shareFacts, target *tarnv1.Replica) tarnv1.FailoverObstacle {
 	report := s.report(target.GetId())
 	host, _ := r.view.Host(target.GetHostId())
-	_, silent := r.quiet(target.GetHostId())
+	_, silent := r.hostSilence(target.GetHostId())
 	_, poolLost := r.poolLost(target)
 	switch {
 	case target.GetId() == s.owner():
@@ -168,7 +168,7 @@ func (r *round) obstacle(s *shareFacts, target *tarnv1.Replica) tarnv1.FailoverO
 		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NOT_REPORTED
 	case report.GetHeadGuid() == 0:
 		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_DATA
-	case extraspec.Encrypted(s.GetExtraSpecs()) && !r.keyed(target):
+	case extraspec.Encrypted(s.GetExtraSpecs()) && !r.hasKey(target):
 		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_KEY_MISSING
 	}
 	return noObstacle

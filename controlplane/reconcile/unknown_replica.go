@@ -12,15 +12,14 @@ import (
 	"tarn/raftfsm"
 )
 
-// restoredPatience is how long a restored state waits for hosts before shares are settled
-// without their word on what they have of replicas that it does not know. A host that has
-// such a one and comes later stops the share again.
+// restoredPatience is how long the leader of a restored cluster waits for all hosts to report their
+// unknown replicas before it settles shares. A host that reports one later blocks the share again.
 const restoredPatience = 30 * time.Second
 
-// told reports that every host has said what it has of replicas that the state does not
-// know, or is given up on. Hosts that are not in the state need a moment, too: they
-// register anew.
-func (r *round) told() bool {
+// allHostsReported reports whether every host has listed its unknown replicas, or restoredPatience has
+// passed. It waits at least one report interval, so that hosts missing from the state can register
+// again.
+func (r *round) allHostsReported() bool {
 	led := r.obs.Now.Sub(r.obs.Since)
 	if led >= restoredPatience || r.view.CommandVersion() < raftfsm.Version6 {
 		return true
@@ -29,7 +28,7 @@ func (r *round) told() bool {
 		return false
 	}
 	for h := range r.view.Hosts() {
-		// What it looked for before it heard of the restore is no answer.
+		// A list made before the host learned of the restore does not count.
 		revision, _ := r.view.HostRevision(h.GetId())
 		if seen := r.obs.Hosts[h.GetId()]; seen == nil || !seen.OrphansTold || seen.OrphansAt < revision {
 			return false
@@ -38,23 +37,23 @@ func (r *round) told() bool {
 	return true
 }
 
-// unknown is what hosts have of replicas of the share that the state does not know, with
-// data of an epoch above known, and that is not taken down yet. It is possible only after
-// a restore: nobody else is believed to know more than the state.
-func (r *round) unknown(s *shareFacts, known uint64) []*tarnv1.UnknownReplica {
+// newUnknownReplicas returns the share's reported replicas that are not in the state, have an epoch
+// above known and are not recorded yet. It returns none unless the cluster was restored: only then can
+// a host know more than the state.
+func (r *round) newUnknownReplicas(s *shareFacts, known uint64) []*tarnv1.UnknownReplica {
 	if !r.view.Restored() || r.view.CommandVersion() < raftfsm.Version6 {
 		return nil
 	}
 	var out []*tarnv1.UnknownReplica
 	for _, u := range r.unknownByShare()[s.GetId()] {
-		if u.GetEpoch() > known && u.GetEpoch() <= lastEpoch && !takenDown(s.Share, u) {
+		if u.GetEpoch() > known && u.GetEpoch() <= lastEpoch && !alreadyRecorded(s.Share, u) {
 			out = append(out, u)
 		}
 	}
 	return out
 }
 
-func takenDown(s *tarnv1.Share, u *tarnv1.UnknownReplica) bool {
+func alreadyRecorded(s *tarnv1.Share, u *tarnv1.UnknownReplica) bool {
 	list := s.GetFencing().GetUnknownReplicas()
 	for _, have := range list {
 		if have.GetReplicaId() == u.GetReplicaId() {
@@ -76,8 +75,9 @@ func (r *round) unknownByShare() map[string][]*tarnv1.UnknownReplica {
 	return r.strange
 }
 
-// undecided says which replicas that the state does not know have newer data.
-func (r *round) undecided(s *shareFacts, detail bool) string {
+// describeUndecided returns the text that names the undecided unknown replica with the newest data,
+// and the operator's options; "" if there is none.
+func (r *round) describeUndecided(s *shareFacts, detail bool) string {
 	list := raftfsm.Undecided(s.Share)
 	if len(list) == 0 {
 		return ""
@@ -107,7 +107,7 @@ func Unknown(view *raftfsm.View, observed *observe.Snapshot) iter.Seq[*tarnv1.Un
 			}
 			for _, told := range seen.Unknown {
 				if r, ok := view.Replica(told.GetReplicaId()); ok && r.GetHostId() == h.GetId() {
-					continue // Its assignment is on its way.
+					continue // It is a known replica; the host has not received its assignment yet.
 				}
 				u := proto.CloneOf(told)
 				u.HostId, u.Host = h.GetId(), h.GetName()+"@"+h.GetBackend()+"#"+u.GetPool()

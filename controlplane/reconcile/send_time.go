@@ -8,15 +8,16 @@ import (
 )
 
 const (
-	// soon is how long it may take to send the rest while nobody may write.
+	// soon is the acceptable time for sending the remaining data while writes are blocked.
 	soon = time.Second
-	// endless is the time for a rest that nobody has measured yet.
+	// endless stands in for the send time of a backlog whose size has not been measured yet.
 	endless = time.Hour
 )
 
-// toSend is how long it takes to send what a target lacks of its owner's data, at the rate
-// that the share is limited to, or that is measured. It is not known where neither is.
-func (r *round) toSend(s *shareFacts, target *tarnv1.Replica) (takes time.Duration, known bool) {
+// sendTime estimates how long it takes to send the data that a target lacks, at the lower of the
+// share's rate limit and the measured rate. known is false if there is no rate or the amount is
+// unknown.
+func (r *round) sendTime(s *shareFacts, target *tarnv1.Replica) (takes time.Duration, known bool) {
 	report, owner := s.report(target.GetId()), s.report(s.owner())
 	transfer := report.GetTransfer()
 	limit := extraspec.RateLimit(s.GetExtraSpecs())
@@ -37,24 +38,23 @@ func (r *round) toSend(s *shareFacts, target *tarnv1.Replica) (takes time.Durati
 	return time.Duration(float64(bytes) / rate * float64(time.Second)), true
 }
 
-// stopsBriefly reports that writes would be refused only for a short time if the owner stopped
-// now.
+// stopsBriefly reports whether writes would be blocked only briefly if the owner stopped now.
 func (r *round) stopsBriefly(s *shareFacts, target *tarnv1.Replica, lag time.Duration) bool {
-	takes, known := r.toSend(s, target)
+	takes, known := r.sendTime(s, target)
 	switch {
 	case lacksNothing(s, target):
 		return true
 	case !known:
-		return lag <= r.enough(s)
+		return lag <= r.acceptableLag(s)
 	case r.now.Sub(s.fencing.GetPreparing().GetSince().AsTime()) < catchUpTime:
 		return takes <= soon
 	}
 	return takes <= littleBehind
 }
 
-// lacksNothing reports that the target has the owner's newest snapshot, and that nothing was written
-// after that. The owner's host has looked since the preparation began. The target's own lag says
-// this only with its next regular report.
+// lacksNothing reports whether the target has the owner's newest snapshot and nothing was written
+// after it, according to an owner's report from after the preparation began. The target's own lag
+// would show this only with its next regular report.
 func lacksNothing(s *shareFacts, target *tarnv1.Replica) bool {
 	owner := s.report(s.owner())
 	return owner.GetInUse().GetOpId() == s.fencing.GetPreparing().GetOpId() && owner.GetIdle() &&

@@ -11,9 +11,9 @@ import (
 	"tarn/raftfsm"
 )
 
-// exports takes over where a replica is reached, when it is being served: a
-// suspended or fenced one keeps the locations it had.
-func (r *round) exports(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport, t *raftv1.ReplicaTransition) {
+// updateExports copies the reported export locations into t while the replica is being served. A
+// suspended or fenced replica keeps its previous locations.
+func (r *round) updateExports(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport, t *raftv1.ReplicaTransition) {
 	secondary := s.owner() != rep.GetId() && report.GetObservedRole() == tarnv1.Role_ROLE_SECONDARY && report.GetReady()
 	if !secondary && !s.serves(rep, report) {
 		return
@@ -30,8 +30,8 @@ func (r *round) exports(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.Repli
 	}
 }
 
-// aboutToExport reports a secondary that is between two exports, as after a promotion or a
-// restart. It keeps its locations, because programs know them by their ids.
+// aboutToExport reports whether a readable secondary is only temporarily without exports, as after a
+// promotion or a restart. It keeps its locations, because API clients refer to them by id.
 func (s *shareFacts) aboutToExport(report *tarnv1.ReplicaReport) bool {
 	return len(report.GetExports()) == 0 && s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_READABLE &&
 		report.GetError() == nil && report.GetKeyState() != tarnv1.KeyState_KEY_STATE_MISSING
@@ -46,7 +46,8 @@ func (r *round) exportID(rep *tarnv1.Replica, path string) string {
 	return r.ids()
 }
 
-// mountOptions are those that the state can keep.
+// mountOptions returns the mount options of an export; nil below Version7, whose state cannot store
+// them.
 func (r *round) mountOptions(e *tarnv1.ReportedExport) *string {
 	if r.view.CommandVersion() < raftfsm.Version7 {
 		return nil
@@ -66,14 +67,16 @@ func sameRuleErrors(a, b []*tarnv1.RuleError) bool {
 	return slices.EqualFunc(a, b, func(a, b *tarnv1.RuleError) bool { return proto.Equal(a, b) })
 }
 
-// sameCopies ignores sizes, which move without a decision.
+// sameCopies compares two lists of divergent copies. It ignores sizes, whose changes are not worth a
+// log entry.
 func sameCopies(a, b []*tarnv1.DivergentCopy) bool {
 	return slices.EqualFunc(a, b, func(a, b *tarnv1.DivergentCopy) bool {
 		return a.GetDataset() == b.GetDataset() && a.GetEpoch() == b.GetEpoch() && a.GetGuid() == b.GetGuid()
 	})
 }
 
-// raiseHead puts the reported head into a transition that is written anyway.
+// raiseHead adds the replica's newest reported snapshot (its head) to a transition that is written
+// anyway.
 func raiseHead(rep *tarnv1.Replica, report *tarnv1.ReplicaReport, t *raftv1.ReplicaTransition) {
 	if guid := report.GetHeadGuid(); guid != 0 && guid != rep.GetHeadGuid() && !t.GetGone() {
 		t.HeadGuid = proto.Uint64(guid)
@@ -81,9 +84,9 @@ func raiseHead(rep *tarnv1.Replica, report *tarnv1.ReplicaReport, t *raftv1.Repl
 	}
 }
 
-// checkpoint notes that a head has moved. It has to be written when the durable
-// one is older than CheckpointEvery by the source's clock, which decides nothing
-// but how often to write.
+// checkpoint queues a transition for a replica whose head has advanced. It makes the queue due when
+// the head in the log is older than CheckpointEvery. That age is measured by the source's clock, which
+// affects only how often the log is written.
 func (r *round) checkpoint(rep *tarnv1.Replica, report *tarnv1.ReplicaReport) {
 	if guid := report.GetHeadGuid(); guid == 0 || guid == rep.GetHeadGuid() || deleting(rep) {
 		return
@@ -102,8 +105,8 @@ func (r *round) checkpoint(rep *tarnv1.Replica, report *tarnv1.ReplicaReport) {
 	}
 }
 
-// resize ends an extend or shrink when the owner has applied or refused it.
-func (r *round) resize(s *shareFacts) {
+// finishResize completes an extend or shrink once the owner has applied or refused it.
+func (r *round) finishResize(s *shareFacts) {
 	pending := s.GetPendingSizeGib()
 	report := s.report(s.owner())
 	if pending == 0 || report == nil || report.GetObservedEpoch() != s.fencing.GetEpoch() || s.fenced() {
@@ -116,7 +119,7 @@ func (r *round) resize(s *shareFacts) {
 		t.ResizeStatus, t.CommitSize = tarnv1.Status_STATUS_AVAILABLE, true
 	case shrinking && report.GetSizeBelowUsed():
 		t.ResizeStatus = tarnv1.Status_STATUS_SHRINKING_POSSIBLE_DATA_LOSS_ERROR
-		r.complain(s, shareResource(s), actionUpdate,
+		r.reportFailure(s, shareResource(s), actionUpdate,
 			"The share was not shrunk: its data would not fit. Remove data or choose a larger size.")
 	default:
 		return
@@ -124,29 +127,30 @@ func (r *round) resize(s *shareFacts) {
 	r.batch.Shares = append(r.batch.Shares, t)
 }
 
-// root ends a change of the share's root directory when the owner has done it.
-func (r *round) root(s *shareFacts) {
+// finishRootChange completes a change of the share's root directory once the owner has applied it.
+func (r *round) finishRootChange(s *shareFacts) {
 	if wanted := s.GetRootRevision(); wanted != 0 && s.report(s.owner()).GetAppliedRootRevision() == wanted {
 		r.batch.Shares = append(r.batch.Shares, &raftv1.ShareTransition{Id: s.GetId(), RootRevision: wanted})
 	}
 }
 
-// reverted ends a revert when the owner has the share as the epoch began. A failover that came
-// in between may have brought the data from before it back.
-func (r *round) reverted(s *shareFacts) {
+// finishRevert completes a revert once the owner is ready under the current epoch. If a promotion
+// intervened, it warns the users, because the share may have the data from before the revert again.
+func (r *round) finishRevert(s *shareFacts) {
 	report := s.report(s.owner())
 	if s.GetResizeStatus() != tarnv1.Status_STATUS_REVERTING || s.fenced() || !report.GetReady() || report.GetObservedEpoch() != s.fencing.GetEpoch() {
 		return
 	}
 	r.batch.Shares = append(r.batch.Shares, &raftv1.ShareTransition{Id: s.GetId(), RevertedEpoch: s.fencing.GetEpoch()})
 	if l := s.fencing.GetLineage(); !l[len(l)-1].GetReverted() {
-		r.complain(s, shareResource(s), actionRevert,
+		r.reportFailure(s, shareResource(s), actionRevert,
 			"A promotion came while the share was being reverted, and the share may have the data from before. Look at them, and revert the share again if it is so.")
 	}
 }
 
-// snapshotsOn carries what a host said of snapshots on one replica.
-func (r *round) snapshotsOn(s *shareFacts, rep *tarnv1.Replica) {
+// updateInstances adds transitions for the snapshot instances on one replica, according to its host's
+// report.
+func (r *round) updateInstances(s *shareFacts, rep *tarnv1.Replica) {
 	report := s.report(rep.GetId())
 	for i := range s.snapshots {
 		snap := &s.snapshots[i]
@@ -157,9 +161,9 @@ func (r *round) snapshotsOn(s *shareFacts, rep *tarnv1.Replica) {
 		t := &raftv1.SnapshotTransition{SnapshotId: snap.GetId(), ReplicaId: rep.GetId()}
 		said := snapshotReport(report, snap.GetId())
 		if snap.GetDeleting() {
-			r.removal(s, rep, snap, inst, said, t)
+			r.trackSnapshotRemoval(s, rep, snap, inst, said, t)
 		} else if said != nil {
-			r.presence(s, rep, snap, inst, said, t)
+			r.trackSnapshotPresence(s, rep, snap, inst, said, t)
 		}
 		if t.GetStatus() != 0 || t.GetRemoved() {
 			r.batch.Snapshots = append(r.batch.Snapshots, t)
@@ -167,7 +171,7 @@ func (r *round) snapshotsOn(s *shareFacts, rep *tarnv1.Replica) {
 	}
 }
 
-func (r *round) removal(s *shareFacts, rep *tarnv1.Replica, snap *snapshotFacts, inst *tarnv1.SnapshotInstance, said *tarnv1.SnapshotReport, t *raftv1.SnapshotTransition) {
+func (r *round) trackSnapshotRemoval(s *shareFacts, rep *tarnv1.Replica, snap *snapshotFacts, inst *tarnv1.SnapshotInstance, said *tarnv1.SnapshotReport, t *raftv1.SnapshotTransition) {
 	switch {
 	case said.GetRemoved():
 		t.Removed = true
@@ -177,12 +181,12 @@ func (r *round) removal(s *shareFacts, rep *tarnv1.Replica, snap *snapshotFacts,
 		r.releaseFailed(s, snap, inst, said, t)
 	case said.GetError() != "" && inst.GetStatus() != tarnv1.Status_STATUS_ERROR_DELETING:
 		t.Status = tarnv1.Status_STATUS_ERROR_DELETING
-		r.complain(s, snapshotResource(snap), actionDelete,
+		r.reportFailure(s, snapshotResource(snap), actionDelete,
 			"The snapshot could not be removed from one of the share's replicas. The host tries again; the replica's error says what is in the way.")
 	}
 }
 
-func (r *round) presence(s *shareFacts, rep *tarnv1.Replica, snap *snapshotFacts, inst *tarnv1.SnapshotInstance, said *tarnv1.SnapshotReport, t *raftv1.SnapshotTransition) {
+func (r *round) trackSnapshotPresence(s *shareFacts, rep *tarnv1.Replica, snap *snapshotFacts, inst *tarnv1.SnapshotInstance, said *tarnv1.SnapshotReport, t *raftv1.SnapshotTransition) {
 	const available = tarnv1.Status_STATUS_AVAILABLE
 	owner := s.owner() == rep.GetId()
 	current := s.report(rep.GetId()).GetObservedEpoch() == s.fencing.GetEpoch()
@@ -200,7 +204,7 @@ func (r *round) presence(s *shareFacts, rep *tarnv1.Replica, snap *snapshotFacts
 		r.manageFailed(s, snap, said, t)
 	case said.GetError() != "" && owner, inst.GetStatus() == available && current:
 		t.Status = tarnv1.Status_STATUS_ERROR
-		r.complain(s, snapshotResource(snap), actionUpdate,
+		r.reportFailure(s, snapshotResource(snap), actionUpdate,
 			"The snapshot is not on the replica that should hold it. Other replicas may have it; see its instances.")
 	}
 }

@@ -30,7 +30,7 @@ func TestForecastComesTrue(t *testing.T) {
 	if f.Host.GetName() != "a" || !f.Silent || f.SilentFor != 8*time.Second || f.Missing != 0 || f.Obstacle != "" {
 		t.Fatalf("the forecast is %+v", f)
 	}
-	if want := w.policy.LeaseWait - 8*time.Second + handover; f.TakeoverIn != want {
+	if want := w.policy.LeaseWait - 8*time.Second + takeoverOverhead; f.TakeoverIn != want {
 		t.Errorf("it takes over in %s, want %s", f.TakeoverIn, want)
 	}
 	if age := f.BeforeSilence(); age < 5*time.Second || age > 5*time.Second+w.soft.Snapshot(w.now, w.leases).ReportInterval {
