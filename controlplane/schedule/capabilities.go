@@ -10,7 +10,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Keys with a meaning of their own, see docs/reference/share-types.md.
+// Manila's names of capabilities that placement treats specially; see docs/reference/share-types.md.
 const (
 	specBackendName = "share_backend_name"
 	specPoolName    = "pool_name"
@@ -20,8 +20,8 @@ const (
 	capabilityScope = "capabilities:"
 )
 
-// assumedCapability is what a pool that says nothing is taken to offer: the
-// base features of every tarn agent.
+// assumedCapability returns the default for a capability that a pool does not advertise: the base
+// features of every tarn agent.
 func assumedCapability(key string) (string, bool) {
 	switch key {
 	case extraspec.ServersKey, extraspec.RevertKey, extraspec.MountSnapshotKey, extraspec.InheritAccessKey, extraspec.MountPointNameKey:
@@ -32,7 +32,7 @@ func assumedCapability(key string) (string, bool) {
 	return "", false
 }
 
-// capabilitySet is what pools with equal capabilities share.
+// capabilitySet holds the capabilities of a pool. Pools with equal capabilities share one set.
 type capabilitySet struct {
 	values map[string]string
 	types  []tarnv1.ReplicationType
@@ -87,8 +87,8 @@ func (c *capabilitySet) replicates(t tarnv1.ReplicationType) bool {
 	return slices.Contains(c.types, t)
 }
 
-// matchedKey returns the capability that a spec is compared with, or "" for a
-// spec that placement ignores. Keys of other scopes belong to other parts.
+// matchedKey returns the capability that an extra spec is compared with, or "" for a spec that
+// placement ignores, such as one with a scope other than "capabilities:".
 func matchedKey(key string) string {
 	key = strings.ToLower(key)
 	if rest, ok := strings.CutPrefix(key, capabilityScope); ok {

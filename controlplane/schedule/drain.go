@@ -32,7 +32,7 @@ type DrainReplica struct {
 	Host     string
 	Draining bool
 	Down     bool
-	// Owner is the replica that may write.
+	// Owner is true for the replica that may write.
 	Owner  bool
 	Status tarnv1.Status
 	State  tarnv1.ReplicaState
@@ -42,12 +42,12 @@ type DrainReplica struct {
 	Unreachable string
 }
 
-// DrainAction is what a drain does next with a replica.
+// DrainAction is the kind of a drain's next step for a replica.
 type DrainAction int
 
-// What a drain does next with a replica.
+// The actions of a drain.
 const (
-	// DrainWait: nothing can be done now. Reason says what the drain waits for.
+	// DrainWait: nothing can be done now. Reason explains the wait.
 	DrainWait DrainAction = iota
 	// DrainCreate: add a replica elsewhere with ReplacesKey = ReplicaID.
 	DrainCreate
@@ -62,7 +62,7 @@ type DrainStep struct {
 	Action DrainAction
 	// Leaving is the id of the replica on the draining host.
 	Leaving string
-	// ReplicaID is what the action applies to.
+	// ReplicaID is the replica that the action applies to.
 	ReplicaID string
 	// Reason is one sentence for the operator; set with DrainWait.
 	Reason string
@@ -98,7 +98,7 @@ func PlanDrain(share DrainShare) []DrainStep {
 	return steps
 }
 
-// leaving reports a replica that is on its way out already, deleted or given back.
+// leaving reports whether a status means that a replica is already being deleted or unmanaged.
 func leaving(st tarnv1.Status) bool {
 	switch st {
 	case tarnv1.Status_STATUS_DELETING, tarnv1.Status_STATUS_UNMANAGE_STARTING, tarnv1.Status_STATUS_UNMANAGE_ERROR,
@@ -108,8 +108,9 @@ func leaving(st tarnv1.Status) bool {
 	return false
 }
 
-// takingOver reports a replica whose dataset is not yet tarn's to move or to delete.
-func takingOver(st tarnv1.Status) bool {
+// beingAdopted reports whether a status means that the adoption of a dataset is incomplete. tarn must
+// not move or delete it yet.
+func beingAdopted(st tarnv1.Status) bool {
 	return st == tarnv1.Status_STATUS_MANAGE_STARTING || st == tarnv1.Status_STATUS_MANAGE_ERROR
 }
 
@@ -127,7 +128,7 @@ func (s *DrainShare) next(r *DrainReplica) DrainStep {
 	if r.Owner && r.Down {
 		return DrainStep{Reason: s.say("has its active replica on this host, which is down: `tarn host failover " + r.Host + "` takes over what it served")}
 	}
-	if takingOver(r.Status) {
+	if beingAdopted(r.Status) {
 		return DrainStep{Reason: s.say("has a dataset here that is still being taken over: wait, or unmanage it")}
 	}
 	replacement := s.replacement(r)
@@ -138,7 +139,7 @@ func (s *DrainShare) next(r *DrainReplica) DrainStep {
 		return DrainStep{Action: DrainCreate, ReplicaID: r.ID}
 	case replacement.Down:
 		return DrainStep{Reason: s.say(fmt.Sprintf("waits for %s, which has replica %s in the place of %s and is not heard of", replacement.Host, replacement.ID, r.ID))}
-	case !replacement.good():
+	case !replacement.upToDate():
 		return DrainStep{Reason: s.say(fmt.Sprintf("waits for replica %s, which takes the place of %s, to be in_sync", replacement.ID, r.ID))}
 	case r.Owner && replacement.Unreachable != "":
 		return DrainStep{Reason: s.say(fmt.Sprintf("waits for replica %s, which takes over: %s", replacement.ID, replacement.Unreachable))}
@@ -150,8 +151,8 @@ func (s *DrainShare) next(r *DrainReplica) DrainStep {
 	return DrainStep{Action: DrainDelete, ReplicaID: r.ID}
 }
 
-// replacement finds the replica made for r. One that has come to sit on a
-// draining host itself, or is being deleted, does not count.
+// replacement returns the replica that was created to replace r, or nil. It ignores one that is itself
+// on a draining host or is being removed.
 func (s *DrainShare) replacement(r *DrainReplica) *DrainReplica {
 	for i := range s.Replicas {
 		c := &s.Replicas[i]
@@ -171,8 +172,8 @@ func (s *DrainShare) ownerUnusable() bool {
 	return true
 }
 
-// good reports that the replica holds the data now.
-func (r *DrainReplica) good() bool {
+// upToDate reports whether the replica is available on a running host, and is active or in sync.
+func (r *DrainReplica) upToDate() bool {
 	return !r.Down && r.Status == tarnv1.Status_STATUS_AVAILABLE &&
 		(r.Owner || r.State == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE || r.State == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC)
 }

@@ -137,7 +137,7 @@ func remove(t *rapid.T, s *DrainShare, id string, atLeast int) {
 			}
 			continue
 		}
-		if r.good() && (r.Replaces == id) {
+		if r.upToDate() && (r.Replaces == id) {
 			good++
 		}
 		kept = append(kept, r)

@@ -13,12 +13,12 @@ type Failure struct {
 	// the pool. It is nil in the result of Brief.
 	Refusals []*tarnv1.PoolRefusal
 
-	// counts by filter, of a brief failure.
+	// counts holds the number of refused pools by filter; it is set only by Brief.
 	counts map[string]int32
 }
 
-// filters are all of them in the order in which pools are asked, with what they say of the
-// pools that they refuse.
+// filters returns the names of all filters in the order in which they run, each with a phrase that
+// describes the pools that it refuses.
 func filters() [][2]string {
 	return [][2]string{
 		{FilterOnlyHost, "elsewhere than asked for"},

@@ -11,7 +11,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// Names of the filters, in the order in which they are asked.
+// Names of the filters, in the order in which they run.
 const (
 	FilterOnlyHost     = "only_host"
 	FilterState        = "state"
@@ -24,7 +24,7 @@ const (
 	FilterSnapshot     = "snapshot"
 )
 
-// search is one placement: the request and what was looked up once for it.
+// search is the state of one placement: the request, and values derived from it once.
 type search struct {
 	*Request
 	zones []string
@@ -60,7 +60,7 @@ func (r *Request) matchedSpecs() []spec {
 	protocol := false
 	for key, want := range r.ExtraSpecs {
 		capability := matchedKey(key)
-		if capability == "" || (capability == specBackendName && r.derived()) || forgone(capability, want) {
+		if capability == "" || (capability == specBackendName && r.copiesExistingData()) || featureDisabled(capability, want) {
 			continue
 		}
 		protocol = protocol || capability == specProtocol
@@ -75,8 +75,9 @@ func (r *Request) matchedSpecs() []spec {
 	return specs
 }
 
-// forgone reports a feature that users of the share are not to have: any pool can do without.
-func forgone(capability, want string) bool {
+// featureDisabled reports whether a spec switches an optional feature off. Every pool satisfies such a
+// spec, even one that supports the feature.
+func featureDisabled(capability, want string) bool {
 	switch capability {
 	case extraspec.SnapshotsKey, extraspec.FromSnapshotKey, extraspec.RevertKey, extraspec.MountSnapshotKey, extraspec.InheritAccessKey, extraspec.MountPointNameKey:
 		return !extraspec.Truth(want) && !strings.HasPrefix(strings.TrimSpace(want), "<")
@@ -84,7 +85,8 @@ func forgone(capability, want string) bool {
 	return false
 }
 
-// refuse asks every filter in order; it returns the first that refuses, and its reason.
+// refuse runs the filters on a pool, and returns the name and reason of the first that refuses it; two
+// empty strings if none does.
 func (s *search) refuse(e *poolEntry) (filter, reason string) {
 	for _, f := range []struct {
 		name string
@@ -188,8 +190,8 @@ func (s *search) capabilities(e *poolEntry) string {
 	return ""
 }
 
-// perPool reports that a spec asks for what differs within a class, so that
-// only a scan of all pools can answer.
+// perPool reports whether a spec matches on the pool's name or replication domain. Those are not in
+// the capability set, so the placement has to scan all pools.
 func (s *search) perPool() bool {
 	return slices.ContainsFunc(s.specs, func(sp spec) bool {
 		return sp.capability == specPoolName || sp.capability == specDomain

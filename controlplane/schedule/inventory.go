@@ -9,18 +9,17 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// classDegree of the trees that hold the pools of a class.
+// classDegree is the degree of the B-trees that hold the pools of a class.
 const classDegree = 16
 
-// Usage is what the control plane has promised on a pool.
+// Usage is the provisioned size and the number of replicas on a pool.
 type Usage struct {
 	// ProvisionedGiB is the sum of the sizes of the replicas there.
 	ProvisionedGiB int64
 	Replicas       int
 }
 
-// Delta is a change of what a pool holds: a new replica, or with negative numbers one that was
-// removed.
+// Delta is a change of a pool's Usage: a new replica or, with negative numbers, a removed one.
 type Delta struct {
 	HostID   string
 	Pool     string
@@ -31,8 +30,8 @@ type Delta struct {
 // Inventory has all pools, indexed for placement. Make one with NewInventory. It is not safe for
 // concurrent use: Place only reads, all other methods write.
 //
-// Pools of one zone, one replication domain and equal capabilities form a class. Each class keeps
-// its pools in the order of preference. So a placement looks at the first of each that fit.
+// Pools with the same zone, replication domain and capabilities form a class. Each class keeps its
+// pools in order of preference, so a placement examines only the first fitting pools of each class.
 type Inventory struct {
 	hosts map[string]*hostEntry
 	sets  []*setEntry
@@ -52,7 +51,7 @@ type setEntry struct {
 type class struct {
 	zone   string
 	domain string
-	pools  *btree.BTreeG[*poolEntry] // in the order of choice
+	pools  *btree.BTreeG[*poolEntry] // most preferred first
 }
 
 type poolEntry struct {
@@ -61,7 +60,7 @@ type poolEntry struct {
 	caps     *capabilitySet
 	fullName string
 	total    float64
-	// free is below 0 when nobody knows.
+	// free is negative if the free space is unknown.
 	free  float64
 	usage Usage
 
@@ -72,7 +71,8 @@ type poolEntry struct {
 	class *class
 }
 
-// before is the order of choice within a class.
+// before reports whether e is preferred to o: more free capacity first, then fewer replicas, then by
+// name.
 func (e *poolEntry) before(o *poolEntry) bool {
 	if e.percent != o.percent {
 		return e.percent > o.percent
@@ -98,8 +98,8 @@ func NewInventory() *Inventory {
 	return &Inventory{hosts: make(map[string]*hostEntry)}
 }
 
-// PutHost adds a host or replaces it. usage returns what the control plane has promised on each
-// of its pools. The message is kept and must not change.
+// PutHost adds or replaces a host. usage returns the Usage of each of its pools. The inventory keeps
+// h, which must not be modified afterwards.
 func (inv *Inventory) PutHost(h *tarnv1.Host, usage func(pool string) Usage) {
 	inv.RemoveHost(h.GetId())
 	entry := &hostEntry{host: h}
@@ -135,7 +135,7 @@ func (inv *Inventory) RemoveHost(hostID string) {
 	delete(inv.hosts, hostID)
 }
 
-// Apply adds a change to what a pool holds. Unknown pools are ignored.
+// Apply adds a Delta to a pool's usage. Unknown pools are ignored.
 func (inv *Inventory) Apply(d Delta) {
 	e := inv.pool(PoolRef{HostID: d.HostID, Pool: d.Pool})
 	if e == nil {
@@ -217,9 +217,8 @@ func (s *setEntry) class(zone, domain string) *class {
 // measure computes the largest share that still fits and how much of the
 // virtual capacity is free.
 //
-// tarn's datasets have quotas and no reservations, so the pool's own free space
-// does not know what was promised: without thin provisioning the promises
-// together may not exceed the pool either.
+// tarn's datasets have quotas but no reservations, so a pool's free space does not reflect the
+// provisioned sizes. Without thin provisioning their sum must therefore also fit into the pool.
 func (e *poolEntry) measure() {
 	ratio := 1.0
 	if e.pool.GetThinProvisioning() {

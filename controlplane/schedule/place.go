@@ -23,8 +23,9 @@ type candidate struct {
 	score Score
 }
 
-// better is the total order of candidates: anti-affinity first, then room, then
-// company, then the name so that ties are broken the same way everywhere.
+// better reports whether c is preferred to o. The criteria are, in order: having the source snapshot,
+// fewer replicas of the share in the zone and on the host, more free capacity, fewer replicas on the
+// pool, and the name, which makes ties deterministic.
 func (c candidate) better(o candidate) bool {
 	switch {
 	case o.pool == nil:
@@ -111,8 +112,8 @@ func (s *search) classFits(c *class) bool {
 	return (len(s.zones) == 0 || slices.Contains(s.zones, c.zone)) && s.replicatesIn(c.domain) == ""
 }
 
-// bestOfClass takes the first pool in the class's order that is on a host
-// without a replica of the share, else the one with the fewest.
+// bestOfClass returns the first fitting pool of the class whose host has no replica of the share, or
+// else the one whose host has the fewest.
 func (s *search) bestOfClass(c *class) candidate {
 	var best candidate
 	c.pools.Ascend(func(e *poolEntry) bool {

@@ -18,7 +18,7 @@ type Existing struct {
 	Zone   string
 }
 
-// Request says what has to be placed.
+// Request describes the replica to be placed.
 type Request struct {
 	// SizeGiB is the share's size, 1 or more.
 	SizeGiB int64
@@ -28,7 +28,7 @@ type Request struct {
 	ExtraSpecs map[string]string
 	// ReplicationType is that of the share; UNSPECIFIED asks for no replication.
 	ReplicationType tarnv1.ReplicationType
-	// AvailabilityZone is the zone that the user named; empty leaves the choice.
+	// AvailabilityZone is the zone that the user named; empty allows any.
 	AvailabilityZone string
 	// OnlyHost restricts the choice to host@backend#pool, host#pool, host@backend, a host's
 	// name or its id.
@@ -56,7 +56,7 @@ type Placement struct {
 	Score    Score
 }
 
-// Score is what pools are compared by, the most important field first.
+// Score holds the criteria by which pools are compared, the most important first.
 type Score struct {
 	// SnapshotElsewhere is true when the snapshot cannot be cloned in place.
 	SnapshotElsewhere bool
@@ -65,7 +65,7 @@ type Score struct {
 	HostReplicas int
 	// FreePercent is the share of the pool's virtual capacity that is free, 0-100; more is better.
 	FreePercent int
-	// Replicas counts what the pool holds already; fewer is better.
+	// Replicas counts the replicas of all shares on the pool; fewer is better.
 	Replicas int
 }
 
@@ -77,9 +77,9 @@ func PoolName(host, backend, pool string) string {
 	return host + "@" + backend + "#" + pool
 }
 
-// derived reports that the data already live on some pool, so that
-// share_backend_name must not pin the copy to the same backend.
-func (r *Request) derived() bool { return r.Active != nil || len(r.SnapshotPools) > 0 }
+// copiesExistingData reports whether the new replica copies a replica or snapshot on some pool.
+// share_backend_name is then ignored, so that the copy is not pinned to the same backend.
+func (r *Request) copiesExistingData() bool { return r.Active != nil || len(r.SnapshotPools) > 0 }
 
 // allowedZones returns the zones that the type allows; nil allows all.
 func (r *Request) allowedZones() []string {

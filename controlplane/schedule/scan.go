@@ -1,7 +1,7 @@
 package schedule
 
-// scan is placement without the index: it asks every filter about every pool.
-// Place uses it where the index does not apply; the tests hold the index to it.
+// scan places without the index by running every filter on every pool. Place uses it where the index
+// does not apply, and the tests compare the index with it.
 func scan(s *search, pools []*poolEntry) candidate {
 	var best candidate
 	for _, e := range pools {
