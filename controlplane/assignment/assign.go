@@ -19,7 +19,7 @@ const (
 	maxCadence = 5 * time.Minute
 )
 
-// facts is all that the assignments of one share's replicas follow from.
+// facts holds the input from which the assignments of one share's replicas are computed.
 type facts struct {
 	share    *tarnv1.Share
 	replicas []*tarnv1.Replica
@@ -29,11 +29,11 @@ type facts struct {
 	// guests are replicas of other shares that are being made from a snapshot of this one.
 	guests []*tarnv1.Replica
 	clone  *tarnv1.CloneSource
-	// pool or network is where the share's addresses are from; both may be nil.
+	// pool or network is the source of the share's addresses; both may be nil.
 	pool    *tarnv1.AddressPool
 	network *tarnv1.ShareNetwork
 	host    func(id string) (*tarnv1.Host, bool)
-	// holds reports that a replica has a record of a snapshot.
+	// holds reports whether a replica has an instance of a snapshot.
 	holds func(replicaID, snapshotID string) bool
 }
 
@@ -54,7 +54,7 @@ func Cadence(share *tarnv1.Share) time.Duration {
 	return min(max(RPO(share)/4, minCadence), maxCadence)
 }
 
-// role decides what a replica may do. It is the only place that says ACTIVE.
+// role returns a replica's role. It is the only function that assigns ROLE_ACTIVE.
 func role(share *tarnv1.Share, r *tarnv1.Replica) tarnv1.Role {
 	f := share.GetFencing()
 	owner := f.GetOwnerReplicaId() == r.GetId()
@@ -67,14 +67,14 @@ func role(share *tarnv1.Share, r *tarnv1.Replica) tarnv1.Role {
 		return tarnv1.Role_ROLE_ACTIVE
 	case f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_ACTIVE:
 		return tarnv1.Role_ROLE_SECONDARY
-	case f.GetPhase() != tarnv1.FencingPhase_FENCING_PHASE_FENCING || owner || sealing(f, r):
+	case f.GetPhase() != tarnv1.FencingPhase_FENCING_PHASE_FENCING || owner || isForcedTarget(f, r):
 		return tarnv1.Role_ROLE_FENCED
 	}
 	return tarnv1.Role_ROLE_SECONDARY
 }
 
-// sealing reports that r is the target of a forced promotion.
-func sealing(f *tarnv1.Fencing, r *tarnv1.Replica) bool {
+// isForcedTarget reports that r is the target of a forced promotion.
+func isForcedTarget(f *tarnv1.Fencing, r *tarnv1.Replica) bool {
 	return f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING &&
 		f.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_FORCED && f.GetTargetReplicaId() == r.GetId()
 }
@@ -88,7 +88,7 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		Options:          &tarnv1.ReplicationOptions{RateLimit: extraspec.RateLimit(f.share.GetExtraSpecs())},
 		Lineage:          fencing.GetLineage(),
 		ResyncGeneration: r.GetResyncGeneration(),
-		ProtectedGuids:   f.protected(),
+		ProtectedGuids:   f.protectedGUIDs(),
 		ReplicationType:  f.share.GetReplicationType(),
 		Established:      r.GetLaunchedAt() != nil,
 		Encrypted:        extraspec.Encrypted(f.share.GetExtraSpecs()),
@@ -96,14 +96,14 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		ManagedFrom:      r.GetManagedFrom(),
 		NoQuota:          extraspec.NoQuota(f.share.GetExtraSpecs()),
 	}
-	// A former owner that never followed the next one has writes that nobody else has.
+	// A former owner that never followed its successor may have writes that no other replica has.
 	a.KeepUnsent = a.Role == tarnv1.Role_ROLE_DELETING && fencing.GetOwnerReplicaId() != r.GetId()
 	if a.Role == tarnv1.Role_ROLE_DELETING || a.Role == tarnv1.Role_ROLE_RELEASING {
 		return a
 	}
-	a.Snapshots, a.RemovedSnapshots = f.wanted(r)
+	a.Snapshots, a.RemovedSnapshots = f.wantedSnapshots(r)
 	a.Exports = f.exports(r, a.Role)
-	f.promotion(a, r)
+	f.fillPromotion(a, r)
 	a.Peers = f.peers(r)
 	if isBeingCloned(f.share, r) {
 		a.CloneSource = f.clone
@@ -118,8 +118,8 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 	return a
 }
 
-// promotion fills in what the two sides of a running promotion have to know.
-func (f *facts) promotion(a *tarnv1.Assignment, r *tarnv1.Replica) {
+// fillPromotion sets the fields that the owner and the target of a running promotion need.
+func (f *facts) fillPromotion(a *tarnv1.Assignment, r *tarnv1.Replica) {
 	fencing := f.share.GetFencing()
 	if p := fencing.GetPreparing(); a.GetRole() == tarnv1.Role_ROLE_ACTIVE && !p.GetCancelled() {
 		a.PreparingOpId = p.GetOpId()
@@ -132,15 +132,15 @@ func (f *facts) promotion(a *tarnv1.Assignment, r *tarnv1.Replica) {
 		a.OpId = fencing.GetOpId()
 	case fencing.GetTargetReplicaId():
 		a.OpId = fencing.GetOpId()
-		a.Seal = sealing(fencing, r)
+		a.Seal = isForcedTarget(fencing, r)
 		if !a.Seal {
 			a.FinalGuid = fencing.GetFinalGuid()
 		}
 	}
 }
 
-// wantedSize is the dataset's quota. A shrink is tried on the active replica
-// alone, because only its data say if it fits.
+// wantedSize returns the dataset's quota in GiB. A pending shrink applies to the active replica alone,
+// because only its data show whether the new size fits.
 func wantedSize(share *tarnv1.Share, r *tarnv1.Replica) int64 {
 	pending := share.GetPendingSizeGib()
 	switch {
@@ -154,7 +154,7 @@ func wantedSize(share *tarnv1.Share, r *tarnv1.Replica) int64 {
 	return share.GetSizeGib()
 }
 
-func (f *facts) wanted(r *tarnv1.Replica) (keep, remove []*tarnv1.WantedSnapshot) {
+func (f *facts) wantedSnapshots(r *tarnv1.Replica) (keep, remove []*tarnv1.WantedSnapshot) {
 	for _, s := range f.snapshots {
 		if !f.holds(r.GetId(), s.GetId()) {
 			continue
@@ -223,8 +223,8 @@ func Fsid(share *tarnv1.Share) string {
 	return uuid.NewSHA1(space, binary.BigEndian.AppendUint64(nil, epoch)).String()
 }
 
-// peers may pull from r: the other replicas from the owner, and those that are
-// made from one of the share's snapshots from whoever holds it.
+// peers returns the replicas that may pull streams from r: the share's other replicas if r is the
+// owner, and in any case the replicas being cloned from one of the share's snapshots.
 func (f *facts) peers(r *tarnv1.Replica) []*tarnv1.Peer {
 	pulling, owner := f.guests, f.share.GetFencing().GetOwnerReplicaId() == r.GetId()
 	if owner {
@@ -263,9 +263,9 @@ func sourceOf(r *tarnv1.Replica, host func(string) (*tarnv1.Host, bool)) *tarnv1
 	return &tarnv1.Source{ReplicaId: r.GetId(), HostId: h.GetId(), Address: h.GetAddress()}
 }
 
-// protected are the snapshots that some replica is known to stand on: bases of
-// increments to come and of the share's history.
-func (f *facts) protected() []uint64 {
+// protectedGUIDs returns the sorted GUIDs of the snapshots that hosts must not remove: each replica's
+// newest known snapshot, the base of each epoch, and those of a running promotion.
+func (f *facts) protectedGUIDs() []uint64 {
 	var guids []uint64
 	for _, r := range f.replicas {
 		guids = append(guids, r.GetHeadGuid())

@@ -10,7 +10,7 @@ import (
 	"tarn/raftfsm"
 )
 
-// shareServer is nil outside of a share network.
+// shareServer returns the endpoint of a replica's share server; nil outside a share network.
 func (f *facts) shareServer(r *tarnv1.Replica) *tarnv1.Endpoint {
 	server := r.GetShareServer()
 	if server == nil {
@@ -18,18 +18,20 @@ func (f *facts) shareServer(r *tarnv1.Replica) *tarnv1.Endpoint {
 	}
 	sub := raftfsm.Subnet(f.network, server.GetSubnetId())
 	return &tarnv1.Endpoint{
-		Id: server.GetId(), Address: within(server.GetAddress(), sub.GetCidr()), Path: "/" + r.GetId(),
+		Id: server.GetId(), Address: withPrefixLength(server.GetAddress(), sub.GetCidr()), Path: "/" + r.GetId(),
 		Tag: sub.GetTag(), Gateway: sub.GetGateway(), Vlan: sub.GetSegmentationId(), Mtu: sub.GetMtu(),
 	}
 }
 
-// knowsShareServers is false for an older agent, which would apply a tenant's rules to the host's network.
+// knowsShareServers reports whether the replica's agent supports share servers. An older agent would
+// apply a tenant's access rules to the host's own network.
 func (f *facts) knowsShareServers(r *tarnv1.Replica) bool {
 	h, _ := f.host(r.GetHostId())
 	return h.GetCapabilities()["share_servers"] != ""
 }
 
-// service is nil if the share has no service address, or has it in another subnet than r's.
+// service returns the endpoint of the share's service address on r; nil if the share has none, or has
+// it in another subnet than r's.
 func (f *facts) service(r *tarnv1.Replica) (e *tarnv1.Endpoint) {
 	a := f.share.GetServiceAddress()
 	switch {
@@ -43,15 +45,15 @@ func (f *facts) service(r *tarnv1.Replica) (e *tarnv1.Endpoint) {
 	default:
 		return nil
 	}
-	e.Id, e.Address, e.Path = r.GetId(), within(a.GetAddress(), e.GetAddress()), a.GetPath()
+	e.Id, e.Address, e.Path = r.GetId(), withPrefixLength(a.GetAddress(), e.GetAddress()), a.GetPath()
 	if grace := extraspec.LockGrace(f.share.GetExtraSpecs()); grace > 0 {
 		e.LockGrace = durationpb.New(grace)
 	}
 	return e
 }
 
-// within gives an address the length of a prefix.
-func within(address, prefix string) string {
+// withPrefixLength returns address in CIDR notation, with the length of prefix.
+func withPrefixLength(address, prefix string) string {
 	_, bits, _ := strings.Cut(prefix, "/")
 	return address + "/" + bits
 }

@@ -24,9 +24,9 @@ func ForHost(view *raftfsm.View, hostID string) ([]*tarnv1.Assignment, uint64) {
 	return forShares(view, hostID, slices.Compact(shares)), revision
 }
 
-// Answer returns a host's assignments. If the agent accepts changes, and the state still has
-// those since the revision that it names, the answer has only them. Otherwise it has all
-// assignments.
+// Answer returns the response to a host's poll for assignments. It contains only the changed ones if
+// the agent accepts that and the state still tracks the changes since the agent's revision. Otherwise
+// it contains all assignments.
 func Answer(view *raftfsm.View, req *tarnv1.AssignmentsRequest) *tarnv1.AssignmentsResponse {
 	host, _ := view.Host(req.GetHostId())
 	out := &tarnv1.AssignmentsResponse{Purges: host.GetPurges()}
@@ -42,7 +42,7 @@ func Answer(view *raftfsm.View, req *tarnv1.AssignmentsRequest) *tarnv1.Assignme
 	return out
 }
 
-// forShares are all assignments of a host for some shares, which are sorted.
+// forShares returns a host's assignments for the given share ids, which must be sorted.
 func forShares(view *raftfsm.View, hostID string, shares []string) []*tarnv1.Assignment {
 	out := slices.DeleteFunc(removals(view, hostID), func(a *tarnv1.Assignment) bool {
 		_, among := slices.BinarySearch(shares, a.GetShareId())
@@ -57,7 +57,7 @@ func forShares(view *raftfsm.View, hostID string, shares []string) []*tarnv1.Ass
 
 func byReplica(a, b *tarnv1.Assignment) int { return cmp.Compare(a.GetReplicaId(), b.GetReplicaId()) }
 
-// forShare are the assignments of a host's replicas of one share.
+// forShare returns the assignments of a host's replicas of one share.
 func forShare(view *raftfsm.View, hostID, shareID string) (out []*tarnv1.Assignment) {
 	share, ok := view.Share(shareID)
 	if !ok {
@@ -112,15 +112,15 @@ func older(a, b *tarnv1.Snapshot) int {
 
 func ruleOrder(a, b *tarnv1.AccessRule) int { return cmp.Compare(a.GetId(), b.GetId()) }
 
-// isBeingCloned reports the first replica of a share that is made from a snapshot, until
-// it has served. Its status is no guide: what failed, or was reset by hand, still has to
-// start from the snapshot, and must not become an empty share.
+// isBeingCloned reports whether r is the first replica of a cloned share and has never served. It does
+// not require the status creating_from_snapshot: a replica that failed or was manually reset must
+// still start from the snapshot, and not become an empty share.
 func isBeingCloned(share *tarnv1.Share, r *tarnv1.Replica) bool {
 	return raftfsm.Cloned(share) && share.GetFencing().GetOwnerReplicaId() == r.GetId() && r.GetLaunchedAt() == nil &&
 		r.GetStatus() != tarnv1.Status_STATUS_DELETING && r.GetStatus() != tarnv1.Status_STATUS_ERROR_DELETING && !raftfsm.Unmanaging(r.GetStatus())
 }
 
-// beingCloned returns the replica of a share that still copies its snapshot.
+// beingCloned returns the share's replica if it is still copying its source snapshot; otherwise nil.
 func beingCloned(view *raftfsm.View, share *tarnv1.Share) []*tarnv1.Replica {
 	r, ok := view.Replica(share.GetFencing().GetOwnerReplicaId())
 	if !ok || !isBeingCloned(share, r) {
@@ -129,9 +129,9 @@ func beingCloned(view *raftfsm.View, share *tarnv1.Share) []*tarnv1.Replica {
 	return []*tarnv1.Replica{r}
 }
 
-// cloneSource finds where the snapshot is that a share starts from: on the same
-// pool if possible, else preferably on the replica that its own share writes to. While
-// it is nowhere the answer names no source: the host waits for one.
+// cloneSource returns the replica from which a new share copies its source snapshot: one on the same
+// pool if possible, else preferably the source share's owner. While no replica has the snapshot, the
+// result has no Source and the host waits.
 func cloneSource(view *raftfsm.View, share *tarnv1.Share) *tarnv1.CloneSource {
 	first := beingCloned(view, share)
 	if len(first) == 0 {
@@ -161,7 +161,8 @@ func cloneSource(view *raftfsm.View, share *tarnv1.Share) *tarnv1.CloneSource {
 	return newCloneSource(view, snap, chosen, false)
 }
 
-// originSource finds the replica beside clone that has a state of another share's history.
+// originSource returns the source for a share that is cloned from a state in another share's history:
+// that share's replica on the same pool as clone.
 func originSource(view *raftfsm.View, origin *tarnv1.ShareOrigin, clone *tarnv1.Replica) *tarnv1.CloneSource {
 	for _, r := range view.ReplicasOfShare(origin.GetShareId()) {
 		if samePool(r, clone) {

@@ -7,10 +7,9 @@ import (
 	"tarn/raftfsm"
 )
 
-// Entitled splits the shares for which a host asks a lease into those that it may write and those
-// that it may not. A host may write a share if the share's owner is on it and the request names
-// the share's epoch. Nobody may write while the share is fencing, or while it is not settled
-// after a restore.
+// Entitled splits the shares for which a host requests a lease into granted and revoked ones. A host
+// may write a share if the share's owner is on it and the request names the share's epoch. No host may
+// write while the share is fencing, or unsettled after a restore.
 //
 // Entitled judges one view. The caller has to make sure that it is the newest one, and that the
 // grant was recorded before it was read (see observe.Leases.Grant).
@@ -25,7 +24,8 @@ func Entitled(view *raftfsm.View, hostID string, shares []*tarnv1.LeaseShare) (g
 	return granted, revoked
 }
 
-// grant says of what was asked for whether it is a standing right.
+// grant returns the granted entry for a requested share. It marks whether the right is standing (does
+// not expire), or a standing right is being withdrawn.
 func grant(view *raftfsm.View, wanted *tarnv1.LeaseShare) *tarnv1.LeaseShare {
 	share, _ := view.Share(wanted.GetShareId())
 	f := share.GetFencing()
@@ -39,7 +39,7 @@ func grant(view *raftfsm.View, wanted *tarnv1.LeaseShare) *tarnv1.LeaseShare {
 	return out
 }
 
-// EntitledToAny reports that Entitled would grant something.
+// EntitledToAny reports whether Entitled would grant at least one of the shares.
 func EntitledToAny(view *raftfsm.View, hostID string, shares []*tarnv1.LeaseShare) bool {
 	return slices.ContainsFunc(shares, func(s *tarnv1.LeaseShare) bool { return mayServe(view, hostID, s) })
 }

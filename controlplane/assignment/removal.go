@@ -5,8 +5,8 @@ import (
 	"tarn/raftfsm"
 )
 
-// removals are the assignments by which a host destroys data of replicas that the state does
-// not have any more. A replica that it has on the host is never among them.
+// removals returns the assignments that order a host to destroy the data of replicas that are no
+// longer in the state. It never includes a replica that is in the state.
 func removals(view *raftfsm.View, hostID string) []*tarnv1.Assignment {
 	var out []*tarnv1.Assignment
 	for o := range view.RemovalsOn(hostID) {
