@@ -22,7 +22,7 @@ const KeepNone = "none"
 // maxKeepParts bounds the rules and claims of a policy.
 const maxKeepParts = 32
 
-// longestAge is what keeps everything, about a century.
+// longestAge is the largest age in a rule, about a century. In effect it means forever.
 const longestAge = 36500 * 24 * time.Hour
 
 // KeepPolicy is the value of the extra spec tarn:keep. The zero value keeps the newest snapshots
@@ -54,8 +54,8 @@ func (p KeepPolicy) Message() *tarnv1.KeepPolicy {
 	return m
 }
 
-// Keep returns the retention policy of a replica. It was checked when it was written. If it cannot
-// be read all the same, every snapshot is kept.
+// Keep returns the retention policy of a replica. The policy was validated when it was stored; if it
+// cannot be parsed nevertheless, every snapshot is kept.
 func Keep(share *tarnv1.Share, r *tarnv1.Replica) *tarnv1.KeepPolicy {
 	text := KeepText(share, r)
 	if text == "" {
@@ -74,10 +74,10 @@ func KeepText(share *tarnv1.Share, r *tarnv1.Replica) string {
 	return cmp.Or(r.GetKeep(), share.GetExtraSpecs()[KeepKey])
 }
 
-// ParseKeep reads a policy such as "1h:all,24h:1h,30d:1d". This one keeps all snapshots up to the
-// age of an hour, then one an hour up to a day, then one a day up to thirty days. Each interval
-// has to divide the next one, so that no rule removes what a later rule keeps. "claim:PREFIX"
-// applies the rules also to snapshots with such names that tarn did not make.
+// ParseKeep parses a policy such as "1h:all,24h:1h,30d:1d". This one keeps all snapshots up to the age
+// of an hour, then one an hour up to a day, then one a day up to thirty days. Each interval has to
+// divide the next one, so that no rule removes a snapshot that a later rule keeps. "claim:PREFIX"
+// extends the rules to snapshots with that prefix that tarn did not make.
 func ParseKeep(s string) (KeepPolicy, error) {
 	var p KeepPolicy
 	if strings.EqualFold(strings.TrimSpace(s), KeepNone) {
@@ -99,7 +99,7 @@ func ParseKeep(s string) (KeepPolicy, error) {
 		if err != nil {
 			return KeepPolicy{}, err
 		}
-		if err := p.follows(rule); err != nil {
+		if err := p.checkOrder(rule); err != nil {
 			return KeepPolicy{}, fmt.Errorf("%w; %q does not", err, part)
 		}
 		p.Rules = append(p.Rules, rule)
@@ -124,8 +124,8 @@ func parseRule(part string) (rule KeepRule, err error) {
 	return rule, nil
 }
 
-// follows checks a rule against the one before it.
-func (p KeepPolicy) follows(rule KeepRule) error {
+// checkOrder checks that rule may follow the last rule of p.
+func (p KeepPolicy) checkOrder(rule KeepRule) error {
 	if len(p.Rules) == 0 {
 		return nil
 	}
@@ -139,8 +139,8 @@ func (p KeepPolicy) follows(rule KeepRule) error {
 	return nil
 }
 
-// checkClaim refuses prefixes that would cover what is tarn's own, users' snapshots
-// above all.
+// checkClaim validates the prefix of a claim. It refuses one that would match tarn's own snapshots,
+// which include those of users.
 func checkClaim(prefix string) error {
 	if len(prefix) < 2 || len(prefix) > 64 {
 		return fmt.Errorf("claim:PREFIX needs a prefix of 2 to 64 characters; %q is not", prefix)

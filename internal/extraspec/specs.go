@@ -12,10 +12,11 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// DefaultMode lets every client write that an access rule admits, under any user id.
+// DefaultMode is the mode of a share's root directory without tarn:mode. It lets every admitted client
+// write, under any user id.
 const DefaultMode = 0o777
 
-// DefaultRPO is the lag that a type without tarn:rpo promises.
+// DefaultRPO is the RPO of a share without tarn:rpo.
 const DefaultRPO = time.Minute
 
 // Limits of tarn:rpo.
@@ -27,7 +28,7 @@ const (
 // maxSpecBytes bounds keys and values, as Manila does.
 const maxSpecBytes = 255
 
-// Specs is what a share type's extra specs mean. docs/reference/share-types.md describes each.
+// Specs holds parsed extra specs. docs/reference/share-types.md describes each.
 type Specs struct {
 	DriverHandlesShareServers         bool
 	ReplicationType                   tarnv1.ReplicationType
@@ -44,12 +45,12 @@ type Specs struct {
 	RPO                               time.Duration
 	RateLimitBytesPerSecond           int64 // 0: unlimited
 	Keep                              KeepPolicy
-	Squash                            tarnv1.Squash // root when the type does not say
-	Owner, Group                      uint32        // of the root directory; root when the type does not say
+	Squash                            tarnv1.Squash // default root
+	Owner, Group                      uint32        // of the root directory; default root
 	Mode                              uint32        // of the root directory
 	Encryption                        bool          // at rest and, as raw streams, between hosts
-	AutoFailover                      time.Duration // what an automatic failover may lose; 0: none happens
-	KeepFsidOnLoss                    bool          // clients go on as if nothing was lost
+	AutoFailover                      time.Duration // largest loss of an automatic failover; 0 disables it
+	KeepFsidOnLoss                    bool          // keep clients' file handles valid after a loss
 }
 
 // Error is the error of Parse.
@@ -74,7 +75,7 @@ func Validate(specs map[string]string) []*tarnv1.FieldViolation {
 	return violations
 }
 
-// Parse reads extra specs. Its error is a *Error.
+// Parse parses and validates extra specs. Its error is an *Error.
 func Parse(specs map[string]string) (Specs, error) {
 	out, violations := parse(specs)
 	if len(violations) > 0 {
@@ -110,7 +111,7 @@ func parse(specs map[string]string) (Specs, []*tarnv1.FieldViolation) {
 				violate(key, err.Error())
 			}
 		case meant:
-			// Taken for a spec without a meaning it would do nothing, and nobody would know.
+			// Accepted as an unknown key, a misspelled spec would silently have no effect.
 			violate(key, "is unknown; "+lower+" is meant")
 		case strings.HasPrefix(lower, tarnScope):
 			violate(key, "is unknown; the keys of tarn are "+strings.Join(tarnKeys(readers), ", "))
@@ -150,7 +151,7 @@ func shorten(key string) string {
 	return strings.ToValidUTF8(key, "?")
 }
 
-// readers maps each key with a meaning to what reads it into s.
+// readers maps each known key to a function that validates its value and stores it in s.
 func (s *Specs) readers() map[string]func(string) error {
 	return map[string]func(string) error{
 		ServersKey:         boolInto(&s.DriverHandlesShareServers),
@@ -175,7 +176,7 @@ func (s *Specs) readers() map[string]func(string) error {
 		ModeKey:            func(v string) (err error) { s.Mode, err = parseMode(v); return err },
 		AutoFailoverKey:    func(v string) (err error) { s.AutoFailover, err = parseAutoFailover(v); return err },
 		AddressKey:         checkAddress,
-		AddressPoolKey:     func(string) error { return nil }, // the state knows the pools
+		AddressPoolKey:     func(string) error { return nil }, // raftfsm checks that the pool exists
 		LockGraceKey:       checkLockGrace,
 		ReplicasKey:        checkReplicas,
 		OnIsolationKey:     oneOf("serve", "stop"),
@@ -267,7 +268,7 @@ func AutoFailover(specs map[string]string) time.Duration {
 	return age
 }
 
-// Encrypted tells whether a type's shares are encrypted.
+// Encrypted reports whether tarn:encryption is on.
 func Encrypted(specs map[string]string) bool { return Truth(specs[EncryptionKey]) }
 
 // ServesInIsolation reports that tarn:on_isolation is serve. Without that spec it returns byDefault.

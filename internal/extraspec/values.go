@@ -12,7 +12,7 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// ParseBool takes what OpenStack takes for a boolean, with or without "<is>".
+// ParseBool parses a boolean in any of OpenStack's spellings, with or without a leading "<is>".
 func ParseBool(s string) (bool, error) {
 	s = strings.TrimSpace(strings.TrimPrefix(strings.TrimSpace(s), "<is>"))
 	switch strings.ToLower(s) {
@@ -48,8 +48,8 @@ func parseSquash(s string) (tarnv1.Squash, error) {
 	return 0, errors.New("must be none, root or all")
 }
 
-// parseID reads the number of a user or group. The largest one means "as it is" to
-// chown(2), and nobody has it.
+// parseID parses a numeric user or group id. It refuses the largest one, which means "unchanged" to
+// chown(2).
 func parseID(s string) (uint32, error) {
 	n, err := strconv.ParseUint(s, 10, 32)
 	if err != nil || n == math.MaxUint32 {
@@ -58,8 +58,8 @@ func parseID(s string) (uint32, error) {
 	return uint32(n), nil
 }
 
-// parseMode reads the mode of a directory. It has no set-user-ID bit: that means
-// nothing there.
+// parseMode parses the octal mode of a directory. It refuses the set-user-ID bit, which has no effect
+// there.
 func parseMode(s string) (uint32, error) {
 	n, err := strconv.ParseUint(s, 8, 32)
 	if err != nil || n > 0o3777 || len(s) < 3 || len(s) > 4 {
@@ -92,7 +92,8 @@ func parseAutoFailover(s string) (time.Duration, error) {
 	return d, nil
 }
 
-// parseFsidOnLoss reports whether clients shall not be told that a failover lost data.
+// parseFsidOnLoss parses tarn:fsid_on_loss. keep is true if a failover that lost data keeps the file
+// system id.
 func parseFsidOnLoss(s string) (keep bool, err error) {
 	switch s {
 	case "break":
@@ -127,7 +128,8 @@ func checkAddress(v string) error {
 	return nil
 }
 
-// checkLockGrace has the kernel's lower limit of an NFSv4 lease.
+// checkLockGrace validates tarn:lock_grace. The lower limit is the kernel's minimum for an NFSv4
+// lease.
 func checkLockGrace(v string) error {
 	if d, err := time.ParseDuration(v); err != nil || d < 10*time.Second || d > 3*time.Minute {
 		return errors.New("must be a duration of 10s to 3m")
