@@ -177,6 +177,7 @@ func TestChaos(t *testing.T) {
 		}
 		other := restored(t, dump(t, n.f.View()))
 		epochs := map[string]uint64{}
+		var foreign []uint64
 		for range rapid.IntRange(1, 40).Draw(t, "commands") {
 			before := dumpRecords(t, n.f.View())
 			cmd := randomVerb(t)
@@ -192,7 +193,10 @@ func TestChaos(t *testing.T) {
 				accepted[string(cmd.ProtoReflect().WhichOneof(cmd.ProtoReflect().Descriptor().Oneofs().ByName("verb")).Name())]++
 			}
 			other.Apply(n.log[len(n.log)-1])
-			checkInvariants(t, n.f.View())
+			for _, moved := range cmd.GetTransitions().GetShares() {
+				foreign = append(foreign, moved.GetForeignEpoch())
+			}
+			checkInvariants(t, n.f.View(), foreign...)
 			checkEpochs(t, n.f.View(), epochs)
 		}
 		if rapid.Bool().Draw(t, "restore") {
@@ -201,7 +205,7 @@ func TestChaos(t *testing.T) {
 		if !bytes.Equal(dump(t, n.f.View()), dump(t, other.View())) {
 			t.Fatalf("the machines came apart")
 		}
-		checkInvariants(t, other.View())
+		checkInvariants(t, other.View(), foreign...)
 	})
 	if !testing.Short() && len(accepted) < 20 {
 		t.Errorf("only %d verbs were ever accepted, the test shows little: %v", len(accepted), accepted)

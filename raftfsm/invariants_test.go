@@ -2,6 +2,7 @@ package raftfsm
 
 import (
 	"reflect"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -13,11 +14,12 @@ func protoValue(m proto.Message) protoreflect.Value {
 	return protoreflect.ValueOfMessage(m.ProtoReflect())
 }
 
-// checkInvariants holds what must be true of every published state.
-func checkInvariants(t tb, v *View) {
+// checkInvariants holds what must be true of every published state. foreign are the epochs that
+// transitions have named as foreign_epoch: a lineage may jump to the epoch after one of them.
+func checkInvariants(t tb, v *View, foreign ...uint64) {
 	t.Helper()
 	for s := range v.Shares() {
-		checkShareInvariants(t, v, s)
+		checkShareInvariants(t, v, s, foreign)
 	}
 	for r := range v.Replicas() {
 		if _, ok := v.Share(r.GetShareId()); !ok {
@@ -47,7 +49,7 @@ func checkInvariants(t tb, v *View) {
 	checkUsage(t, v)
 }
 
-func checkShareInvariants(t tb, v *View, s *tarnv1.Share) {
+func checkShareInvariants(t tb, v *View, s *tarnv1.Share, foreign []uint64) {
 	t.Helper()
 	replicas := v.ReplicasOfShare(s.GetId())
 	f := s.GetFencing()
@@ -82,7 +84,7 @@ func checkShareInvariants(t tb, v *View, s *tarnv1.Share) {
 			t.Errorf("share %s has %d active replicas, owner is %v", s.GetId(), actives, owner.GetReplicaState())
 		}
 	}
-	checkLineage(t, v, s)
+	checkLineage(t, v, s, foreign)
 	if got := v.ExpandShare(s); got.GetHasReplicas() != (len(replicas) > 1) {
 		t.Errorf("share %s: has_replicas %v with %d replicas", s.GetId(), got.GetHasReplicas(), len(replicas))
 	}
@@ -97,7 +99,7 @@ func checkSize(t tb, v *View, s *tarnv1.Share) {
 	}
 }
 
-func checkLineage(t tb, v *View, s *tarnv1.Share) {
+func checkLineage(t tb, v *View, s *tarnv1.Share, foreign []uint64) {
 	t.Helper()
 	f := s.GetFencing()
 	if len(f.GetLineage()) == 0 {
@@ -110,7 +112,7 @@ func checkLineage(t tb, v *View, s *tarnv1.Share) {
 		past = f.GetLineage()[0].GetEpoch() - 1 // what was before is forgotten
 	}
 	for i, e := range f.GetLineage() {
-		if e.GetEpoch() != past+1 && (e.GetEpoch() <= past || !v.Restored()) {
+		if e.GetEpoch() != past+1 && (e.GetEpoch() <= past || !v.Restored() && !slices.Contains(foreign, e.GetEpoch()-1)) {
 			t.Errorf("share %s: lineage entry %d has epoch %d after %d", s.GetId(), i, e.GetEpoch(), past)
 		}
 		past = e.GetEpoch()
