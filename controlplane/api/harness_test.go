@@ -5,9 +5,12 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"io"
+	"maps"
 	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"connectrpc.com/connect"
@@ -16,20 +19,49 @@ import (
 	"tarn/controlplane/api/apitest"
 	"tarn/controlplane/client"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
 )
 
-// server adds the methods that only this package's tests need.
-type server struct{ *apitest.Server }
+// server adds the parts that only this package's tests need.
+type server struct {
+	*apitest.Server
+	// afterwards, if set, is called after a request has been handled and before its response is
+	// sent. If it returns false, the response is lost.
+	afterwards atomic.Pointer[func(procedure string) bool]
+}
+
+// loseResponses runs each request to its end, and drops the response if afterwards says so.
+func (s *server) loseResponses(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		f := s.afterwards.Load()
+		if f == nil {
+			next.ServeHTTP(w, r)
+			return
+		}
+		kept := httptest.NewRecorder()
+		next.ServeHTTP(kept, r)
+		if !(*f)(r.URL.Path) {
+			panic(http.ErrAbortHandler)
+		}
+		maps.Copy(w.Header(), kept.Header())
+		w.WriteHeader(kept.Code)
+		if _, err := w.Write(kept.Body.Bytes()); err != nil {
+			s.T.Logf("answer of %s: %v", r.URL.Path, err)
+		}
+	})
+}
 
 func newServer(t testing.TB) *server {
 	t.Helper()
-	return &server{apitest.New(t)}
+	return newServerAt(t, raftfsm.CommandVersion)
 }
 
 // newServerAt serves a cluster of a command version.
 func newServerAt(t testing.TB, version uint32) *server {
 	t.Helper()
-	return &server{apitest.NewAt(t, version)}
+	s := &server{}
+	s.Server = apitest.NewAt(t, version, s.loseResponses)
+	return s
 }
 
 // raw posts bytes to a procedure and returns the code and the violated fields.

@@ -28,8 +28,8 @@ func (s *server) loseFirst(meanwhile func()) *atomic.Int32 {
 		meanwhile()
 		return false
 	}
-	s.Afterwards.Store(&f)
-	s.T.Cleanup(func() { s.Afterwards.Store(nil) })
+	s.afterwards.Store(&f)
+	s.T.Cleanup(func() { s.afterwards.Store(nil) })
 	return lost
 }
 

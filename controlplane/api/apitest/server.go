@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"log/slog"
-	"maps"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -38,31 +37,7 @@ type Server struct {
 
 	Auditor  *Auditor
 	policies *switched
-	// Afterwards, if set, is called after a request has been handled and before its response is
-	// sent. If it returns false, the response is lost.
-	Afterwards atomic.Pointer[func(procedure string) bool]
-	Deposed    atomic.Bool // another node leads
-}
-
-// loseResponses runs each request to its end, and drops the response if Afterwards says so.
-func (s *Server) loseResponses(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		f := s.Afterwards.Load()
-		if f == nil {
-			next.ServeHTTP(w, r)
-			return
-		}
-		kept := httptest.NewRecorder()
-		next.ServeHTTP(kept, r)
-		if !(*f)(r.URL.Path) {
-			panic(http.ErrAbortHandler)
-		}
-		maps.Copy(w.Header(), kept.Header())
-		w.WriteHeader(kept.Code)
-		if _, err := w.Write(kept.Body.Bytes()); err != nil {
-			s.T.Logf("answer of %s: %v", r.URL.Path, err)
-		}
-	})
+	Deposed  atomic.Bool // another node leads
 }
 
 // switched is a policy that a test changes.
@@ -83,11 +58,12 @@ func (s *Server) SetPolicy(text string) {
 // New starts a server at the newest command version. It stops when the test ends.
 func New(t testing.TB) *Server {
 	t.Helper()
-	return NewAt(t, raftfsm.CommandVersion)
+	return NewAt(t, raftfsm.CommandVersion, func(h http.Handler) http.Handler { return h })
 }
 
-// NewAt is like New for a cluster at the given command version.
-func NewAt(t testing.TB, version uint32) *Server {
+// NewAt is like New for a cluster at the given command version. The server's handler is passed
+// through wrap.
+func NewAt(t testing.TB, version uint32, wrap func(http.Handler) http.Handler) *Server {
 	t.Helper()
 	ca, err := identity.NewCA("test")
 	if err != nil {
@@ -124,7 +100,7 @@ func NewAt(t testing.TB, version uint32) *Server {
 	if err != nil {
 		t.Fatal(err)
 	}
-	web := httptest.NewUnstartedServer(s.loseResponses(handler))
+	web := httptest.NewUnstartedServer(wrap(handler))
 	web.EnableHTTP2 = true
 	web.TLS = s.material(identity.Subject{Role: identity.RoleControl}).JoinServerConfig("h2", "http/1.1")
 	web.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelInfo)
