@@ -95,7 +95,7 @@ e2e: build ## Real binaries on loopback: CLI scripts, 200 shares, chaos, lost co
 	TARN_E2E=1 go test -count=1 -timeout 30m -v ./test/e2e $(GOTESTFLAGS) -args -chaos $(CHAOS)
 
 .PHONY: test-install
-test-install: ## Every command of docs/start/install.md, on machines that boot systemd, as root.
+test-install: ## The installation commands of the manual, on machines that boot systemd, as root.
 	@test/install test
 	TARN_E2E=1 go test -count=1 -timeout 30m -parallel 6 -v -run '^TestInstall$$' ./test/deploy $(GOTESTFLAGS)
 
@@ -122,7 +122,7 @@ fuzz: ## Run each fuzz target for FUZZTIME.
 
 .PHONY: bench
 bench: ## The figures of docs/reference/benchmarks.md.
-	go test -run "^$$" -bench . -benchtime 1x -timeout 60m ./zfs/dirzfs ./agent/replicate ./controlplane/schedule ./controlplane/reconcile ./controlplane/api ./raftfsm ./controlplane/consensus ./controlplane
+	go test -run "^$$" -bench . -benchtime 1x -timeout 60m ./zfs/dirzfs ./agent/replicate ./controlplane/schedule ./controlplane/reconcile ./controlplane/api ./controlplane/manila ./raftfsm ./controlplane/consensus ./controlplane
 
 .PHONY: bench-zfs
 bench-zfs: ## The figures of real ZFS beside the plain pipe, syncoid and zrepl.

@@ -77,7 +77,7 @@ func (g *cloneGuard) untilSuperseded(ctx context.Context) (context.Context, cont
 // calls it after it has dropped all rights to write.
 func (g *cloneGuard) supersede() {
 	if err := durable.Replace(g.file, []byte(g.machine+"\n")); err != nil {
-		g.log.Error("do not start this agent again before a reboot: it would take the host over from its other life", "err", fmt.Errorf("write %s: %w", g.file, err))
+		g.log.Error("do not start this agent again before a reboot: it would replace the other machine as this host", "err", fmt.Errorf("write %s: %w", g.file, err))
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -87,7 +87,7 @@ func (g *cloneGuard) supersede() {
 
 // remedy returns the instructions for the operator of a superseded machine.
 func (g *cloneGuard) remedy() string {
-	return "reboot this machine: it then takes the host over when the other one is off. If the other one is off for good: remove " + g.file +
+	return "reboot this machine: it then becomes the host when the other one is off. If the other one is off for good: remove " + g.file +
 		" and restart the agent. If this is to be a host of its own, it needs an identity and a data directory of its own: tarn operator token create agent"
 }
 

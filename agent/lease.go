@@ -97,7 +97,7 @@ func (l *hostLease) covers(dataset string) bool {
 // openDeadman prepares the dead-man. It returns a nil guard if none is configured.
 func (l *hostLease) openDeadman(news signal) (guard lease.Guard, err error) {
 	if len(l.cfg.DeadmanCommand) == 0 && l.cfg.Helper.Socket == "" {
-		l.cfg.Logger.Warn("no dead-man helper: the end of a lease proves nothing, forced promotions need an operator's word")
+		l.cfg.Logger.Warn("no dead-man: the end of a lease proves nothing, forced promotions need an operator's word")
 		return nil, nil
 	}
 	// With a helper, the helper configures the dead-man itself.
@@ -185,7 +185,7 @@ func (l *hostLease) enforcedBy() (tarnv1.FenceClass, string) {
 	case class == tarnv1.FenceClass_FENCE_CLASS_NONE:
 		return class, ""
 	case !l.deadman.Up():
-		return tarnv1.FenceClass_FENCE_CLASS_NONE, "the dead-man's helper process is not up"
+		return tarnv1.FenceClass_FENCE_CLASS_NONE, "the dead-man is not running"
 	case l.deadman.Trouble() != "":
 		return min(class, tarnv1.FenceClass_FENCE_CLASS_HELPER), l.deadman.Trouble()
 	case class == tarnv1.FenceClass_FENCE_CLASS_WATCHDOG && lateWatchdogReason(l.cfg.Fence.WatchdogTimeout, l.Grace()) != "":

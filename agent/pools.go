@@ -137,7 +137,7 @@ func (p *preparer) prepare(ctx context.Context, pool string) error {
 	}
 	if err := p.orphans.Quiesce(ctx, pool); err != nil {
 		// A client still has files open. The workers and the dead-man keep retrying.
-		p.cfg.Logger.Error("what an earlier run left writable could not be unmounted yet", "pool", pool, "err", err)
+		p.cfg.Logger.Error("datasets that an earlier run left writable could not be unmounted yet", "pool", pool, "err", err)
 	}
 	return nil
 }

@@ -52,7 +52,7 @@ func (a *Agent) live(ctx, lasting context.Context, services *errgroup.Group) err
 	defer stop()
 	if a.clones.superseded() {
 		if err := ignoreCanceled(ctx, a.begin(ctx)); err != nil {
-			a.cfg.Logger.Error("what an earlier run served could not be taken over", "err", err)
+			a.cfg.Logger.Error("the exports of an earlier run could not be resumed", "err", err)
 		}
 		a.guard(lasting, services)
 		return a.runSuperseded(ctx)

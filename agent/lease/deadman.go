@@ -40,7 +40,7 @@ type Process interface {
 }
 
 // ErrNoDeadman means that no dead-man process is running to guard a lease.
-var ErrNoDeadman = errors.New("dead-man helper is not running")
+var ErrNoDeadman = errors.New("dead-man is not running")
 
 // Deadman is the agent's handle on the dead-man process: it keeps one running and sends it the
 // deadlines. The process runs in a separate Unix session, so it survives the agent and then fences at
@@ -189,7 +189,7 @@ func (d *Deadman) Run(ctx context.Context) error {
 		}
 		s, err := d.start(ctx)
 		if err != nil {
-			d.config.Logger.Error("dead-man helper did not start", "err", err)
+			d.config.Logger.Error("dead-man did not start", "err", err)
 			backoff = min(max(2*backoff, 100*time.Millisecond), 5*time.Second)
 			continue
 		}
@@ -200,9 +200,9 @@ func (d *Deadman) Run(ctx context.Context) error {
 			d.leave(s)
 			return nil
 		case <-s.done:
-			d.config.Logger.Error("dead-man helper ended; starting another")
+			d.config.Logger.Error("dead-man ended; starting another")
 		case <-s.stuck:
-			d.config.Logger.Error("dead-man helper is stuck; starting another")
+			d.config.Logger.Error("dead-man is stuck; starting another")
 		}
 		d.drop(s)
 		former = s

@@ -119,7 +119,7 @@ func RunDeadman(ctx context.Context, config RunConfig) error {
 		stop, err := h.listen(ctx)
 		if err != nil {
 			// Without the socket no handover is possible, but this process still guards.
-			config.Logger.Error("dead-man cannot be taken over", "err", err)
+			config.Logger.Error("dead-man cannot accept a successor", "err", err)
 		} else {
 			defer stop()
 		}

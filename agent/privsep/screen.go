@@ -58,7 +58,7 @@ func duplicate(f *os.File, waits bool) (*os.File, error) {
 		err = errno
 	}
 	if err != nil {
-		return nil, fmt.Errorf("take over a file: %w", err)
+		return nil, fmt.Errorf("receive a file descriptor: %w", err)
 	}
 	if waits {
 		err = syscall.SetNonblock(int(fd), true)

@@ -47,10 +47,10 @@ const (
 	doPrune          kind = "prune snapshots"
 	doSnapshot       kind = "take snapshot" // done by the cadence; used only in error reports
 	doCompare        kind = "compare with the active replica"
-	doAdoptSnaps     kind = "take over snapshots"
+	doAdoptSnaps     kind = "adopt snapshots"
 	doRecord         kind = "record what the dataset is like"
-	doFree           kind = "unmount the dataset to take over"
-	doAdoptDataset   kind = "take over dataset"
+	doFree           kind = "unmount the dataset to adopt"
+	doAdoptDataset   kind = "adopt dataset"
 	doPath           kind = "keep mountpoint"
 	doUnbar          kind = "make mountable"
 	doUntie          kind = "release holds"

@@ -146,7 +146,7 @@ func (w *Worker) adoptDataset(ctx context.Context) error {
 		return err
 	}
 	w.s.released = true // doFree has unmounted it, so no file is open
-	w.log.Info("dataset taken over", "from", d.Name, "dataset", w.l.dataset())
+	w.log.Info("dataset adopted", "from", d.Name, "dataset", w.l.dataset())
 	return nil
 }
 
@@ -162,7 +162,7 @@ func (w *Worker) adoptSnapshots(ctx context.Context) error {
 		err := w.cfg.Engine.RenameSnapshot(ctx, w.l.dataset(), x.GetManagedFrom(), naming.UserPrefix+id)
 		if err != nil {
 			w.errorsOf[id] = err.Error()
-			errs = append(errs, fmt.Errorf("take over snapshot %s: %w", x.GetManagedFrom(), err))
+			errs = append(errs, fmt.Errorf("adopt snapshot %s: %w", x.GetManagedFrom(), err))
 			continue
 		}
 		delete(w.errorsOf, id)

@@ -76,15 +76,15 @@ func (s *state) adoptionObstacle() unmanageable {
 	case d.Name == root || strings.HasPrefix(d.Name, root+"/") && !s.adoptsOrphan():
 		return unfitf("dataset %s is where tarn keeps its own: rename it to a place outside of %s first", d.Name, root)
 	case strings.HasPrefix(root, d.Name+"/"):
-		return unfitf("dataset %s contains %s, where tarn keeps its own: take over one that does not", d.Name, root)
+		return unfitf("dataset %s contains %s, where tarn keeps its own: adopt one that does not", d.Name, root)
 	case f.marks.replica != "" && !s.marked(f.marks) && !s.adoptsOrphan():
 		return unfitf("dataset %s carries the marks of replica %s: unmanage that one, or remove its tarn: properties", d.Name, f.marks.replica)
 	case f.volume:
 		return unfitf("%s is no file system: tarn shares file systems, volumes it leaves alone", d.Name)
 	case f.below != "":
-		return unfitf("dataset %s has others below it, %s for one: take over each by itself, or move them away", d.Name, f.below)
+		return unfitf("dataset %s has others below it, %s for one: adopt each by itself, or move them away", d.Name, f.below)
 	case strings.HasPrefix(d.Origin, root+"/"):
-		return unfitf("dataset %s is a clone of %s, which is a share's own: make a share of that snapshot instead (tarn share create --snapshot), or take over a copy (zfs send | zfs receive)", d.Name, d.Origin)
+		return unfitf("dataset %s is a clone of %s, which is a share's own: make a share of that snapshot instead (tarn share create --snapshot), or adopt a copy (zfs send | zfs receive)", d.Name, d.Origin)
 	case d.Origin != "":
 		return unfitf("dataset %s is a clone of %s: promote it first (zfs promote)", d.Name, d.Origin)
 	case d.Mounted && d.Mountpoint == "":

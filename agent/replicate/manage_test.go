@@ -284,7 +284,7 @@ func TestUnfit(t *testing.T) {
 		{"volume", "no file system", func(_ *state, f *former) { f.volume = true }},
 		{"volume below", "a volume for one", func(_ *state, f *former) { f.below = "a volume" }},
 		{"half received", "zfs receive -A", func(_ *state, f *former) { f.ds.ResumeToken = "t" }},
-		{"the base's parent", "take over one that does not", func(_ *state, f *former) { f.ds.Name = "p/up" }},
+		{"the base's parent", "adopt one that does not", func(_ *state, f *former) { f.ds.Name = "p/up" }},
 		{"encrypted", "tarn:encryption", func(_ *state, f *former) { f.keyRoot = "p/data" }},
 		{"not encrypted", "not encrypted", func(s *state, _ *former) { s.a.Encrypted = true }},
 		{"another's key", "zfs change-key", func(s *state, f *former) { s.a.Encrypted, f.keyRoot = true, "p" }},

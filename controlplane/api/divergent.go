@@ -266,5 +266,5 @@ func (s *replicas) PurgeDivergentCopy(ctx context.Context, req *tarnv1.PurgeDive
 	c.Purge = order
 	s.Logger.Warn("a divergent copy may be destroyed", "by", who.Actor(), "host", c.GetHost(), "dataset", c.GetDataset(), "guid", c.GetGuid(),
 		"reason", req.GetReason())
-	return c, nil
+	return redactCopy(who, c), nil
 }

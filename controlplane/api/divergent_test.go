@@ -148,3 +148,13 @@ func TestPurgeReachesTheHost(t *testing.T) {
 		t.Error("looking wrote to the log")
 	}
 }
+
+func TestPurgeByAMemberNamesNoHost(t *testing.T) {
+	t.Parallel()
+	s, _, _ := forked(t)
+	s.SetPolicy(`"divergent_copy:purge": "@"`)
+	got, err := s.Member("blue").Replicas.PurgeDivergentCopy(t.Context(), &tarnv1.PurgeDivergentCopyRequest{Guid: 7, Reason: "mine"})
+	if err != nil || got.GetGuid() != 7 || got.GetHost()+got.GetHostId()+got.GetDataset()+got.GetPurge().GetDataset() != "" {
+		t.Errorf("got %v, %v", got, err)
+	}
+}

@@ -94,7 +94,7 @@ func (c *core) previewAdoption(ctx context.Context, v *raftfsm.View, r *tarnv1.R
 	}
 	for other := range v.ReplicasOnHost(chosen.HostID) {
 		if other.GetManagedFrom() == r.GetManagedFrom() && other.GetLaunchedAt() == nil {
-			return nil, gate.Refused("dataset", "is being taken over as replica %s", other.GetId())
+			return nil, gate.Refused("dataset", "is being adopted as replica %s", other.GetId())
 		}
 	}
 	q.TakesOrphan = assignment.Unassigned(v, q.GetDataset())

@@ -109,7 +109,7 @@ func (s *replicas) findAdoptable(v *raftfsm.View, replicaID string) (*tarnv1.Unk
 		return nil, err
 	}
 	if _, ok := v.Share(u.GetShareId()); !ok {
-		return nil, gate.Refused("replica_id", "its share %s does not exist any more: purge the data, or take them over as a new share: rename dataset %s on its host, remove its tarn: properties, and `tarn share manage` it",
+		return nil, gate.Refused("replica_id", "its share %s does not exist any more: purge the data, or adopt them as a new share: rename dataset %s on its host, remove its tarn: properties, and `tarn share manage` it",
 			u.GetShareId(), u.GetDataset())
 	}
 	return u, nil

@@ -89,7 +89,7 @@ func Sentence(e *tarnv1.ReplicaError) string {
 	case tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PROPERTIES_DIFFER:
 		return "The replica's host cannot give it the ZFS properties of the active replica, such as those for ACLs. Ask the operator."
 	case tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_NOT_MANAGEABLE:
-		return "The dataset cannot be taken over or given back as it is. The replica's error says what to change."
+		return "The dataset cannot be adopted or given back as it is. The replica's error says what to change."
 	}
 	return "The storage host could not do it. Ask the operator; the replica's error says more."
 }

@@ -112,7 +112,7 @@ func enforced(c tarnv1.FenceClass) bool { return c >= tarnv1.FenceClass_FENCE_CL
 func className(c tarnv1.FenceClass) string {
 	switch c {
 	case tarnv1.FenceClass_FENCE_CLASS_HELPER:
-		return "a helper process"
+		return "the dead-man"
 	case tarnv1.FenceClass_FENCE_CLASS_KERNEL:
 		return "the kernel's packet filter"
 	case tarnv1.FenceClass_FENCE_CLASS_WATCHDOG:

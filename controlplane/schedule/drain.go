@@ -129,7 +129,7 @@ func (s *DrainShare) next(r *DrainReplica) DrainStep {
 		return DrainStep{Reason: s.say("has its active replica on this host, which is down: `tarn host failover " + r.Host + "` takes over what it served")}
 	}
 	if beingAdopted(r.Status) {
-		return DrainStep{Reason: s.say("has a dataset here that is still being taken over: wait, or unmanage it")}
+		return DrainStep{Reason: s.say("has a dataset here that is still being adopted: wait, or unmanage it")}
 	}
 	replacement := s.replacement(r)
 	switch {

@@ -58,7 +58,7 @@ var notReplayed = map[string]string{
 	"32x": "of another share",
 	"37":  "of another share type",
 	"41":  "messages about other shares",
-	"50":  "another format; api.TestManilaVersions has these cases",
+	"50":  "another format; manila.TestManilaVersions has these cases",
 	"51":  "the same",
 }
 

@@ -57,7 +57,7 @@ func (c *shareManage) Run(ctx context.Context, a *app, api *client.Client) error
 // replica, so awaitManaged reads them there and shows them as progress.
 func (a *app) awaitManaged(ctx context.Context, flags waitFlags, s *tarnv1.Share) (share *tarnv1.Share, err error) {
 	id, what := s.GetId(), "share "+cmp.Or(s.GetName(), s.GetId())
-	a.SetPending("the host takes the dataset over all the same", "`tarn share unmanage "+id+"` gives it back")
+	a.SetPending("the host adopts the dataset all the same", "`tarn share unmanage "+id+"` gives it back")
 	err = a.await(ctx, flags, what, func(ctx context.Context) (progress, error) {
 		if share, err = a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: id}); err != nil {
 			return progress{}, err
@@ -201,7 +201,7 @@ func (c *snapshotManage) Run(ctx context.Context, a *app, api *client.Client) er
 		return err
 	}
 	if c.Wait {
-		a.SetPending("the snapshot is taken over all the same", "`tarn snapshot unmanage "+s.GetId()+"` gives it back")
+		a.SetPending("the snapshot is adopted all the same", "`tarn snapshot unmanage "+s.GetId()+"` gives it back")
 		if s, err = awaitAvailable(ctx, a, c.waitFlags, "snapshot "+cmp.Or(s.GetName(), s.GetId()), s.GetId(), api.Snapshots.GetSnapshot); err != nil {
 			return err
 		}

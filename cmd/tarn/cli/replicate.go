@@ -344,7 +344,7 @@ func (c *replicateCmd) serve(ctx context.Context, a *app, id string) error {
 	s, err := a.awaitManaged(ctx, flags, &tarnv1.Share{Id: id, Name: cmp.Or(c.Name, path.Base(c.Dataset))})
 	if err != nil {
 		again := "the same command with --copy " + cmp.Or(c.Copy, "none") + " lets clients in and makes the copy; `tarn share unmanage " + id + "` gives up"
-		a.SetPending("the host takes the dataset over all the same", again)
+		a.SetPending("the host adopts the dataset all the same", again)
 		return fail(command.ExitCode(err), "%w", err).next("when the cause is gone, %s", again)
 	}
 	if err := c.keepHistory(ctx, a, s); err != nil {

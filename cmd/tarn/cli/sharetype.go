@@ -61,7 +61,9 @@ func (c *shareTypeCreate) specs() (map[string]string, error) {
 	}
 	short := map[string]string{
 		extraspec.ServersKey: boolText(c.Dhss), extraspec.SnapshotsKey: boolText(c.Snapshots),
-		extraspec.FromSnapshotKey: boolText(c.Snapshots), extraspec.ReplicationTypeKey: c.ReplicationType, extraspec.RPOKey: c.Rpo,
+		// A clone cannot have a key of its own, so encrypted types do not offer clones.
+		extraspec.FromSnapshotKey:    boolText(c.Snapshots && !extraspec.Encrypted(specs)),
+		extraspec.ReplicationTypeKey: c.ReplicationType, extraspec.RPOKey: c.Rpo,
 	}
 	// --spec overrides the dedicated flags and their defaults.
 	for key, value := range short {

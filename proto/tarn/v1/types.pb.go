@@ -7589,7 +7589,8 @@ type AuditRecord struct {
 	// Index of the entry in the Raft log.
 	Index    uint64 `protobuf:"varint,16,opt,name=index,proto3" json:"index,omitempty"`
 	PrevHash []byte `protobuf:"bytes,17,opt,name=prev_hash,json=prevHash,proto3" json:"prev_hash,omitempty"`
-	// SHA-256 over prev_hash and all other fields.
+	// SHA-256 over prev_hash and all other fields. From command version 8 on it covers only the
+	// field that a refusal's message begins with, and not the text after it.
 	Hash          []byte `protobuf:"bytes,18,opt,name=hash,proto3" json:"hash,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
