@@ -23,7 +23,7 @@ func shares(n int, deadline time.Duration) []Armed {
 	return many
 }
 
-// predecessor is an earlier helper's socket, which answers when the test says so.
+// predecessor is an earlier dead-man's socket, which answers when the test says so.
 func predecessor(t *testing.T, dir string) net.Listener {
 	t.Helper()
 	listener, err := net.Listen("unix", filepath.Join(dir, socketName))

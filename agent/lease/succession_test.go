@@ -142,7 +142,7 @@ func TestPacketFilterIsTakenAwayOnce(t *testing.T) {
 	}
 }
 
-// TestPacketFilterMeetsALateNft: what an earlier helper's nft did to the filter after its
+// TestPacketFilterMeetsALateNft: what an earlier dead-man's nft did to the filter after its
 // successor had put it up is put right, without a renewal.
 func TestPacketFilterMeetsALateNft(t *testing.T) {
 	f := newFilter(FilterConfig{Nft: []string{"/nft"}, Ports: []int{2049}}, slog.New(slog.DiscardHandler))

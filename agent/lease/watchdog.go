@@ -99,7 +99,7 @@ func (w *watchdog) openStray(now time.Duration) error {
 	}
 	d, err := w.open(w.config)
 	if err != nil {
-		return fmt.Errorf("call off the watchdog of an earlier helper: %w", err)
+		return fmt.Errorf("call off the watchdog of an earlier dead-man: %w", err)
 	}
 	w.dog, w.stray = d, 0
 	return nil
