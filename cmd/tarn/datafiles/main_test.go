@@ -12,12 +12,12 @@ import (
 func TestRewriteLinks(t *testing.T) {
 	const code = "`f[T](x)`\n```go\nf[T](x)\n```\n[a](#b) [c](https://example.org/d)"
 	for _, c := range []struct{ page, text, want string }{
-		{"docs/use/a.md", "[b](../start/b.md#c)", "[b](../start/b.md#c)"},
-		{"docs/use/a.md", "[two\nlines](../../deploy/README.md#c)", "[two\nlines](../deploying.md#c)"},
-		{"docs/use/a.md", "[rules](../../metrics/)", "[rules](../../../tarn)"},
-		{"docs/use/a.md", "[`agent`](../../agent)", "`agent` (in the source tree)"},
-		{"docs/use/a.md", "[the code](../docs.go)", "the code (`docs/docs.go` in the source tree)"},
-		{"README.md", "[a](docs/use/a.md)", "[a](use/a.md)"},
+		{"docs/use/api.md", "[b](../start/b.md#c)", "[b](../start/b.md#c)"},
+		{"docs/use/api.md", "[two\nlines](../../deploy/README.md#c)", "[two\nlines](../deploying.md#c)"},
+		{"docs/use/api.md", "[rules](../../metrics/)", "[rules](../../../tarn)"},
+		{"docs/use/api.md", "[`agent`](../../agent)", "`agent` (in the source tree)"},
+		{"docs/use/api.md", "[the code](../docs.go)", "the code (`docs/docs.go` in the source tree)"},
+		{"README.md", "[a](docs/use/api.md)", "[a](use/api.md)"},
 		{"deploy/README.md", "[a](examples) [b](../README.md)", "[a](examples) [b](README.md)"},
 		{"README.md", code, code},
 	} {
