@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"os/user"
 	"path"
 	"strconv"
 	"strings"
@@ -19,6 +18,7 @@ import (
 	"tarn/agent/lease"
 	"tarn/agent/privsep"
 	"tarn/agent/replicate"
+	"tarn/internal/account"
 	"tarn/zfs"
 )
 
@@ -135,12 +135,11 @@ func userID(name string) (uint32, error) {
 	if n, err := strconv.ParseUint(name, 10, 32); err == nil {
 		return uint32(n), nil
 	}
-	u, err := user.Lookup(name)
+	uid, err := account.UID(name)
 	if err != nil {
 		return 0, fmt.Errorf("helper.user: %w", err)
 	}
-	n, err := strconv.ParseUint(u.Uid, 10, 32)
-	return uint32(n), err
+	return uid, nil
 }
 
 // CheckHelperFile returns an error unless only root can change the configuration file. The file

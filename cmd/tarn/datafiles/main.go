@@ -18,7 +18,7 @@ const manualDir = "share/doc/tarn"
 // locations maps files and directories of the source tree to paths below the prefix. If several
 // entries cover a file, the longest applies.
 var locations = map[string]string{
-	"README.md":                    manualDir + "/README.md",
+	"README.md":                    manualDir + "/overview.md",
 	"docs":                         manualDir,
 	"deploy/README.md":             manualDir + "/deploying.md",
 	"deploy/examples":              manualDir + "/examples",

@@ -18,7 +18,7 @@ func TestRewriteLinks(t *testing.T) {
 		{"docs/use/api.md", "[`agent`](../../agent)", "`agent` (in the source tree)"},
 		{"docs/use/api.md", "[the code](../docs.go)", "the code (`docs/docs.go` in the source tree)"},
 		{"README.md", "[a](docs/use/api.md)", "[a](use/api.md)"},
-		{"deploy/README.md", "[a](examples) [b](../README.md)", "[a](examples) [b](README.md)"},
+		{"deploy/README.md", "[a](examples) [b](../README.md)", "[a](examples) [b](overview.md)"},
 		{"README.md", code, code},
 	} {
 		if got := rewriteLinks(c.page, c.text); got != c.want {
