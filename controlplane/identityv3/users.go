@@ -11,7 +11,6 @@ import (
 
 // The handlers in this file let clients resolve the names of projects and users to ids.
 
-
 func catalogOf(r *http.Request, u *tarnv1.User) (object, error) {
 	project, err := scope{}.projectFor(u)
 	return object{"catalog": catalog(r, u, project), "links": links(r)}, err
