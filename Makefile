@@ -7,7 +7,7 @@ MAKEFLAGS += --warn-undefined-variables --no-builtin-rules --no-print-directory
 
 # Building, vet, lint and tests use the same flags, so that they share one compilation.
 export CGO_ENABLED := 0
-export GOFLAGS := $(shell go env GOFLAGS) -trimpath
+export GOFLAGS := $(shell go env GOFLAGS 2>/dev/null) -trimpath
 
 # Pinned tools. They live in .tools/bin and never in go.mod.
 BUF_VERSION         := v1.75.0
@@ -65,6 +65,7 @@ test: vet lint $(TOOLS)/gotestsum-$(GOTESTSUM_VERSION) ## vet, lint, and every t
 
 .PHONY: test-all
 test-all: ## All that CI runs, as root; installs the Debian packages of test/packages. Takes up to an hour.
+	@[ "$$(id -u)" = 0 ] || { echo "make test-all needs root for pools and namespaces; make test does not" >&2; exit 1; }
 	@$(MAKE) test
 	@test/rest
 
@@ -135,7 +136,7 @@ vet: ## go vet.
 
 .PHONY: lint
 lint: $(TOOLS)/staticcheck ## Formatting and staticcheck.
-	@test -z "$$(gofmt -l $$(git ls-files '*.go'))" || { echo "gofmt:"; gofmt -l $$(git ls-files '*.go'); exit 1; }
+	@files=$$(gofmt -l .); test -z "$$files" || { echo "gofmt -w" $$files; exit 1; }
 	$(TOOLS)/staticcheck ./...
 
 # Not part of CI: it needs the vulnerability database, which a machine without a way to the

@@ -15,6 +15,7 @@ import (
 	"tarn/agent/endpoint"
 	"tarn/agent/export"
 	"tarn/agent/pools"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -99,14 +100,14 @@ func (s *hostStorage) features(ctx context.Context, cfg Config) map[string]strin
 }
 
 // revertFeature is the capability to revert a share to a snapshot.
-const revertFeature = "revert_to_snapshot_support"
+const revertFeature = extraspec.RevertKey
 
 // standingFeature is the capability to hold standing rights. The leader assumes that a host without it
 // holds none.
 const standingFeature = "standing_rights"
 
 // encryptionFeature is the capability that share types with tarn:encryption=on require.
-const encryptionFeature = "tarn:encryption"
+const encryptionFeature = extraspec.EncryptionKey
 
 const (
 	// serverFeature says whether the kernel's NFS server has been started since boot.

@@ -164,7 +164,7 @@ const longHeartbeat = 3 * time.Second
 
 // heartbeat returns the longest heartbeat timeout with which leases survive the death of a leader, but
 // at least 1 s. Followers notice the death after one timeout, and a repeated election takes up to two
-// more.
+// more. The fourth is a reserve.
 func (l LeaseConfig) heartbeat() time.Duration {
 	return max(time.Second, (l.Duration-l.Margin-l.Renew)/4)
 }

@@ -23,6 +23,7 @@ build: ## Build bin/tarn, a static binary.
 
 .PHONY: install
 install: ## Install program, units, man pages, completions and manual: PREFIX=/usr/local DESTDIR=.
+	@command -v go >/dev/null || { echo 'make install compiles, and go is not in PATH. Run: sudo env PATH="$$PATH" make install' >&2; exit 1; }
 	@stage=$$(mktemp -d) && trap 'rm -rf "$$stage"' EXIT; \
 	  deploy/package/stage "$$stage" '$(VERSION)'; deploy/package/install "$$stage" '$(DESTDIR)' '$(PREFIX)'
 	@[ -d '$(DESTDIR)/etc/tarn' ] || install -d '$(DESTDIR)/etc/tarn' || echo 'The daemons need /etc/tarn: create it as root.' >&2

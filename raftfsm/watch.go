@@ -73,8 +73,8 @@ func (tx *txn) touchHostsOf(shareID string) {
 	}
 }
 
-// touchClonesOf touches the hosts of shares that are being made from a snapshot of
-// the share: their assignments name the replica that they copy from.
+// touchClonesOf touches the hosts of all shares made from a snapshot of the share. While such a share
+// is being made, its assignment names the replica that it copies from.
 func (tx *txn) touchClonesOf(shareID string) {
 	for snap := range tx.s.SnapshotsOfShare(shareID) {
 		for clone := range tx.s.SharesFromSnapshot(snap.GetId()) {

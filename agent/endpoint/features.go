@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"tarn/agent/netns"
+	"tarn/internal/extraspec"
 )
 
 // Features returns the host's network capabilities: the usable interface tags for each purpose, and
@@ -26,7 +27,7 @@ func (h *Host) Features(context.Context) (map[string]string, error) {
 		all["share_servers"] = cmp.Or(missing, "needs share_networks = true in an [[interface]] of agent.toml")
 		return all, nil
 	}
-	all["tarn:network_tags"], all["driver_handles_share_servers"] = networkTags, "false,true"
+	all["tarn:network_tags"], all[extraspec.ServersKey] = networkTags, "false,true"
 	if all["share_servers"] = cmp.Or(missing, "true"); vlan == nil {
 		all["tarn:vlan_tags"] = networkTags
 	} else {

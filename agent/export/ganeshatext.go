@@ -49,8 +49,8 @@ func ganeshaPrefix(p netip.Prefix) error {
 	return nil
 }
 
-// ganeshaClients returns the client entries of an export, most specific first, because Ganesha uses
-// the first entry that matches an address.
+// ganeshaClients returns the client entries in the order of export.Clients, which must be most
+// specific first: Ganesha uses the first entry that matches an address.
 func ganeshaClients(export Export, anyPort bool) []ganeshaClient {
 	var out []ganeshaClient
 	for _, c := range export.Clients {

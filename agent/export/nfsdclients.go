@@ -40,9 +40,9 @@ func (n *Nfsd) trackClients(ctx context.Context) error {
 	}
 }
 
-// cldAnswer returns a successful reply to a cld message. The list of former clients is empty, so the
-// kernel skips its grace period. If grace is true, the request for the list is refused instead, and
-// the kernel then asks about each client that connects.
+// cldAnswer turns a cld message into its successful reply, in place. The list of former clients is
+// empty, so the kernel skips its grace period. If grace is true, the request for the list is refused
+// instead, and the kernel then asks about each client that connects.
 func cldAnswer(message []byte, grace bool) []byte {
 	switch {
 	case len(message) <= cldVersion:

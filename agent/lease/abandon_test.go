@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// standIn is a helper without a process: it confirms orders until it is told to be stuck.
+// standIn is a dead-man without a process: it confirms orders until it is told to be stuck.
 type standIn struct {
 	orders, answers *os.File
 	killed          atomic.Bool
@@ -39,20 +39,20 @@ func (p *standIn) answer(first int) {
 	}
 }
 
-// TestStuckHelperWithoutReplacementStays: when the agent ends, a helper that is stuck is
+// TestStuckDeadmanWithoutReplacementStays: when the agent ends, a dead-man that is stuck is
 // all that may yet fence what is armed. With nothing armed it is not left behind.
-func TestStuckHelperWithoutReplacementStays(t *testing.T) {
+func TestStuckDeadmanWithoutReplacementStays(t *testing.T) {
 	for _, armed := range []bool{true, false} {
 		ctx, cancel := context.WithCancel(t.Context())
-		var helper *standIn
+		var deadman *standIn
 		tried := make(chan struct{}, 100)
 		d, err := NewDeadman(DeadmanConfig{Patience: 2 * time.Second, Start: func(orders, answers *os.File) (Process, error) {
-			if tried <- struct{}{}; helper != nil {
+			if tried <- struct{}{}; deadman != nil {
 				return nil, errors.New("no room for another process")
 			}
-			helper = &standIn{orders: dup(t, orders), answers: dup(t, answers), ended: make(chan struct{})}
-			go helper.answer(2)
-			return helper, nil
+			deadman = &standIn{orders: dup(t, orders), answers: dup(t, answers), ended: make(chan struct{})}
+			go deadman.answer(2)
+			return deadman, nil
 		}})
 		if err != nil {
 			t.Fatal(err)
@@ -64,26 +64,26 @@ func TestStuckHelperWithoutReplacementStays(t *testing.T) {
 			t.Fatal(err)
 		}
 		if err := d.Arm(ctx, []Armed{{Target: target, Deadline: BootTime() + 2*time.Hour}}); err == nil {
-			t.Fatal("a stuck helper confirmed")
+			t.Fatal("a stuck dead-man confirmed")
 		}
 		if !armed {
 			d.Disarm(target)
 		}
-		for range 2 { // the first helper, and one that did not start
+		for range 2 { // the first dead-man, and one that did not start
 			<-tried
 		}
 		cancel()
 		if err := <-done; err != nil {
 			t.Fatal(err)
 		}
-		if helper.killed.Load() == armed {
-			t.Errorf("armed %v: killed %v", armed, helper.killed.Load())
+		if deadman.killed.Load() == armed {
+			t.Errorf("armed %v: killed %v", armed, deadman.killed.Load())
 		}
-		helper.Kill()
+		deadman.Kill()
 	}
 }
 
-// dup is for the helper's ends of the pipes, which the agent closes once it has started.
+// dup is for the dead-man's ends of the pipes, which the agent closes once it has started.
 func dup(t *testing.T, f *os.File) *os.File {
 	t.Helper()
 	fd, err := syscall.Dup(int(f.Fd()))

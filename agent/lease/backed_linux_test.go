@@ -30,7 +30,7 @@ func watchdogPipe(t *testing.T) (path string, written chan byte) {
 	if err := syscall.Mkfifo(path, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	// For writing too, so that it does not end when the helper's end does.
+	// For writing too, so that it does not end when the dead-man's end does.
 	file, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -51,11 +51,11 @@ func watchdogPipe(t *testing.T) (path string, written chan byte) {
 	return path, written
 }
 
-func theHelper(t *testing.T, dir string, agent *process) int {
+func theDeadman(t *testing.T, dir string, agent *process) int {
 	t.Helper()
 	var pids []int
 	// What it starts, nft for one, has its name for a moment.
-	until(t, "alone", func() bool { pids = without(helpers(t, dir), agent.cmd.Process.Pid); return len(pids) == 1 })
+	until(t, "alone", func() bool { pids = without(deadmanPIDs(t, dir), agent.cmd.Process.Pid); return len(pids) == 1 })
 	return pids[0]
 }
 
@@ -75,9 +75,9 @@ func wanted(t *testing.T, from chan byte, want byte) {
 	}
 }
 
-// TestWatchdogOutlivesItsHelpers: one that is killed leaves it armed, its successor
+// TestWatchdogOutlivesItsDeadmans: one that is killed leaves it armed, its successor
 // takes it over, and when the last right has ended it is called off.
-func TestWatchdogOutlivesItsHelpers(t *testing.T) {
+func TestWatchdogOutlivesItsDeadmans(t *testing.T) {
 	dir := t.TempDir()
 	device, written := watchdogPipe(t)
 	if err := Configure(dir, Backing{Watchdog: &WatchdogConfig{Device: device, Timeout: 2 * time.Second}}); err != nil {
@@ -87,12 +87,12 @@ func TestWatchdogOutlivesItsHelpers(t *testing.T) {
 	agent := startAgent(t, dir)
 	deadline := agent.arm(target, 10*time.Second)
 	wanted(t, written, 'f')
-	old := theHelper(t, dir, agent)
+	old := theDeadman(t, dir, agent)
 	if err := syscall.Kill(old, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "replaced", func() bool {
-		now := without(helpers(t, dir), agent.cmd.Process.Pid)
+		now := without(deadmanPIDs(t, dir), agent.cmd.Process.Pid)
 		return len(now) == 1 && now[0] != old
 	})
 	for len(written) > 0 {
@@ -233,7 +233,7 @@ func nftTool(t *testing.T) string {
 	return path
 }
 
-// TestPacketFilterClosesByItself: with agent and helper stopped, nobody but the kernel is
+// TestPacketFilterClosesByItself: with agent and dead-man stopped, nobody but the kernel is
 // left to end a client's established connection, and it does, before the right ends.
 func TestPacketFilterClosesByItself(t *testing.T) {
 	nft := nftTool(t)
@@ -250,10 +250,10 @@ func TestPacketFilterClosesByItself(t *testing.T) {
 	until(t, "closed but for the lease", func() bool { return timeout(ruleset(n, nft)) > 0 })
 	until(t, "served while the right lasts", func() bool { return client.answers() })
 	deadline := agent.arm(target, 12*time.Second)
-	helper := theHelper(t, dir, agent)
+	deadman := theDeadman(t, dir, agent)
 	until(t, "renewed", func() bool { return timeout(ruleset(n, nft)) > 8*time.Second })
 	agent.signal(syscall.SIGSTOP)
-	if err := syscall.Kill(helper, syscall.SIGSTOP); err != nil {
+	if err := syscall.Kill(deadman, syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
 	var served time.Duration
@@ -270,10 +270,10 @@ func TestPacketFilterClosesByItself(t *testing.T) {
 	if served < former {
 		t.Errorf("cut off %s before the end of the former right", former-served)
 	}
-	if err := syscall.Kill(helper, syscall.SIGCONT); err != nil {
+	if err := syscall.Kill(deadman, syscall.SIGCONT); err != nil {
 		t.Fatal(err)
 	}
-	// The helper fences, and what is left to serve is read-only.
+	// The dead-man fences, and what is left to serve is read-only.
 	until(t, "opened again", func() bool { return ruleset(n, nft) == "" })
 	agent.signal(syscall.SIGCONT)
 }
@@ -314,13 +314,13 @@ func ruleset(n *namespace, nft string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// TestPacketFilterThatIsNotThereIsTold: the helper guards all the same.
+// TestPacketFilterThatIsNotThereIsTold: the dead-man guards all the same.
 func TestPacketFilterThatIsNotThereIsTold(t *testing.T) {
 	dir := t.TempDir()
 	if err := Configure(dir, Backing{Filter: &FilterConfig{Nft: []string{"/nonexistent/nft"}, Ports: []int{2049}}}); err != nil {
 		t.Fatal(err)
 	}
-	d, err := NewDeadman(DeadmanConfig{Command: helperCommand(dir), Patience: 10 * time.Second})
+	d, err := NewDeadman(DeadmanConfig{Command: deadmanCommand(dir), Patience: 10 * time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}

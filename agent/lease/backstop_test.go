@@ -82,7 +82,7 @@ func (k *kennel) state() (open bool, meals int, bitten time.Duration) {
 
 const bite = 2 * time.Second
 
-// newGuardedBench is a helper with a watchdog.
+// newGuardedBench is a dead-man with a watchdog.
 func newGuardedBench(t *testing.T) (*bench, *kennel) {
 	t.Helper()
 	k := &kennel{}
@@ -90,7 +90,7 @@ func newGuardedBench(t *testing.T) (*bench, *kennel) {
 	return k.bench, k
 }
 
-// guardedBench is one of a row of helpers with the same watchdog, until ctx kills it.
+// guardedBench is one of a row of dead-man processes with the same watchdog, until ctx kills it.
 func guardedBench(t *testing.T, ctx context.Context, k *kennel, start time.Time) *bench {
 	t.Helper()
 	dog := newWatchdog(WatchdogConfig{Device: "/dev/null", Timeout: bite}, k.openDog, slog.New(slog.DiscardHandler))
@@ -120,7 +120,7 @@ func backedBench(t *testing.T, ctx context.Context, backstop Backstop, start tim
 }
 
 // TestWatchdogIsFedByLiveRenewalsOnly: armed with the first right, quiet while it is
-// renewed; at its end the helper fences in time and calls the dog off.
+// renewed; at its end the dead-man fences in time and calls the dog off.
 func TestWatchdogIsFedByLiveRenewalsOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, k := newGuardedBench(t)
@@ -148,7 +148,7 @@ func TestWatchdogIsFedByLiveRenewalsOnly(t *testing.T) {
 	})
 }
 
-// TestWatchdogBitesWhatCannotBeFenced: never before the helper had its time, and by the
+// TestWatchdogBitesWhatCannotBeFenced: never before the dead-man had its time, and by the
 // end of the right at the latest.
 func TestWatchdogBitesWhatCannotBeFenced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -251,7 +251,7 @@ func TestBackingIsChecked(t *testing.T) {
 	}
 }
 
-// TestConfigureAtOnce: the two helpers of a host write the same when they start together.
+// TestConfigureAtOnce: the two dead-man processes of a host write the same when they start together.
 func TestConfigureAtOnce(t *testing.T) {
 	dir := t.TempDir()
 	var g errgroup.Group

@@ -56,7 +56,7 @@ func deadmanProcess(dir string) int {
 func agentProcess(dir string) int {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	deadman, err := NewDeadman(DeadmanConfig{Command: helperCommand(dir), Patience: 10 * time.Second})
+	deadman, err := NewDeadman(DeadmanConfig{Command: deadmanCommand(dir), Patience: 10 * time.Second})
 	if err != nil {
 		return 1
 	}
@@ -79,7 +79,7 @@ func agentProcess(dir string) int {
 	return 0
 }
 
-func helperCommand(dir string) []string {
+func deadmanCommand(dir string) []string {
 	return []string{"/usr/bin/env", roleEnv + "=deadman", testBinary(), dir}
 }
 
@@ -191,8 +191,8 @@ func checkFenced(t *testing.T, pool string, deadline time.Duration) {
 	}
 }
 
-// helpers are the pids of dead-men that guard dir.
-func helpers(t *testing.T, dir string) []int {
+// deadmanPIDs are the pids of dead-men that guard dir.
+func deadmanPIDs(t *testing.T, dir string) []int {
 	t.Helper()
 	entries, err := os.ReadDir("/proc")
 	if err != nil {
@@ -234,7 +234,7 @@ func TestKilledAgentIsFencedAtItsLastDeadline(t *testing.T) {
 	deadline := agent.arm(target, 10*time.Second)
 	agent.signal(syscall.SIGKILL)
 	checkFenced(t, pool, deadline)
-	until(t, "ended", func() bool { return len(without(helpers(t, dir), agent.cmd.Process.Pid)) == 0 })
+	until(t, "ended", func() bool { return len(without(deadmanPIDs(t, dir), agent.cmd.Process.Pid)) == 0 })
 }
 
 func TestStoppedAgentIsFencedAtItsDeadline(t *testing.T) {
@@ -245,7 +245,7 @@ func TestStoppedAgentIsFencedAtItsDeadline(t *testing.T) {
 	agent.signal(syscall.SIGSTOP)
 	checkFenced(t, pool, deadline)
 	agent.signal(syscall.SIGCONT)
-	// It goes on with the same helper.
+	// It goes on with the same dead-man.
 	pool2, target2 := mountedTarget(t)
 	deadline = agent.arm(target2, 100*time.Millisecond)
 	checkFenced(t, pool2, deadline)
@@ -266,9 +266,9 @@ func TestRestartedAgentTakesOver(t *testing.T) {
 
 	second := startAgent(t, dir)
 	deadline := second.arm(target, 14*time.Second)
-	if n := len(without(helpers(t, dir), second.cmd.Process.Pid)); n != 1 {
+	if n := len(without(deadmanPIDs(t, dir), second.cmd.Process.Pid)); n != 1 {
 		until(t, "taken over", func() bool {
-			return len(without(without(helpers(t, dir), second.cmd.Process.Pid), first.cmd.Process.Pid)) == 1
+			return len(without(without(deadmanPIDs(t, dir), second.cmd.Process.Pid), first.cmd.Process.Pid)) == 1
 		})
 	}
 	// What the new agent does not renew keeps its old deadline.
@@ -277,33 +277,33 @@ func TestRestartedAgentTakesOver(t *testing.T) {
 	checkFenced(t, pool, deadline)
 }
 
-func TestHelperThatDiesIsReplacedWithAllDeadlines(t *testing.T) {
+func TestDeadmanThatDiesIsReplacedWithAllDeadlines(t *testing.T) {
 	dir := t.TempDir()
 	pool, target := mountedTarget(t)
 	agent := startAgent(t, dir)
 	deadline := agent.arm(target, 2*time.Second)
-	old := without(helpers(t, dir), agent.cmd.Process.Pid)
+	old := without(deadmanPIDs(t, dir), agent.cmd.Process.Pid)
 	if len(old) != 1 {
-		t.Fatalf("helpers: %v", old)
+		t.Fatalf("dead-man processes: %v", old)
 	}
 	if err := syscall.Kill(old[0], syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "replaced", func() bool {
-		now := without(helpers(t, dir), agent.cmd.Process.Pid)
+		now := without(deadmanPIDs(t, dir), agent.cmd.Process.Pid)
 		return len(now) == 1 && now[0] != old[0]
 	})
 	checkFenced(t, pool, deadline)
 }
 
-func TestOrdinarySignalsDoNotEndTheHelper(t *testing.T) {
+func TestOrdinarySignalsDoNotEndTheDeadman(t *testing.T) {
 	dir := t.TempDir()
 	pool, target := mountedTarget(t)
 	agent := startAgent(t, dir)
 	deadline := agent.arm(target, time.Second)
-	pid := without(helpers(t, dir), agent.cmd.Process.Pid)
+	pid := without(deadmanPIDs(t, dir), agent.cmd.Process.Pid)
 	if len(pid) != 1 {
-		t.Fatalf("helpers: %v", pid)
+		t.Fatalf("dead-man processes: %v", pid)
 	}
 	for _, s := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP} {
 		if err := syscall.Kill(pid[0], s); err != nil {
@@ -314,7 +314,7 @@ func TestOrdinarySignalsDoNotEndTheHelper(t *testing.T) {
 	checkFenced(t, pool, deadline)
 }
 
-func TestCleanEndLeavesNoHelper(t *testing.T) {
+func TestCleanEndLeavesNoDeadman(t *testing.T) {
 	dir := t.TempDir()
 	agent := startAgent(t, dir)
 	_, target := mountedTarget(t)
@@ -323,5 +323,5 @@ func TestCleanEndLeavesNoHelper(t *testing.T) {
 	if err := agent.cmd.Wait(); err != nil {
 		t.Errorf("agent ended with %v", err)
 	}
-	until(t, "ended", func() bool { return len(helpers(t, dir)) == 0 })
+	until(t, "ended", func() bool { return len(deadmanPIDs(t, dir)) == 0 })
 }

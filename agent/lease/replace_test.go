@@ -56,7 +56,7 @@ func TestOrdersAreReadWhileAPredecessorIsAsked(t *testing.T) {
 	if err := writeLine(agent, order{Sequence: 1, Arm: first[:2], Forget: []Target{first[2].Target}}); err != nil {
 		t.Fatal(err)
 	}
-	_ = before.Close() // the helper's own socket takes its place
+	_ = before.Close() // the dead-man's own socket takes its place
 	if err := writeLine(conn, answer{Armed: shares(3, later-time.Hour)}); err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +79,7 @@ func TestOrdersAreReadWhileAPredecessorIsAsked(t *testing.T) {
 	_ = agent.Close()
 }
 
-// look asks a helper what it has armed, and leaves it at that.
+// look asks a dead-man what it has armed, and leaves it at that.
 func look(t *testing.T, dir string) []Armed {
 	t.Helper()
 	conn, err := net.Dial("unix", filepath.Join(dir, socketName))
@@ -97,11 +97,11 @@ func look(t *testing.T, dir string) []Armed {
 	return a.Armed
 }
 
-// TestStuckHelperOfManySharesIsReplaced: also when what is armed is more than a pipe holds.
-func TestStuckHelperOfManySharesIsReplaced(t *testing.T) {
+// TestStuckDeadmanOfManySharesIsReplaced: also when what is armed is more than a pipe holds.
+func TestStuckDeadmanOfManySharesIsReplaced(t *testing.T) {
 	dir := t.TempDir()
 	ctx, cancel := context.WithCancel(t.Context())
-	d, err := NewDeadman(DeadmanConfig{Command: helperCommand(dir), Patience: 2 * time.Second}) // a loaded machine needs one for so many
+	d, err := NewDeadman(DeadmanConfig{Command: deadmanCommand(dir), Patience: 2 * time.Second}) // a loaded machine needs one for so many
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,7 +109,7 @@ func TestStuckHelperOfManySharesIsReplaced(t *testing.T) {
 	go func() { done <- d.Run(ctx) }()
 	many := shares(2000, BootTime()+time.Hour)
 	until(t, "armed", func() bool { return d.Arm(ctx, many) == nil })
-	old := helpers(t, dir)
+	old := deadmanPIDs(t, dir)
 	for _, pid := range old {
 		if err := syscall.Kill(pid, syscall.SIGSTOP); err != nil && !errors.Is(err, syscall.ESRCH) { // one that was replaced just now
 			t.Fatal(err)
@@ -120,7 +120,7 @@ func TestStuckHelperOfManySharesIsReplaced(t *testing.T) {
 		short, stop := context.WithTimeout(ctx, 10*time.Second)
 		defer stop()
 		err := d.Arm(short, many[:1])
-		return err == nil && !slices.ContainsFunc(helpers(t, dir), func(pid int) bool { return slices.Contains(old, pid) })
+		return err == nil && !slices.ContainsFunc(deadmanPIDs(t, dir), func(pid int) bool { return slices.Contains(old, pid) })
 	})
 	until(t, "armed for all", func() bool { return len(look(t, dir)) == len(many) })
 	all := make([]Target, len(many))
@@ -132,16 +132,16 @@ func TestStuckHelperOfManySharesIsReplaced(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
-	until(t, "ended", func() bool { return len(helpers(t, dir)) == 0 })
+	until(t, "ended", func() bool { return len(deadmanPIDs(t, dir)) == 0 })
 }
 
-// lasting is a helper that hangs in the kernel, where no signal reaches it.
+// lasting is a dead-man that hangs in the kernel, where no signal reaches it.
 type lasting struct{ *standIn }
 
 func (lasting) Kill() {}
 
-// TestHelperThatCannotBeKilledHoldsUpNobody: its successor is watched all the same.
-func TestHelperThatCannotBeKilledHoldsUpNobody(t *testing.T) {
+// TestDeadmanThatCannotBeKilledHoldsUpNobody: its successor is watched all the same.
+func TestDeadmanThatCannotBeKilledHoldsUpNobody(t *testing.T) {
 	started := make(chan *standIn, 100)
 	d, err := NewDeadman(DeadmanConfig{Patience: 200 * time.Millisecond, Start: func(orders, answers *os.File) (Process, error) {
 		p := &standIn{orders: dup(t, orders), answers: dup(t, answers), ended: make(chan struct{})}
@@ -157,7 +157,7 @@ func TestHelperThatCannotBeKilledHoldsUpNobody(t *testing.T) {
 	go func() { done <- d.Run(ctx) }()
 	first := <-started
 	if err := d.Arm(ctx, shares(1, BootTime()+time.Hour)); err == nil {
-		t.Fatal("a stuck helper confirmed")
+		t.Fatal("a stuck dead-man confirmed")
 	}
 	second := <-started
 	until(t, "up", d.Up)

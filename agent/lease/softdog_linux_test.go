@@ -106,13 +106,13 @@ func TestWatchdogsDriver(t *testing.T) {
 		agent := startAgent(t, dir)
 		deadline := agent.arm(target, 15*time.Second)
 		until(t, "armed", func() bool { return dogState(t) == "active" })
-		helper := theHelper(t, dir, agent)
+		deadman := theDeadman(t, dir, agent)
 		agent.signal(syscall.SIGKILL)
-		if err := syscall.Kill(helper, syscall.SIGSTOP); err != nil {
+		if err := syscall.Kill(deadman, syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
 		}
 		defer func() {
-			_ = syscall.Kill(helper, syscall.SIGKILL)
+			_ = syscall.Kill(deadman, syscall.SIGKILL)
 			until(t, "called off", func() bool { // by the next who has it, as after a restart
 				d, err := openDog(config)
 				return err == nil && d.Release(true) == nil

@@ -13,9 +13,9 @@ import (
 	"time"
 )
 
-// TestWatchdogOfADeadHelper: one that came too late to feed the dog calls it off once it has
+// TestWatchdogOfADeadDeadman: one that came too late to feed the dog calls it off once it has
 // fenced all, and not before; one that was given nothing leaves it alone.
-func TestWatchdogOfADeadHelper(t *testing.T) {
+func TestWatchdogOfADeadDeadman(t *testing.T) {
 	for name, c := range map[string]struct {
 		given, fails, busy bool
 		bites              bool
@@ -93,7 +93,7 @@ func (w *witness) Leave(clean bool) {
 	w.left = append(w.left, clean)
 }
 
-// TestBackstopIsLeftAsItWas: by a helper that was told nothing, whose predecessor's it may
+// TestBackstopIsLeftAsItWas: by a dead-man that was told nothing, whose predecessor's it may
 // be, and by one that has a successor.
 func TestBackstopIsLeftAsItWas(t *testing.T) {
 	w := &witness{}
@@ -170,7 +170,7 @@ func TestPacketFilterMeetsALateNft(t *testing.T) {
 }
 
 // TestRightCountsWhenTheFilterIsUp: an agent that was told that it may serve may be stopped at
-// once, with its helper. A filter that takes too long is told before.
+// once, with its dead-man. A filter that takes too long is told before.
 func TestRightCountsWhenTheFilterIsUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFilter(FilterConfig{Nft: []string{"/nft"}, Ports: []int{2049}}, slog.New(slog.DiscardHandler))
@@ -236,8 +236,8 @@ func TestRightCountsWhenTheFilterIsUp(t *testing.T) {
 	})
 }
 
-// TestInheritanceOutlivesItsHeir: what a helper took over from an earlier agent's is known to
-// the helper that replaces it by force.
+// TestInheritanceOutlivesItsHeir: what a dead-man took over from an earlier agent's is known to
+// the dead-man that replaces it by force.
 func TestInheritanceOutlivesItsHeir(t *testing.T) {
 	dir := t.TempDir()
 	_, target := mountedTarget(t)
@@ -245,7 +245,7 @@ func TestInheritanceOutlivesItsHeir(t *testing.T) {
 	deadline := earlier.arm(target, time.Hour)
 	earlier.signal(syscall.SIGKILL)
 
-	d, err := NewDeadman(DeadmanConfig{Command: helperCommand(dir), Patience: 10 * time.Second})
+	d, err := NewDeadman(DeadmanConfig{Command: deadmanCommand(dir), Patience: 10 * time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -253,13 +253,13 @@ func TestInheritanceOutlivesItsHeir(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- d.Run(ctx) }()
 	until(t, "up", d.Up)
-	heir := without(helpers(t, dir), earlier.cmd.Process.Pid)
-	until(t, "alone", func() bool { heir = without(helpers(t, dir), earlier.cmd.Process.Pid); return len(heir) == 1 })
+	heir := without(deadmanPIDs(t, dir), earlier.cmd.Process.Pid)
+	until(t, "alone", func() bool { heir = without(deadmanPIDs(t, dir), earlier.cmd.Process.Pid); return len(heir) == 1 })
 	if err := syscall.Kill(heir[0], syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "replaced", func() bool {
-		now := helpers(t, dir)
+		now := deadmanPIDs(t, dir)
 		return len(now) == 1 && now[0] != heir[0] && d.Up()
 	})
 	until(t, "armed as before", func() bool { return slices.Contains(look(t, dir), Armed{Target: target, Deadline: deadline}) })
@@ -268,5 +268,5 @@ func TestInheritanceOutlivesItsHeir(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
-	until(t, "ended", func() bool { return len(helpers(t, dir)) == 0 })
+	until(t, "ended", func() bool { return len(deadmanPIDs(t, dir)) == 0 })
 }

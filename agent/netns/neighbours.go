@@ -99,7 +99,8 @@ func ask(wire *os.File, probe []byte, address netip.Addr) (claims []net.Hardware
 }
 
 // Announce sends one gratuitous ARP request or neighbour advertisement, so that neighbours and
-// switches learn where the address is. It fails if the namespace does not have the address.
+// switches learn where the address is. It sends nothing for a routed address, and fails if the
+// namespace does not have the address.
 func (a Attachment) Announce() error {
 	return a.Namespace.Do(func() error {
 		link, err := a.holder()

@@ -33,9 +33,9 @@ const (
 	keyCheck = 10 * time.Minute
 )
 
-// checkEncryption returns an error if the dataset's encryption does not match the share's type. Raw and plain
-// streams cannot be mixed in one history, and an inherited key is damaged by streams that return to
-// their origin.
+// checkEncryption returns an error if the dataset's encryption does not match the share's type. Raw
+// and plain streams cannot be mixed in one history, and an inherited key is damaged by streams that
+// return to their origin. An unencrypted type accepts a dataset that inherits its key.
 func (s *state) checkEncryption() error {
 	ds := s.f.ds
 	if ds == nil {

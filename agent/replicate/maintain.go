@@ -71,8 +71,9 @@ func (w *Worker) measureHistory(ctx context.Context) {
 	}
 }
 
-// runRetention runs retention. Unless snapshots have piled up, it first checks the pool's survey, which all
-// replicas share, and lists this dataset separately only if there is something to remove.
+// runRetention runs retention. Unless snapshots have piled up, it first updates the worker's state
+// from the pool's survey, which all replicas share, and lists this dataset separately only if there is
+// something to remove.
 func (w *Worker) runRetention(ctx context.Context, pile bool) error {
 	if w.cfg.Survey == nil || pile {
 		return w.prune(ctx)

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -37,7 +38,7 @@ func typeRoutes() []route {
 }
 
 // requiredSpec is the extra spec that every share type must have.
-const requiredSpec = "driver_handles_share_servers"
+const requiredSpec = extraspec.ServersKey
 
 type shareType = *tarnv1.ShareType
 
@@ -92,7 +93,7 @@ func listTypes(ctx context.Context, c *call) (reply, error) {
 	return reply{http.StatusOK, append(append(b, list...), '}')}, nil
 }
 
-const zonesSpec = "availability_zones"
+const zonesSpec = extraspec.ZonesKey
 
 // zoneList reads the extra spec availability_zones.
 func zoneList(text string) (zones []string) {
@@ -161,7 +162,7 @@ func createType(ctx context.Context, c *call) (reply, error) {
 	}
 	req := &tarnv1.CreateShareTypeRequest{Name: o.requiredText("name"), Description: o.text("description"), ExtraSpecs: o.specs(), IsPublic: &public}
 	if specs := req.GetExtraSpecs(); c.version < 24 && specs != nil {
-		specs["snapshot_support"] = cmp.Or(specs["snapshot_support"], "True")
+		specs[extraspec.SnapshotsKey] = cmp.Or(specs[extraspec.SnapshotsKey], "True")
 	}
 	if o.err != nil {
 		return reply{}, o.err

@@ -60,8 +60,8 @@ func sharesIn(view *raftfsm.View, news map[string]bool) iter.Seq[*tarnv1.Share] 
 }
 
 // news returns the shares that the next round has to visit: those whose records or reports have
-// changed, those being promoted, and the head of each drain queue, which it dequeues. It returns nil
-// if all shares have to be visited.
+// changed, those being promoted, and the first stopsAtOnce shares of each drain queue, which it
+// dequeues. It returns nil if all shares have to be visited.
 func (l *lastRound) news(view *raftfsm.View, reported map[string]struct{}) map[string]bool {
 	if l.queued == nil {
 		return nil

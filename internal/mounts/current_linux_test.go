@@ -1,19 +1,18 @@
 package mounts
 
 import (
-	"os"
 	"strings"
 	"testing"
 	"testing/synctest"
 
 	"golang.org/x/sys/unix"
+
+	"tarn/internal/testenv"
 )
 
 // TestCurrentSeesEveryChange stops the clock, so that only the kernel's event renews the table.
 func TestCurrentSeesEveryChange(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("mounts need root")
-	}
+	testenv.Root(t)
 	dir := t.TempDir()
 	t.Cleanup(func() { _ = unix.Unmount(dir, 0) })
 	synctest.Test(t, func(t *testing.T) {

@@ -126,7 +126,7 @@ func (p *failoverPlan) print(a *app, attested bool) error {
 		fmt.Fprintf(a.stderr, ", and nothing can take its %s over\n", command.Plural(len(p.lost.GetShares()), "share"))
 		return shareFailoverView.printList(a, a.stdout, p.lost.GetShares())
 	}
-	fmt.Fprintf(a.stderr, ". Force takes over %d of its %s %s; what they took after the host was last heard of is lost as well.\n",
+	fmt.Fprintf(a.stderr, ". Force takes over %d of its %s %s; writes accepted since the last contact with the host are lost as well.\n",
 		len(p.going), command.Plural(len(p.lost.GetShares()), "share"), takeoverTime(p.lost, attested))
 	return shareFailoverView.printList(a, a.stdout, p.lost.GetShares())
 }
@@ -281,11 +281,11 @@ func (p *failoverPlan) summarize(a *app) error {
 		return nil
 	}
 	if len(lines) == 0 && len(p.lost.GetLostPools()) > 0 {
-		fmt.Fprintln(a.stderr, "the lost pool serves no share any more; what it has alone is kept aside if it returns")
+		fmt.Fprintln(a.stderr, "the lost pool serves no share any more; writes that exist only there are kept as a divergent copy if it returns")
 		return nil
 	}
 	if len(lines) == 0 {
-		fmt.Fprintf(a.stderr, "host %s serves no share any more; what it has alone is kept aside when it returns\n", p.lost.GetHostName())
+		fmt.Fprintf(a.stderr, "host %s serves no share any more; writes that exist only there are kept as a divergent copy when it returns\n", p.lost.GetHostName())
 		return nil
 	}
 	return fail(exitRefused, "%s of host %s not taken over:\n%s", command.Plural(len(lines), "share"), p.lost.GetHostName(), strings.Join(lines, "\n")).

@@ -9,7 +9,7 @@ import (
 )
 
 type runbookCmd struct {
-	Topic []string `arg:"" optional:"" help:"An alert, a kind of problem, or another heading of the manual; a list of them if left out."`
+	Topic []string `arg:"" optional:"" help:"Name of an alert, of a kind of problem, or of a procedure. Without it, all names are listed."`
 }
 
 // Run prints one section of the embedded runbooks, or all headings. It makes no API call, so it
@@ -23,7 +23,10 @@ func (c *runbookCmd) Run(a *app) error {
 	}
 	var headings []string
 	for _, section := range runbookSections() {
-		heading, _, _ := strings.Cut(section, "\n")
+		heading, body, _ := strings.Cut(section, "\n")
+		if strings.TrimSpace(body) == "" && wanted == "" {
+			continue // only the title of a group of alerts
+		}
 		heading = strings.TrimLeft(heading, "# ")
 		if wanted != "" && anchor(heading) == wanted {
 			fmt.Fprintln(a.stdout, strings.TrimSpace(section))

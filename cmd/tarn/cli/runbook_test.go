@@ -15,6 +15,7 @@ func TestRunbook(t *testing.T) {
 		{[]string{"runbook", "TarnNoLeader"}, 0, "### TarnNoLeader\n"},
 		{[]string{"runbook", "lost", "host"}, 0, "tarn host failover"},
 		{[]string{"runbook"}, 0, "\nLost quorum\n"},
+		{[]string{"runbook"}, 0, "\nTarnNoLeader\n"},
 		{[]string{"runbook", "nothing"}, exitNotFound, "`tarn runbook` lists them"},
 	} {
 		var out bytes.Buffer

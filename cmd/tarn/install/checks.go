@@ -71,6 +71,9 @@ func (s Server) Check(ctx context.Context) []Finding {
 
 func checkPackage() Finding {
 	switch {
+	case !Exists(NodeDir) && Exists("/usr/local/lib/tmpfiles.d/tarn.conf"):
+		return Wrong("package", "mkdir -p "+ConfigDir+" && systemd-sysusers && systemd-tmpfiles --create && systemctl daemon-reload",
+			"tarn is installed in /usr/local, but its users and directories are missing")
 	case !Exists(NodeDir) || !Exists(AgentDir) || !Exists(ConfigDir):
 		return Wrong("package", "apt install ./tarn_*.deb", "the package tarn is not installed")
 	case !Exists("/run/systemd/system"):

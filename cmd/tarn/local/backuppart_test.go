@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+
+	"tarn/internal/testenv"
 )
 
 // TestUnfinishedBackupsAreRemoved: only those of a process that is gone, and of regular
@@ -66,14 +68,11 @@ func TestUnfinishedBackupsAreRemoved(t *testing.T) {
 
 // TestKilledBackupIsNobodys: the lock ends with the process, whichever way it ends.
 func TestKilledBackupIsNobodys(t *testing.T) {
-	flock, err := exec.LookPath("flock")
-	if err != nil {
-		t.Fatal(err) // util-linux is on every machine that has a shell
-	}
+	testenv.Programs(t, "flock")
 	c := &stateSave{Into: t.TempDir()}
 	c.File = filepath.Join(c.Into, "tarn-20260304T030607Z.backup")
 	path := c.File + partSuffix
-	holder := exec.CommandContext(t.Context(), flock, "--no-fork", path, "cat")
+	holder := exec.CommandContext(t.Context(), "flock", "--no-fork", path, "cat")
 	in, err := holder.StdinPipe()
 	if err != nil {
 		t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// bench is a helper in a bubble: orders go in, fenced targets and when come out.
+// bench is a dead-man in a bubble: orders go in, fenced targets and when come out.
 type bench struct {
 	t       *testing.T
 	in      *io.PipeWriter
@@ -90,7 +90,7 @@ func (b *bench) arm(seq uint64, t Target, deadline time.Duration) {
 
 var target = Target{PoolDir: "/pool", Dataset: "pool/tarn/a"}
 
-func TestHelperFencesAtTheDeadlineAndEndsWithItsInput(t *testing.T) {
+func TestDeadmanFencesAtTheDeadlineAndEndsWithItsInput(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		deadline := b.now() + 10*time.Second
@@ -113,7 +113,7 @@ func TestHelperFencesAtTheDeadlineAndEndsWithItsInput(t *testing.T) {
 	})
 }
 
-func TestHelperWaitsForTheDeadlineAfterItsAgentDied(t *testing.T) {
+func TestDeadmanWaitsForTheDeadlineAfterItsAgentDied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		deadline := b.now() + 10*time.Second
@@ -130,7 +130,7 @@ func TestHelperWaitsForTheDeadlineAfterItsAgentDied(t *testing.T) {
 	})
 }
 
-func TestHelperForgetsAndEndsAtOnceWithNothingArmed(t *testing.T) {
+func TestDeadmanForgetsAndEndsAtOnceWithNothingArmed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		b.arm(1, target, b.now()+10*time.Second)
@@ -146,7 +146,7 @@ func TestHelperForgetsAndEndsAtOnceWithNothingArmed(t *testing.T) {
 	})
 }
 
-func TestHelperRetriesAndOneHungPoolDelaysNoOther(t *testing.T) {
+func TestDeadmanRetriesAndOneHungPoolDelaysNoOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		hung := Target{PoolDir: "/pool", Dataset: "pool/tarn/hung"}
@@ -180,7 +180,7 @@ func TestHelperRetriesAndOneHungPoolDelaysNoOther(t *testing.T) {
 
 // An agent that has the lease back serves again. That its clients were cut off once more,
 // though the file system could not be taken away either time, is news to it.
-func TestHelperTellsEachLeaseThatItCouldNotFence(t *testing.T) {
+func TestDeadmanTellsEachLeaseThatItCouldNotFence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		b.mu.Lock()
@@ -209,7 +209,7 @@ func TestHelperTellsEachLeaseThatItCouldNotFence(t *testing.T) {
 	})
 }
 
-func TestHelperGivesUpOnlyAfterItsAgentIsGone(t *testing.T) {
+func TestDeadmanGivesUpOnlyAfterItsAgentIsGone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		b.fail = errors.New("gone mad")
@@ -222,7 +222,7 @@ func TestHelperGivesUpOnlyAfterItsAgentIsGone(t *testing.T) {
 	})
 }
 
-func TestHelperTakesAMissingDatasetAsFenced(t *testing.T) {
+func TestDeadmanTakesAMissingDatasetAsFenced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBench(t)
 		b.fail = fs.ErrNotExist
