@@ -149,7 +149,7 @@ func divergentText(r *tarnv1.Replica) string {
 type replicaCreate struct {
 	waitFlags
 	Share            string   `arg:"" help:"Name or id of the share."`
-	AvailabilityZone string   `name:"availability-zone" aliases:"zone,az" help:"Availability zone of the replica. By default the scheduler spreads replicas over zones." placeholder:"ZONE"`
+	AvailabilityZone string   `name:"availability-zone" aliases:"zone,az" help:"Availability zone of the replica; also --zone. By default the scheduler spreads replicas over zones." placeholder:"ZONE"`
 	Property         []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata to set; repeatable."`
 	OnlyHost         string   `help:"Place it on this host, given as HOST or HOST#POOL; operators only."`
 	FromDataset      string   `help:"Adopt this dataset on the host, which another tool has replicated, and continue from it; operators only." placeholder:"DATASET"`

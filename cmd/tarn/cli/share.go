@@ -96,7 +96,7 @@ type shareCreate struct {
 	Type             string   `aliases:"share-type,share_type" help:"Share type. Without this flag, the default type is used." placeholder:"TYPE"`
 	Protocol         string   `help:"Share protocol." default:"NFS"`
 	Description      string   `help:"Description, as free text."`
-	AvailabilityZone string   `name:"availability-zone" aliases:"zone,az" help:"Availability zone of the first replica." placeholder:"ZONE"`
+	AvailabilityZone string   `name:"availability-zone" aliases:"zone,az" help:"Availability zone of the first replica; also --zone." placeholder:"ZONE"`
 	Snapshot         string   `aliases:"snapshot-id" help:"Create the share from this snapshot."`
 	From             string   `and:"past" help:"Create the share as a clone of this share's state at the time --at. Type and size default to those of the source." placeholder:"SHARE"`
 	At               moment   `and:"past" help:"With --from: the time of the state, as RFC 3339, '2026-12-26 14:00' in local time, or '3h ago'." placeholder:"TIME"`
