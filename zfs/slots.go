@@ -78,6 +78,31 @@ func (s *slots) lock(i int) (unlock func(), ok bool) {
 	return func() { _ = f.Close() }, true
 }
 
+// mountQueue serves the callers of this process in the order of their arrival. If each polled the
+// lock file, one of them could lose every time until its deadline.
+var mountQueue = make(chan struct{}, fuseMounts)
+
+// takeMountSlot waits for the right to mount. The next process in line holds a second lock meanwhile,
+// so that a process with a long queue cannot keep the others out.
+func takeMountSlot(ctx context.Context) (give func(), err error) {
+	select {
+	case mountQueue <- struct{}{}:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	leaveLine, err := newSlots("next-mount", 1).take(ctx)
+	if err == nil {
+		give, err = newSlots("mount", fuseMounts).take(ctx)
+		leaveLine()
+	}
+	if err != nil {
+		<-mountQueue
+		return nil, err
+	}
+	unlock := give
+	return func() { unlock(); <-mountQueue }, nil
+}
+
 // Alone takes the machine-wide lock that serializes mounting commands on zfs-fuse. It also prepares
 // the filesystems that the command will unmount, for at most a second each. Call it before running
 // zfs(8) with args, and call after once that has exited. With the kernel module it does nothing.
@@ -85,7 +110,7 @@ func Alone(ctx context.Context, args []string) (after func(), err error) {
 	if KernelModule() || !mountsSomething(args) {
 		return func() {}, nil
 	}
-	after, err = newSlots("mount", fuseMounts).take(ctx)
+	after, err = takeMountSlot(ctx)
 	switch {
 	case err != nil:
 	case movesMounts(args):
