@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -46,7 +47,7 @@ type act struct {
 func TestAlertsOfANight(t *testing.T) {
 	c := start(t, dev.Options{Servers: 3, Agents: 2, Zones: 2})
 	n := &night{cluster: c}
-	n.must("share-type", "create", "gold", "--replication-type", "readable", "--rpo", "4s")
+	n.must("share-type", "create", "gold", "--replication-type", "readable", "--rpo", nightRPO.String())
 	share := strings.TrimSpace(n.must("-q", "share", "create", "web", "--type", "gold", "--size", "1", "--zone", "az1", "--wait"))
 	n.must("replica", "create", "web", "--zone", "az2", "--wait")
 	active, copied := n.replicaAt(share, "az1", isWritable), n.replicaAt(share, "az2", isInSync)
@@ -152,30 +153,57 @@ func (n *night) sameLag(ctx context.Context, leader, id string) error {
 // minutes, so it must not show a problem that a real cluster clears within seconds.
 func (n *night) act(what string, settled func(context.Context) error, alerts ...string) {
 	n.t.Helper()
+	since := time.Now()
 	n.eventually(90*time.Second, what, func(ctx context.Context) error {
 		err := settled(ctx)
 		n.tape.record(ctx, n.Nodes())
-		if err != nil {
-			return err
-		}
-		if err = transient(n.tape.frames[len(n.tape.frames)-1]); err != nil {
-			n.t.Logf("%s: %v", what, err)
+		if err = errors.Join(err, unexpected(n.tape.frames[len(n.tape.frames)-1], alerts)); err != nil {
+			since = time.Now()
+		} else if time.Since(since) < 2*time.Second {
+			err = errors.New("the state has not lasted for two seconds")
 		}
 		return err
 	})
 	n.acts = append(n.acts, act{what, alerts, n.tape.hold(actLasts)})
 }
 
-// transient returns an error if a frame shows a state that no act of the night leaves behind.
-func transient(f frame) (err error) {
+// nightRPO is the RPO of the night's share.
+const nightRPO = 4 * time.Second
+
+// symptomOf returns the alert that a sample would fire if it lasted, or "". It knows the samples that
+// a healthy cluster shows for a moment after a start or an election.
+func symptomOf(s sample) string {
+	value, _ := strconv.ParseFloat(s.value, 64)
+	switch {
+	case s.name == "tarn_problems" && value > 0 && strings.Contains(s.series, `alert="TarnProblem"`) && !strings.Contains(s.series, `kind="node_down"`):
+		return "TarnProblem"
+	case s.name == "tarn_host_fence_degraded" && value > 0:
+		return "TarnFenceDegraded"
+	case s.name == "tarn_replica_lag_seconds" && value > nightRPO.Seconds():
+		return "TarnReplicaLagging"
+	case s.name == "tarn_replica_consecutive_failures" && value >= 3:
+		return "TarnReplicationFailing"
+	case s.name == "tarn_share_served" && value == 0:
+		return "TarnShareNotServed"
+	}
+	return ""
+}
+
+// unexpected returns an error if a frame shows the symptom of an alert that is not among the expected ones.
+func unexpected(f frame, expected []string) (err error) {
+	var reported, known bool // a new leader knows the primary only after the owner's first report
 	for node, page := range f.pages {
 		for line := range strings.Lines(page) {
-			problem := strings.HasPrefix(line, "tarn_problems{") && strings.Contains(line, `alert="TarnProblem"`) && !strings.Contains(line, `kind="node_down"`)
-			degraded := strings.HasPrefix(line, "tarn_host_fence_degraded{")
-			if (problem || degraded) && !strings.HasSuffix(line, " 0\n") {
+			s, _ := parseSample(line, "")
+			reported = reported || s.name == "tarn_share_primary"
+			known = known || s.name == "tarn_share_served" || s.name == "tarn_share_primary" && s.value != "0"
+			if alert := symptomOf(s); alert != "" && !slices.Contains(expected, alert) {
 				err = errors.Join(err, fmt.Errorf("%s shows %s", node, strings.TrimSpace(line)))
 			}
 		}
+	}
+	if reported && !known {
+		err = errors.Join(err, errors.New("the leader has not heard of the primary"))
 	}
 	return err
 }
