@@ -267,8 +267,14 @@ func (k *Kernel) lastFlush() (at time.Time, known bool) {
 	return time.Unix(seconds, 0), err == nil
 }
 
-// Run blocks until ctx ends. The kernel's server needs no supervision.
+// Run keeps mounted snapshots reachable until ctx ends. The kernel's server needs no other supervision.
 func (k *Kernel) Run(ctx context.Context) error {
-	<-ctx.Done()
-	return nil
+	for ticker := time.Tick(refusalPoll); ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-ticker:
+			k.forgetRefusedSnapshots(ctx)
+		}
+	}
 }

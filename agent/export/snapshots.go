@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"hash/crc32"
+	"math/bits"
 	"os"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -139,6 +141,38 @@ func (k *Kernel) releaseSnapshots(ctx context.Context, dirs []string) {
 		}
 		if k.flushable() {
 			_ = k.exportfs(ctx, []string{"-f"})
+		}
+	}
+}
+
+// refusalPoll is the interval of forgetRefusedSnapshots.
+const refusalPoll = 2 * time.Second
+
+// forgetRefusedSnapshots flushes the server's caches if they call the file system of a mounted snapshot
+// unknown. rpc.mountd gives that answer when a client presents a handle while the snapshot is not
+// mounted, and the kernel would repeat it to all clients for half an hour.
+func (k *Kernel) forgetRefusedSnapshots(ctx context.Context) {
+	cache, _ := os.ReadFile(filepath.Join(k.config.Caches, "nfsd.fh", "content"))
+	var refused string
+	for line := range strings.Lines(string(cache)) {
+		if strings.HasPrefix(line, "# ") { // the kernel marks negative entries so
+			refused += line
+		}
+	}
+	if refused == "" {
+		return
+	}
+	table, _ := mounts.Current()
+	for _, m := range table {
+		var fs unix.Statfs_t
+		if m.Type != "zfs" || !strings.Contains(m.Dir, snapshotDir) || unix.Statfs(m.Dir, &fs) != nil {
+			continue
+		}
+		// rpc.mountd makes the UUID from the two words of f_fsid; the cache prints its words byte-swapped.
+		key := fmt.Sprintf(" 0x%08x%08x", bits.ReverseBytes32(uint32(fs.Fsid.Val[0])), bits.ReverseBytes32(uint32(fs.Fsid.Val[1])))
+		if strings.Contains(refused, key) && k.flushable() {
+			_ = k.exportfs(ctx, []string{"-f"}) // a failure is retried at the next poll
+			return
 		}
 	}
 }

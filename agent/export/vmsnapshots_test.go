@@ -2,11 +2,13 @@ package export
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"tarn/agent/netns"
 )
@@ -97,9 +99,14 @@ func (g *guest) checkSnapshots(server exporter, c *client, name, path string) {
 	g.unmount("a/s")
 	g.mount("a/s") // the client can close its files now
 	mustApply(t, server, "/srv/s", want, false)
-	if got, err := readNow(at + snapshotDir + "three/f"); err != nil || got != "three\n" {
-		t.Errorf("after the share was mounted anew: %q, %v", got, err)
-	}
+	// A handle into a snapshot that is not mounted is refused. The refusal must not outlast the next mount.
+	_, _ = readOpen(open["three"])
+	until(t, time.Minute, func() error {
+		if got, err := readNow(at + snapshotDir + "three/f"); err != nil || got != "three\n" {
+			return fmt.Errorf("after the share was mounted anew: %q, %v", got, err)
+		}
+		return nil
+	})
 	for _, f := range open {
 		_ = f.Close()
 	}
