@@ -48,7 +48,11 @@ func started(t testing.TB, cfg zfs.Config) (*zfs.Host, error) {
 // the kernel's ZFS. Each test works below two datasets of its own in two pools.
 func TestConformance(t *testing.T) {
 	src, dst := realzfs.NewPool(t, 2048), realzfs.NewPool(t, 2048)
-	h := open(t, src, dst)
+	// The agent names its user properties too, and only then does OpenZFS report Dataset.Newest.
+	h := openWith(t, zfs.Config{
+		Pools: []string{src.Name, dst.Name}, UserProperties: []string{"tarn:share", "tarn:mark", "tarn:secret"},
+		Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
+	})
 	caps, err := h.Capabilities(t.Context())
 	if err != nil {
 		t.Fatal(err)

@@ -81,7 +81,8 @@ type Dataset struct {
 	// wall clock. It is zero if unknown, as before OpenZFS 2.2. Renaming a snapshot does not update
 	// it.
 	SnapshotsChanged time.Time
-	// Newest is the name of the newest snapshot, after the @; "" if there is none, and on zfs-fuse.
+	// Newest is the name of the newest snapshot, after the @; "" if there is none, on zfs-fuse, and
+	// without Config.UserProperties, since zfs get all omits it.
 	Newest string
 	// Encrypted datasets are sent raw, and can be mounted only if KeyLoaded is true.
 	Encrypted bool
