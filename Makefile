@@ -56,9 +56,8 @@ GOTESTS  := -vet=off -p $$((3 * $$(getconf _NPROCESSORS_ONLN))) -parallel 4 $(GO
 COUNTS   := $$((TESTS_TOTAL - TESTS_FAILED - TESTS_SKIPPED)) passed, $$TESTS_FAILED failed, $$TESTS_SKIPPED skipped
 # These compute on one goroutine, where the race detector costs ten times the time and can find nothing.
 SEQUENTIAL := ./raftfsm ./controlplane/reconcile
-# Two thirds of the time of agent/replicate. Each half runs in a process with a zfs-fuse daemon of its own.
-CRASHES1 := ^TestCrashesOfA(PlannedMove|Rejoin)$$
-CRASHES2 := ^TestCrashesOfA(FirstReplica|Revert)$$
+# Half of the time of agent/replicate. They run in a second process, with a zfs-fuse daemon of their own.
+CRASHES  := ^TestCrashesOfA(PlannedMove|Rejoin|FirstReplica|Revert)$$
 
 .PHONY: test
 test: vet lint $(TOOLS)/gotestsum-$(GOTESTSUM_VERSION) ## vet, lint, and every test that needs only Go. Takes less than 5 minutes.
@@ -71,15 +70,15 @@ test-all: ## All that CI runs, as root; installs the Debian packages of test/pac
 	@test/rest
 
 # Without GORACE, each process that a test starts sleeps for a second when it ends.
-RACE := env CGO_ENABLED=1 GORACE=atexit_sleep_ms=0 $(GOTEST) -- -race -timeout 40m $(GOTESTS)
 .PHONY: test-race
 test-race: $(TOOLS)/gotestsum-$(GOTESTSUM_VERSION) $(TOOLS)/nfpm-$(NFPM_VERSION) ## The packages' tests with the race detector, real pools and foreign programs.
-	@$(RACE) -run '$(CRASHES1)' ./agent/replicate & jobs=$$!; \
-	  $(RACE) -run '$(CRASHES2)' ./agent/replicate & jobs+=" $$!"; \
-	  $(RACE) -skip '$(CRASHES1)|$(CRASHES2)' $(LONGEST) \
-	    $$(go list ./... | grep -vxF "$$(go list ./test/model $(SEQUENTIAL))") & jobs+=" $$!"; \
-	  { nice -n 5 $(RACE) -short $(SEQUENTIAL) && nice -n 5 $(GOTEST) -- $(GOTESTS) $(SEQUENTIAL); } & jobs+=" $$!"; \
-	  status=0; for job in $$jobs; do wait $$job || status=$$?; done; exit $$status
+	@export GORACE=atexit_sleep_ms=0; status=0; \
+	  CGO_ENABLED=1 $(GOTEST) -- -race -timeout 50m $(GOTESTS) -run '$(CRASHES)' ./agent/replicate & \
+	  CGO_ENABLED=1 $(GOTEST) -- -race -timeout 50m $(GOTESTS) -skip '$(CRASHES)' $(LONGEST) \
+	    $$(go list ./... | grep -vxF "$$(go list ./test/model $(SEQUENTIAL))") || status=1; \
+	  CGO_ENABLED=1 $(GOTEST) -- -race -short $(GOTESTS) $(SEQUENTIAL) || status=1; \
+	  $(GOTEST) -- $(GOTESTS) $(SEQUENTIAL) || status=1; \
+	  wait $$! && exit $$status
 
 .PHONY: test-kernel
 test-kernel: ## The tests of test/vm/suites on a kernel with OpenZFS, in a virtual machine; exports and agents on Linux 6.1, too.
