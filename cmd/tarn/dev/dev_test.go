@@ -18,7 +18,9 @@ import (
 // waits until it is ended.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && (os.Args[1] == string(Control) || os.Args[1] == string(Agent)) {
-		select {}
+		for { // not an empty select: without cgo the runtime ends that as a deadlock
+			_ = syscall.Pause()
+		}
 	}
 	os.Exit(m.Run())
 }
