@@ -474,7 +474,14 @@ type Assignment struct {
 	NoQuota bool `protobuf:"varint,240,opt,name=no_quota,json=noQuota,proto3" json:"no_quota,omitempty"`
 	// No replica of the cluster uses the dataset managed_from, so the agent may adopt it even if it is
 	// an orphan below tarn's base dataset.
-	TakesOrphan   bool `protobuf:"varint,241,opt,name=takes_orphan,json=takesOrphan,proto3" json:"takes_orphan,omitempty"`
+	TakesOrphan bool `protobuf:"varint,241,opt,name=takes_orphan,json=takesOrphan,proto3" json:"takes_orphan,omitempty"`
+	// The members of a writable share. Every replica in a slot has the role ACTIVE.
+	Mirror *Mirror `protobuf:"bytes,300,opt,name=mirror,proto3" json:"mirror,omitempty"`
+	// With role DELETING: keep the dataset as a divergent copy instead of destroying it.
+	SetAside bool `protobuf:"varint,301,opt,name=set_aside,json=setAside,proto3" json:"set_aside,omitempty"`
+	// For a writable share: no client may be served, since the state was restored from a backup and may
+	// name the wrong members.
+	Suspended     bool `protobuf:"varint,302,opt,name=suspended,proto3" json:"suspended,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -729,6 +736,27 @@ func (x *Assignment) GetNoQuota() bool {
 func (x *Assignment) GetTakesOrphan() bool {
 	if x != nil {
 		return x.TakesOrphan
+	}
+	return false
+}
+
+func (x *Assignment) GetMirror() *Mirror {
+	if x != nil {
+		return x.Mirror
+	}
+	return nil
+}
+
+func (x *Assignment) GetSetAside() bool {
+	if x != nil {
+		return x.SetAside
+	}
+	return false
+}
+
+func (x *Assignment) GetSuspended() bool {
+	if x != nil {
+		return x.Suspended
 	}
 	return false
 }
@@ -2471,7 +2499,9 @@ type ReplicaReport struct {
 	// See ReplicaObservation.differing_properties.
 	DifferingProperties []string `protobuf:"bytes,261,rep,name=differing_properties,json=differingProperties,proto3" json:"differing_properties,omitempty"`
 	// Set for some minutes after snapshots were removed early because the pool ran short.
-	EarlyPruning  *EarlyPruning `protobuf:"bytes,262,opt,name=early_pruning,json=earlyPruning,proto3" json:"early_pruning,omitempty"`
+	EarlyPruning *EarlyPruning `protobuf:"bytes,262,opt,name=early_pruning,json=earlyPruning,proto3" json:"early_pruning,omitempty"`
+	// Set for a replica in a slot of a writable share.
+	Mirror        *MirrorReport `protobuf:"bytes,300,opt,name=mirror,proto3" json:"mirror,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2758,6 +2788,170 @@ func (x *ReplicaReport) GetEarlyPruning() *EarlyPruning {
 	return nil
 }
 
+func (x *ReplicaReport) GetMirror() *MirrorReport {
+	if x != nil {
+		return x.Mirror
+	}
+	return nil
+}
+
+// MirrorReport is one host's view of a writable share.
+type MirrorReport struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The newest Mirror.revision that is in force on this host: connections that it does not allow are
+	// closed, its quorum is applied, slots in state MARKING are marked, the service address is dropped
+	// if it is not assigned, and backlogs were counted after all that.
+	Revision uint64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	// The brick runs.
+	BrickRunning bool `protobuf:"varint,2,opt,name=brick_running,json=brickRunning,proto3" json:"brick_running,omitempty"`
+	// This host reaches enough bricks to serve clients.
+	HasQuorum bool `protobuf:"varint,3,opt,name=has_quorum,json=hasQuorum,proto3" json:"has_quorum,omitempty"`
+	// The writes that this brick has and others lack; one entry for each other brick that lacks some.
+	Backlogs []*Backlog `protobuf:"bytes,4,rep,name=backlogs,proto3" json:"backlogs,omitempty"`
+	// The Mirror.snapshot_id for which this brick holds back its replies to synced writes.
+	Barrier string `protobuf:"bytes,5,opt,name=barrier,proto3" json:"barrier,omitempty"`
+	// The brick has no room for more data.
+	Full          bool `protobuf:"varint,6,opt,name=full,proto3" json:"full,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorReport) Reset() {
+	*x = MirrorReport{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorReport) ProtoMessage() {}
+
+func (x *MirrorReport) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorReport.ProtoReflect.Descriptor instead.
+func (*MirrorReport) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *MirrorReport) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *MirrorReport) GetBrickRunning() bool {
+	if x != nil {
+		return x.BrickRunning
+	}
+	return false
+}
+
+func (x *MirrorReport) GetHasQuorum() bool {
+	if x != nil {
+		return x.HasQuorum
+	}
+	return false
+}
+
+func (x *MirrorReport) GetBacklogs() []*Backlog {
+	if x != nil {
+		return x.Backlogs
+	}
+	return nil
+}
+
+func (x *MirrorReport) GetBarrier() string {
+	if x != nil {
+		return x.Barrier
+	}
+	return ""
+}
+
+func (x *MirrorReport) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
+}
+
+// Backlog counts the files that have to be healed on another brick.
+type Backlog struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The replica that lacks the writes.
+	ReplicaId string `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
+	// A lower bound, at least 1.
+	Files int64 `protobuf:"varint,2,opt,name=files,proto3" json:"files,omitempty"`
+	// How long this backlog has existed.
+	Age           *durationpb.Duration `protobuf:"bytes,3,opt,name=age,proto3" json:"age,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Backlog) Reset() {
+	*x = Backlog{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Backlog) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Backlog) ProtoMessage() {}
+
+func (x *Backlog) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
+func (*Backlog) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *Backlog) GetReplicaId() string {
+	if x != nil {
+		return x.ReplicaId
+	}
+	return ""
+}
+
+func (x *Backlog) GetFiles() int64 {
+	if x != nil {
+		return x.Files
+	}
+	return 0
+}
+
+func (x *Backlog) GetAge() *durationpb.Duration {
+	if x != nil {
+		return x.Age
+	}
+	return nil
+}
+
 // EarlyPruning counts the snapshots that a replica removed ahead of time to free space in its pool.
 type EarlyPruning struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2778,7 +2972,7 @@ type EarlyPruning struct {
 
 func (x *EarlyPruning) Reset() {
 	*x = EarlyPruning{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[27]
+	mi := &file_tarn_v1_agent_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2790,7 +2984,7 @@ func (x *EarlyPruning) String() string {
 func (*EarlyPruning) ProtoMessage() {}
 
 func (x *EarlyPruning) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[27]
+	mi := &file_tarn_v1_agent_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2803,7 +2997,7 @@ func (x *EarlyPruning) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EarlyPruning.ProtoReflect.Descriptor instead.
 func (*EarlyPruning) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{27}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *EarlyPruning) GetAt() *timestamppb.Timestamp {
@@ -2863,7 +3057,7 @@ type InUse struct {
 
 func (x *InUse) Reset() {
 	*x = InUse{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[28]
+	mi := &file_tarn_v1_agent_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2875,7 +3069,7 @@ func (x *InUse) String() string {
 func (*InUse) ProtoMessage() {}
 
 func (x *InUse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[28]
+	mi := &file_tarn_v1_agent_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2888,7 +3082,7 @@ func (x *InUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InUse.ProtoReflect.Descriptor instead.
 func (*InUse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{28}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *InUse) GetOpId() string {
@@ -2925,7 +3119,7 @@ type ReportedExport struct {
 
 func (x *ReportedExport) Reset() {
 	*x = ReportedExport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[29]
+	mi := &file_tarn_v1_agent_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2937,7 +3131,7 @@ func (x *ReportedExport) String() string {
 func (*ReportedExport) ProtoMessage() {}
 
 func (x *ReportedExport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[29]
+	mi := &file_tarn_v1_agent_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2950,7 +3144,7 @@ func (x *ReportedExport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportedExport.ProtoReflect.Descriptor instead.
 func (*ReportedExport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{29}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ReportedExport) GetPath() string {
@@ -2998,7 +3192,7 @@ type SnapshotReport struct {
 
 func (x *SnapshotReport) Reset() {
 	*x = SnapshotReport{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[30]
+	mi := &file_tarn_v1_agent_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3010,7 +3204,7 @@ func (x *SnapshotReport) String() string {
 func (*SnapshotReport) ProtoMessage() {}
 
 func (x *SnapshotReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[30]
+	mi := &file_tarn_v1_agent_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3023,7 +3217,7 @@ func (x *SnapshotReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotReport.ProtoReflect.Descriptor instead.
 func (*SnapshotReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{30}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SnapshotReport) GetSnapshotId() string {
@@ -3090,7 +3284,7 @@ type DemoteAck struct {
 
 func (x *DemoteAck) Reset() {
 	*x = DemoteAck{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[31]
+	mi := &file_tarn_v1_agent_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3102,7 +3296,7 @@ func (x *DemoteAck) String() string {
 func (*DemoteAck) ProtoMessage() {}
 
 func (x *DemoteAck) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[31]
+	mi := &file_tarn_v1_agent_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3115,7 +3309,7 @@ func (x *DemoteAck) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteAck.ProtoReflect.Descriptor instead.
 func (*DemoteAck) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{31}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DemoteAck) GetOpId() string {
@@ -3164,7 +3358,7 @@ type RenewLeaseRequest struct {
 
 func (x *RenewLeaseRequest) Reset() {
 	*x = RenewLeaseRequest{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[32]
+	mi := &file_tarn_v1_agent_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3176,7 +3370,7 @@ func (x *RenewLeaseRequest) String() string {
 func (*RenewLeaseRequest) ProtoMessage() {}
 
 func (x *RenewLeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[32]
+	mi := &file_tarn_v1_agent_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3189,7 +3383,7 @@ func (x *RenewLeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeaseRequest.ProtoReflect.Descriptor instead.
 func (*RenewLeaseRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{32}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RenewLeaseRequest) GetHostId() string {
@@ -3243,7 +3437,7 @@ type LeaseShare struct {
 
 func (x *LeaseShare) Reset() {
 	*x = LeaseShare{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[33]
+	mi := &file_tarn_v1_agent_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3255,7 +3449,7 @@ func (x *LeaseShare) String() string {
 func (*LeaseShare) ProtoMessage() {}
 
 func (x *LeaseShare) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[33]
+	mi := &file_tarn_v1_agent_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3268,7 +3462,7 @@ func (x *LeaseShare) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseShare.ProtoReflect.Descriptor instead.
 func (*LeaseShare) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{33}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *LeaseShare) GetShareId() string {
@@ -3327,7 +3521,7 @@ type RenewLeaseResponse struct {
 
 func (x *RenewLeaseResponse) Reset() {
 	*x = RenewLeaseResponse{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[34]
+	mi := &file_tarn_v1_agent_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3339,7 +3533,7 @@ func (x *RenewLeaseResponse) String() string {
 func (*RenewLeaseResponse) ProtoMessage() {}
 
 func (x *RenewLeaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[34]
+	mi := &file_tarn_v1_agent_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3352,7 +3546,7 @@ func (x *RenewLeaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewLeaseResponse.ProtoReflect.Descriptor instead.
 func (*RenewLeaseResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{34}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RenewLeaseResponse) GetNonce() uint64 {
@@ -3426,7 +3620,7 @@ type Endpoint struct {
 
 func (x *Endpoint) Reset() {
 	*x = Endpoint{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[35]
+	mi := &file_tarn_v1_agent_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3438,7 +3632,7 @@ func (x *Endpoint) String() string {
 func (*Endpoint) ProtoMessage() {}
 
 func (x *Endpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[35]
+	mi := &file_tarn_v1_agent_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3451,7 +3645,7 @@ func (x *Endpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Endpoint.ProtoReflect.Descriptor instead.
 func (*Endpoint) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{35}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Endpoint) GetId() string {
@@ -3530,7 +3724,7 @@ type Connections struct {
 
 func (x *Connections) Reset() {
 	*x = Connections{}
-	mi := &file_tarn_v1_agent_proto_msgTypes[36]
+	mi := &file_tarn_v1_agent_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3542,7 +3736,7 @@ func (x *Connections) String() string {
 func (*Connections) ProtoMessage() {}
 
 func (x *Connections) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_agent_proto_msgTypes[36]
+	mi := &file_tarn_v1_agent_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3555,7 +3749,7 @@ func (x *Connections) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Connections.ProtoReflect.Descriptor instead.
 func (*Connections) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{36}
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Connections) GetShareId() string {
@@ -3599,7 +3793,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vassignments\x18\x03 \x03(\v2\x13.tarn.v1.AssignmentR\vassignments\x12+\n" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
-	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\"\xee\t\n" +
+	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\"\xd5\n" +
+	"\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -3638,7 +3833,10 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x04root\x18\x82\x01 \x01(\v2\x16.tarn.v1.RootDirectoryR\x04root\x12'\n" +
 	"\x0fpreparing_op_id\x18\xdc\x01 \x01(\tR\rpreparingOpId\x12\x1a\n" +
 	"\bno_quota\x18\xf0\x01 \x01(\bR\anoQuota\x12\"\n" +
-	"\ftakes_orphan\x18\xf1\x01 \x01(\bR\vtakesOrphan\"c\n" +
+	"\ftakes_orphan\x18\xf1\x01 \x01(\bR\vtakesOrphan\x12(\n" +
+	"\x06mirror\x18\xac\x02 \x01(\v2\x0f.tarn.v1.MirrorR\x06mirror\x12\x1c\n" +
+	"\tset_aside\x18\xad\x02 \x01(\bR\bsetAside\x12\x1d\n" +
+	"\tsuspended\x18\xae\x02 \x01(\bR\tsuspended\"c\n" +
 	"\rRootDirectory\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -3770,7 +3968,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x12total_capacity_gib\x18\x02 \x01(\x01R\x10totalCapacityGib\x12*\n" +
 	"\x11free_capacity_gib\x18\x03 \x01(\x01R\x0ffreeCapacityGib\x12\x16\n" +
-	"\x06health\x18\x04 \x01(\tR\x06health\"\x82\f\n" +
+	"\x06health\x18\x04 \x01(\tR\x06health\"\xb2\f\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -3815,7 +4013,21 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x0eended_standing\x18\xf0\x01 \x01(\x04R\rendedStanding\x121\n" +
 	"\ahistory\x18\x84\x02 \x01(\v2\x16.tarn.v1.HistoryExtentR\ahistory\x122\n" +
 	"\x14differing_properties\x18\x85\x02 \x03(\tR\x13differingProperties\x12;\n" +
-	"\rearly_pruning\x18\x86\x02 \x01(\v2\x15.tarn.v1.EarlyPruningR\fearlyPruning\"\xec\x01\n" +
+	"\rearly_pruning\x18\x86\x02 \x01(\v2\x15.tarn.v1.EarlyPruningR\fearlyPruning\x12.\n" +
+	"\x06mirror\x18\xac\x02 \x01(\v2\x15.tarn.v1.MirrorReportR\x06mirror\"\xca\x01\n" +
+	"\fMirrorReport\x12\x1a\n" +
+	"\brevision\x18\x01 \x01(\x04R\brevision\x12#\n" +
+	"\rbrick_running\x18\x02 \x01(\bR\fbrickRunning\x12\x1d\n" +
+	"\n" +
+	"has_quorum\x18\x03 \x01(\bR\thasQuorum\x12,\n" +
+	"\bbacklogs\x18\x04 \x03(\v2\x10.tarn.v1.BacklogR\bbacklogs\x12\x18\n" +
+	"\abarrier\x18\x05 \x01(\tR\abarrier\x12\x12\n" +
+	"\x04full\x18\x06 \x01(\bR\x04full\"k\n" +
+	"\aBacklog\x12\x1d\n" +
+	"\n" +
+	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x14\n" +
+	"\x05files\x18\x02 \x01(\x03R\x05files\x12+\n" +
+	"\x03age\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03age\"\xec\x01\n" +
 	"\fEarlyPruning\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x16\n" +
 	"\x06recent\x18\x02 \x01(\x05R\x06recent\x12\x16\n" +
@@ -3910,7 +4122,7 @@ func file_tarn_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_tarn_v1_agent_proto_goTypes = []any{
 	(Squash)(0),                   // 0: tarn.v1.Squash
 	(*RegisterRequest)(nil),       // 1: tarn.v1.RegisterRequest
@@ -3940,137 +4152,144 @@ var file_tarn_v1_agent_proto_goTypes = []any{
 	(*PurgeReport)(nil),           // 25: tarn.v1.PurgeReport
 	(*PoolReport)(nil),            // 26: tarn.v1.PoolReport
 	(*ReplicaReport)(nil),         // 27: tarn.v1.ReplicaReport
-	(*EarlyPruning)(nil),          // 28: tarn.v1.EarlyPruning
-	(*InUse)(nil),                 // 29: tarn.v1.InUse
-	(*ReportedExport)(nil),        // 30: tarn.v1.ReportedExport
-	(*SnapshotReport)(nil),        // 31: tarn.v1.SnapshotReport
-	(*DemoteAck)(nil),             // 32: tarn.v1.DemoteAck
-	(*RenewLeaseRequest)(nil),     // 33: tarn.v1.RenewLeaseRequest
-	(*LeaseShare)(nil),            // 34: tarn.v1.LeaseShare
-	(*RenewLeaseResponse)(nil),    // 35: tarn.v1.RenewLeaseResponse
-	(*Endpoint)(nil),              // 36: tarn.v1.Endpoint
-	(*Connections)(nil),           // 37: tarn.v1.Connections
-	(*Host)(nil),                  // 38: tarn.v1.Host
-	(*durationpb.Duration)(nil),   // 39: google.protobuf.Duration
-	(*PurgeOrder)(nil),            // 40: tarn.v1.PurgeOrder
-	(Role)(0),                     // 41: tarn.v1.Role
-	(*LineageEntry)(nil),          // 42: tarn.v1.LineageEntry
-	(ReplicationType)(0),          // 43: tarn.v1.ReplicationType
-	(*KeepPolicy)(nil),            // 44: tarn.v1.KeepPolicy
-	(*timestamppb.Timestamp)(nil), // 45: google.protobuf.Timestamp
-	(AccessLevel)(0),              // 46: tarn.v1.AccessLevel
-	(FenceClass)(0),               // 47: tarn.v1.FenceClass
-	(*DivergentCopy)(nil),         // 48: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),        // 49: tarn.v1.UnknownReplica
-	(*GossipState)(nil),           // 50: tarn.v1.GossipState
-	(*GossipOrders)(nil),          // 51: tarn.v1.GossipOrders
-	(*RetentionPreview)(nil),      // 52: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 53: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 54: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 55: tarn.v1.BaseFinding
-	(*HistoryState)(nil),          // 56: tarn.v1.HistoryState
-	(*TransferProgress)(nil),      // 57: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 58: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 59: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 60: tarn.v1.KeyState
-	(*HistoryExtent)(nil),         // 61: tarn.v1.HistoryExtent
+	(*MirrorReport)(nil),          // 28: tarn.v1.MirrorReport
+	(*Backlog)(nil),               // 29: tarn.v1.Backlog
+	(*EarlyPruning)(nil),          // 30: tarn.v1.EarlyPruning
+	(*InUse)(nil),                 // 31: tarn.v1.InUse
+	(*ReportedExport)(nil),        // 32: tarn.v1.ReportedExport
+	(*SnapshotReport)(nil),        // 33: tarn.v1.SnapshotReport
+	(*DemoteAck)(nil),             // 34: tarn.v1.DemoteAck
+	(*RenewLeaseRequest)(nil),     // 35: tarn.v1.RenewLeaseRequest
+	(*LeaseShare)(nil),            // 36: tarn.v1.LeaseShare
+	(*RenewLeaseResponse)(nil),    // 37: tarn.v1.RenewLeaseResponse
+	(*Endpoint)(nil),              // 38: tarn.v1.Endpoint
+	(*Connections)(nil),           // 39: tarn.v1.Connections
+	(*Host)(nil),                  // 40: tarn.v1.Host
+	(*durationpb.Duration)(nil),   // 41: google.protobuf.Duration
+	(*PurgeOrder)(nil),            // 42: tarn.v1.PurgeOrder
+	(Role)(0),                     // 43: tarn.v1.Role
+	(*LineageEntry)(nil),          // 44: tarn.v1.LineageEntry
+	(ReplicationType)(0),          // 45: tarn.v1.ReplicationType
+	(*KeepPolicy)(nil),            // 46: tarn.v1.KeepPolicy
+	(*Mirror)(nil),                // 47: tarn.v1.Mirror
+	(*timestamppb.Timestamp)(nil), // 48: google.protobuf.Timestamp
+	(AccessLevel)(0),              // 49: tarn.v1.AccessLevel
+	(FenceClass)(0),               // 50: tarn.v1.FenceClass
+	(*DivergentCopy)(nil),         // 51: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),        // 52: tarn.v1.UnknownReplica
+	(*GossipState)(nil),           // 53: tarn.v1.GossipState
+	(*GossipOrders)(nil),          // 54: tarn.v1.GossipOrders
+	(*RetentionPreview)(nil),      // 55: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 56: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 57: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 58: tarn.v1.BaseFinding
+	(*HistoryState)(nil),          // 59: tarn.v1.HistoryState
+	(*TransferProgress)(nil),      // 60: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 61: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 62: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 63: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 64: tarn.v1.HistoryExtent
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
-	38, // 0: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
-	38, // 1: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
+	40, // 0: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
+	40, // 1: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
 	3,  // 2: tarn.v1.RegisterResponse.revocations:type_name -> tarn.v1.Revocations
-	39, // 3: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
+	41, // 3: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
 	6,  // 4: tarn.v1.AssignmentsResponse.assignments:type_name -> tarn.v1.Assignment
-	40, // 5: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
-	41, // 6: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
+	42, // 5: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
+	43, // 6: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
 	8,  // 7: tarn.v1.Assignment.source:type_name -> tarn.v1.Source
 	9,  // 8: tarn.v1.Assignment.peers:type_name -> tarn.v1.Peer
 	11, // 9: tarn.v1.Assignment.snapshots:type_name -> tarn.v1.WantedSnapshot
 	11, // 10: tarn.v1.Assignment.removed_snapshots:type_name -> tarn.v1.WantedSnapshot
 	12, // 11: tarn.v1.Assignment.exports:type_name -> tarn.v1.Exports
-	39, // 12: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
-	39, // 13: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
+	41, // 12: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
+	41, // 13: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
 	14, // 14: tarn.v1.Assignment.options:type_name -> tarn.v1.ReplicationOptions
-	42, // 15: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
+	44, // 15: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
 	10, // 16: tarn.v1.Assignment.clone_source:type_name -> tarn.v1.CloneSource
-	43, // 17: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
-	44, // 18: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
+	45, // 17: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
+	46, // 18: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
 	7,  // 19: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
-	44, // 20: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
-	45, // 21: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
-	8,  // 22: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
-	13, // 23: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
-	0,  // 24: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
-	36, // 25: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
-	36, // 26: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
-	46, // 27: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
-	27, // 28: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
-	26, // 29: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
-	47, // 30: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
-	18, // 31: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
-	48, // 32: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
-	49, // 33: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	25, // 34: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
-	50, // 35: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
-	45, // 36: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
-	45, // 37: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	37, // 38: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
-	17, // 39: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	51, // 40: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
-	3,  // 41: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	37, // 42: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
-	19, // 43: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	22, // 44: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	23, // 45: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	24, // 46: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	20, // 47: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
-	52, // 48: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	53, // 49: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	54, // 50: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	55, // 51: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	21, // 52: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
-	44, // 53: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	45, // 54: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
-	56, // 55: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
-	41, // 56: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	45, // 57: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	39, // 58: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	57, // 59: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	30, // 60: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	58, // 61: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	31, // 62: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	59, // 63: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	32, // 64: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	32, // 65: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	48, // 66: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	60, // 67: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	29, // 68: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	61, // 69: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
-	28, // 70: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
-	45, // 71: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	45, // 72: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	45, // 73: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	45, // 74: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	45, // 75: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	34, // 76: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	34, // 77: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	34, // 78: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	39, // 79: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	39, // 80: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	39, // 81: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	1,  // 82: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	4,  // 83: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	15, // 84: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	33, // 85: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	2,  // 86: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	5,  // 87: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	16, // 88: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	35, // 89: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	86, // [86:90] is the sub-list for method output_type
-	82, // [82:86] is the sub-list for method input_type
-	82, // [82:82] is the sub-list for extension type_name
-	82, // [82:82] is the sub-list for extension extendee
-	0,  // [0:82] is the sub-list for field type_name
+	47, // 20: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
+	46, // 21: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
+	48, // 22: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
+	8,  // 23: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
+	13, // 24: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
+	0,  // 25: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
+	38, // 26: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
+	38, // 27: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
+	49, // 28: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
+	27, // 29: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
+	26, // 30: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
+	50, // 31: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
+	18, // 32: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
+	51, // 33: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
+	52, // 34: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	25, // 35: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
+	53, // 36: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
+	48, // 37: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
+	48, // 38: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	39, // 39: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
+	17, // 40: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
+	54, // 41: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	3,  // 42: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
+	39, // 43: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
+	19, // 44: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	22, // 45: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	23, // 46: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	24, // 47: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	20, // 48: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
+	55, // 49: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	56, // 50: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	57, // 51: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	58, // 52: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	21, // 53: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
+	46, // 54: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	48, // 55: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	59, // 56: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	43, // 57: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	48, // 58: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	41, // 59: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	60, // 60: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	32, // 61: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	61, // 62: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	33, // 63: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	62, // 64: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	34, // 65: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	34, // 66: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	51, // 67: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	63, // 68: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	31, // 69: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	64, // 70: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	30, // 71: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	28, // 72: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
+	29, // 73: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	41, // 74: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	48, // 75: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	48, // 76: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	48, // 77: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	48, // 78: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	48, // 79: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	36, // 80: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	36, // 81: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	36, // 82: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	41, // 83: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	41, // 84: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	41, // 85: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	1,  // 86: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	4,  // 87: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	15, // 88: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	35, // 89: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	2,  // 90: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	5,  // 91: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	16, // 92: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	37, // 93: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	90, // [90:94] is the sub-list for method output_type
+	86, // [86:90] is the sub-list for method input_type
+	86, // [86:86] is the sub-list for extension type_name
+	86, // [86:86] is the sub-list for extension extendee
+	0,  // [0:86] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }
@@ -4094,14 +4313,14 @@ func file_tarn_v1_agent_proto_init() {
 		(*InquiryAnswer_Base)(nil),
 		(*InquiryAnswer_History)(nil),
 	}
-	file_tarn_v1_agent_proto_msgTypes[29].OneofWrappers = []any{}
+	file_tarn_v1_agent_proto_msgTypes[31].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_agent_proto_rawDesc), len(file_tarn_v1_agent_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   37,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -2549,8 +2549,11 @@ type CreateReplicaRequest struct {
 	// dataset. Replication continues from the newest snapshot that both have.
 	FromDataset string `protobuf:"bytes,6,opt,name=from_dataset,json=fromDataset,proto3" json:"from_dataset,omitempty"`
 	// See Replica.keep and Replica.no_history.
-	Keep          string `protobuf:"bytes,260,opt,name=keep,proto3" json:"keep,omitempty"`
-	NoHistory     bool   `protobuf:"varint,261,opt,name=no_history,json=noHistory,proto3" json:"no_history,omitempty"`
+	Keep      string `protobuf:"bytes,260,opt,name=keep,proto3" json:"keep,omitempty"`
+	NoHistory bool   `protobuf:"varint,261,opt,name=no_history,json=noHistory,proto3" json:"no_history,omitempty"`
+	// For a writable share with three replicas: the replica whose place the new one takes. Its data are
+	// kept as a divergent copy.
+	Replaces      string `protobuf:"bytes,300,opt,name=replaces,proto3" json:"replaces,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2639,6 +2642,13 @@ func (x *CreateReplicaRequest) GetNoHistory() bool {
 		return x.NoHistory
 	}
 	return false
+}
+
+func (x *CreateReplicaRequest) GetReplaces() string {
+	if x != nil {
+		return x.Replaces
+	}
+	return ""
 }
 
 type SetReplicaKeepRequest struct {
@@ -6066,7 +6076,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
 	"\rreplica_state\x18\x02 \x01(\x0e2\x15.tarn.v1.ReplicaStateR\freplicaState\"a\n" +
 	"\x1bListExportLocationsResponse\x12B\n" +
-	"\x10export_locations\x18\x01 \x03(\v2\x17.tarn.v1.ExportLocationR\x0fexportLocations\"\xe9\x02\n" +
+	"\x10export_locations\x18\x01 \x03(\v2\x17.tarn.v1.ExportLocationR\x0fexportLocations\"\x86\x03\n" +
 	"\x14CreateReplicaRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12+\n" +
@@ -6076,7 +6086,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\ffrom_dataset\x18\x06 \x01(\tR\vfromDataset\x12\x13\n" +
 	"\x04keep\x18\x84\x02 \x01(\tR\x04keep\x12\x1e\n" +
 	"\n" +
-	"no_history\x18\x85\x02 \x01(\bR\tnoHistory\x1a;\n" +
+	"no_history\x18\x85\x02 \x01(\bR\tnoHistory\x12\x1b\n" +
+	"\breplaces\x18\xac\x02 \x01(\tR\breplaces\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\";\n" +

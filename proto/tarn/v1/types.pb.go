@@ -149,7 +149,7 @@ type ReplicaState int32
 const (
 	// Not a replica: the share's type has no replication_type.
 	ReplicaState_REPLICA_STATE_UNSPECIFIED ReplicaState = 0
-	// The primary; for writable shares every available replica.
+	// The primary; for writable shares every replica that has all acknowledged writes.
 	ReplicaState_REPLICA_STATE_ACTIVE ReplicaState = 1
 	// Holds every available snapshot and lags no more than the RPO, by its own report.
 	ReplicaState_REPLICA_STATE_IN_SYNC     ReplicaState = 2
@@ -254,6 +254,68 @@ func (ReplicationType) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{2}
 }
 
+// SlotState says how far a mirror relies on the brick in a slot.
+type SlotState int32
+
+const (
+	// The slot is empty.
+	SlotState_SLOT_STATE_UNSPECIFIED SlotState = 0
+	// The brick is new and must not run yet. The complete bricks record that it lacks everything.
+	SlotState_SLOT_STATE_MARKING SlotState = 1
+	// The brick is being healed for the first time. It is used only together with all complete bricks.
+	SlotState_SLOT_STATE_FILLING SlotState = 2
+	// The brick has been healed once, so the other bricks know each write that it lacks.
+	SlotState_SLOT_STATE_COMPLETE SlotState = 3
+	// The replica is being deleted. Its brick still runs, so that the remaining brick can heal from it,
+	// and is used only together with that brick.
+	SlotState_SLOT_STATE_LEAVING SlotState = 4
+)
+
+// Enum value maps for SlotState.
+var (
+	SlotState_name = map[int32]string{
+		0: "SLOT_STATE_UNSPECIFIED",
+		1: "SLOT_STATE_MARKING",
+		2: "SLOT_STATE_FILLING",
+		3: "SLOT_STATE_COMPLETE",
+		4: "SLOT_STATE_LEAVING",
+	}
+	SlotState_value = map[string]int32{
+		"SLOT_STATE_UNSPECIFIED": 0,
+		"SLOT_STATE_MARKING":     1,
+		"SLOT_STATE_FILLING":     2,
+		"SLOT_STATE_COMPLETE":    3,
+		"SLOT_STATE_LEAVING":     4,
+	}
+)
+
+func (x SlotState) Enum() *SlotState {
+	p := new(SlotState)
+	*p = x
+	return p
+}
+
+func (x SlotState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (SlotState) Descriptor() protoreflect.EnumDescriptor {
+	return file_tarn_v1_types_proto_enumTypes[3].Descriptor()
+}
+
+func (SlotState) Type() protoreflect.EnumType {
+	return &file_tarn_v1_types_proto_enumTypes[3]
+}
+
+func (x SlotState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use SlotState.Descriptor instead.
+func (SlotState) EnumDescriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{3}
+}
+
 // StateMaker says who took the snapshot of a state.
 type StateMaker int32
 
@@ -293,11 +355,11 @@ func (x StateMaker) String() string {
 }
 
 func (StateMaker) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[3].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[4].Descriptor()
 }
 
 func (StateMaker) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[3]
+	return &file_tarn_v1_types_proto_enumTypes[4]
 }
 
 func (x StateMaker) Number() protoreflect.EnumNumber {
@@ -306,7 +368,7 @@ func (x StateMaker) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use StateMaker.Descriptor instead.
 func (StateMaker) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{3}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{4}
 }
 
 // ServingState says whether clients can read and write a share at this moment.
@@ -349,11 +411,11 @@ func (x ServingState) String() string {
 }
 
 func (ServingState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[4].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[5].Descriptor()
 }
 
 func (ServingState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[4]
+	return &file_tarn_v1_types_proto_enumTypes[5]
 }
 
 func (x ServingState) Number() protoreflect.EnumNumber {
@@ -362,7 +424,7 @@ func (x ServingState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ServingState.Descriptor instead.
 func (ServingState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{4}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{5}
 }
 
 // ServingCause says why a share is not served.
@@ -432,11 +494,11 @@ func (x ServingCause) String() string {
 }
 
 func (ServingCause) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[5].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[6].Descriptor()
 }
 
 func (ServingCause) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[5]
+	return &file_tarn_v1_types_proto_enumTypes[6]
 }
 
 func (x ServingCause) Number() protoreflect.EnumNumber {
@@ -445,7 +507,7 @@ func (x ServingCause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ServingCause.Descriptor instead.
 func (ServingCause) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{5}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{6}
 }
 
 type FencingPhase int32
@@ -483,11 +545,11 @@ func (x FencingPhase) String() string {
 }
 
 func (FencingPhase) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[6].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[7].Descriptor()
 }
 
 func (FencingPhase) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[6]
+	return &file_tarn_v1_types_proto_enumTypes[7]
 }
 
 func (x FencingPhase) Number() protoreflect.EnumNumber {
@@ -496,7 +558,7 @@ func (x FencingPhase) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FencingPhase.Descriptor instead.
 func (FencingPhase) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{6}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{7}
 }
 
 type PromotionMode int32
@@ -532,11 +594,11 @@ func (x PromotionMode) String() string {
 }
 
 func (PromotionMode) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[7].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[8].Descriptor()
 }
 
 func (PromotionMode) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[7]
+	return &file_tarn_v1_types_proto_enumTypes[8]
 }
 
 func (x PromotionMode) Number() protoreflect.EnumNumber {
@@ -545,7 +607,7 @@ func (x PromotionMode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use PromotionMode.Descriptor instead.
 func (PromotionMode) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{7}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{8}
 }
 
 // FencingProof is the evidence that the former owner can no longer write.
@@ -588,11 +650,11 @@ func (x FencingProof) String() string {
 }
 
 func (FencingProof) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[8].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[9].Descriptor()
 }
 
 func (FencingProof) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[8]
+	return &file_tarn_v1_types_proto_enumTypes[9]
 }
 
 func (x FencingProof) Number() protoreflect.EnumNumber {
@@ -601,7 +663,7 @@ func (x FencingProof) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FencingProof.Descriptor instead.
 func (FencingProof) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{8}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{9}
 }
 
 // WaitReason is the condition for which a promotion, or a share after a restore, is waiting.
@@ -681,11 +743,11 @@ func (x WaitReason) String() string {
 }
 
 func (WaitReason) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[9].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[10].Descriptor()
 }
 
 func (WaitReason) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[9]
+	return &file_tarn_v1_types_proto_enumTypes[10]
 }
 
 func (x WaitReason) Number() protoreflect.EnumNumber {
@@ -694,7 +756,7 @@ func (x WaitReason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use WaitReason.Descriptor instead.
 func (WaitReason) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{9}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{10}
 }
 
 // WriteState is the leader's view of an owner's lease and of whether the owner accepts writes.
@@ -737,11 +799,11 @@ func (x WriteState) String() string {
 }
 
 func (WriteState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[10].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[11].Descriptor()
 }
 
 func (WriteState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[10]
+	return &file_tarn_v1_types_proto_enumTypes[11]
 }
 
 func (x WriteState) Number() protoreflect.EnumNumber {
@@ -750,7 +812,7 @@ func (x WriteState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use WriteState.Descriptor instead.
 func (WriteState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{10}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{11}
 }
 
 // KeyState says whether a host has the key of an encrypted replica. The control plane
@@ -791,11 +853,11 @@ func (x KeyState) String() string {
 }
 
 func (KeyState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[11].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[12].Descriptor()
 }
 
 func (KeyState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[11]
+	return &file_tarn_v1_types_proto_enumTypes[12]
 }
 
 func (x KeyState) Number() protoreflect.EnumNumber {
@@ -804,7 +866,7 @@ func (x KeyState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use KeyState.Descriptor instead.
 func (KeyState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{11}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{12}
 }
 
 // ReplicaErrorCode classifies a storage or replication failure.
@@ -906,11 +968,11 @@ func (x ReplicaErrorCode) String() string {
 }
 
 func (ReplicaErrorCode) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[12].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[13].Descriptor()
 }
 
 func (ReplicaErrorCode) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[12]
+	return &file_tarn_v1_types_proto_enumTypes[13]
 }
 
 func (x ReplicaErrorCode) Number() protoreflect.EnumNumber {
@@ -919,7 +981,7 @@ func (x ReplicaErrorCode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReplicaErrorCode.Descriptor instead.
 func (ReplicaErrorCode) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{12}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{13}
 }
 
 // RetentionReason is why retention keeps a snapshot.
@@ -998,11 +1060,11 @@ func (x RetentionReason) String() string {
 }
 
 func (RetentionReason) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[13].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[14].Descriptor()
 }
 
 func (RetentionReason) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[13]
+	return &file_tarn_v1_types_proto_enumTypes[14]
 }
 
 func (x RetentionReason) Number() protoreflect.EnumNumber {
@@ -1011,7 +1073,7 @@ func (x RetentionReason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RetentionReason.Descriptor instead.
 func (RetentionReason) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{13}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{14}
 }
 
 type AccessLevel int32
@@ -1047,11 +1109,11 @@ func (x AccessLevel) String() string {
 }
 
 func (AccessLevel) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[14].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[15].Descriptor()
 }
 
 func (AccessLevel) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[14]
+	return &file_tarn_v1_types_proto_enumTypes[15]
 }
 
 func (x AccessLevel) Number() protoreflect.EnumNumber {
@@ -1060,7 +1122,7 @@ func (x AccessLevel) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessLevel.Descriptor instead.
 func (AccessLevel) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{14}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{15}
 }
 
 type AccessRuleState int32
@@ -1114,11 +1176,11 @@ func (x AccessRuleState) String() string {
 }
 
 func (AccessRuleState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[15].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[16].Descriptor()
 }
 
 func (AccessRuleState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[15]
+	return &file_tarn_v1_types_proto_enumTypes[16]
 }
 
 func (x AccessRuleState) Number() protoreflect.EnumNumber {
@@ -1127,7 +1189,7 @@ func (x AccessRuleState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessRuleState.Descriptor instead.
 func (AccessRuleState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{15}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
 }
 
 type AccessRulesStatus int32
@@ -1166,11 +1228,11 @@ func (x AccessRulesStatus) String() string {
 }
 
 func (AccessRulesStatus) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[16].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[17].Descriptor()
 }
 
 func (AccessRulesStatus) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[16]
+	return &file_tarn_v1_types_proto_enumTypes[17]
 }
 
 func (x AccessRulesStatus) Number() protoreflect.EnumNumber {
@@ -1179,7 +1241,7 @@ func (x AccessRulesStatus) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessRulesStatus.Descriptor instead.
 func (AccessRulesStatus) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{17}
 }
 
 // Role tells a replica's agent how to treat the dataset.
@@ -1230,11 +1292,11 @@ func (x Role) String() string {
 }
 
 func (Role) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[17].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[18].Descriptor()
 }
 
 func (Role) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[17]
+	return &file_tarn_v1_types_proto_enumTypes[18]
 }
 
 func (x Role) Number() protoreflect.EnumNumber {
@@ -1243,7 +1305,7 @@ func (x Role) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Role.Descriptor instead.
 func (Role) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{17}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
 }
 
 type HostState int32
@@ -1280,11 +1342,11 @@ func (x HostState) String() string {
 }
 
 func (HostState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[18].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[19].Descriptor()
 }
 
 func (HostState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[18]
+	return &file_tarn_v1_types_proto_enumTypes[19]
 }
 
 func (x HostState) Number() protoreflect.EnumNumber {
@@ -1293,7 +1355,7 @@ func (x HostState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use HostState.Descriptor instead.
 func (HostState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
 }
 
 type HostAdminState int32
@@ -1334,11 +1396,11 @@ func (x HostAdminState) String() string {
 }
 
 func (HostAdminState) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[19].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[20].Descriptor()
 }
 
 func (HostAdminState) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[19]
+	return &file_tarn_v1_types_proto_enumTypes[20]
 }
 
 func (x HostAdminState) Number() protoreflect.EnumNumber {
@@ -1347,7 +1409,7 @@ func (x HostAdminState) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use HostAdminState.Descriptor instead.
 func (HostAdminState) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
 }
 
 // FenceClass is the mechanism that enforces the end of a lease when the agent cannot.
@@ -1394,11 +1456,11 @@ func (x FenceClass) String() string {
 }
 
 func (FenceClass) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[20].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[21].Descriptor()
 }
 
 func (FenceClass) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[20]
+	return &file_tarn_v1_types_proto_enumTypes[21]
 }
 
 func (x FenceClass) Number() protoreflect.EnumNumber {
@@ -1407,7 +1469,7 @@ func (x FenceClass) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FenceClass.Descriptor instead.
 func (FenceClass) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
 }
 
 // MissingProof is the proof that a forced promotion needs in addition to the silence of the owner's
@@ -1449,11 +1511,11 @@ func (x MissingProof) String() string {
 }
 
 func (MissingProof) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[21].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[22].Descriptor()
 }
 
 func (MissingProof) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[21]
+	return &file_tarn_v1_types_proto_enumTypes[22]
 }
 
 func (x MissingProof) Number() protoreflect.EnumNumber {
@@ -1462,7 +1524,7 @@ func (x MissingProof) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use MissingProof.Descriptor instead.
 func (MissingProof) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
 }
 
 // LockAction is the action that a lock prevents.
@@ -1502,11 +1564,11 @@ func (x LockAction) String() string {
 }
 
 func (LockAction) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[22].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[23].Descriptor()
 }
 
 func (LockAction) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[22]
+	return &file_tarn_v1_types_proto_enumTypes[23]
 }
 
 func (x LockAction) Number() protoreflect.EnumNumber {
@@ -1515,7 +1577,7 @@ func (x LockAction) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LockAction.Descriptor instead.
 func (LockAction) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
 }
 
 // OnIsolation is an owner's behaviour while it cannot reach the control plane.
@@ -1557,11 +1619,11 @@ func (x OnIsolation) String() string {
 }
 
 func (OnIsolation) Descriptor() protoreflect.EnumDescriptor {
-	return file_tarn_v1_types_proto_enumTypes[23].Descriptor()
+	return file_tarn_v1_types_proto_enumTypes[24].Descriptor()
 }
 
 func (OnIsolation) Type() protoreflect.EnumType {
-	return &file_tarn_v1_types_proto_enumTypes[23]
+	return &file_tarn_v1_types_proto_enumTypes[24]
 }
 
 func (x OnIsolation) Number() protoreflect.EnumNumber {
@@ -1570,7 +1632,7 @@ func (x OnIsolation) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use OnIsolation.Descriptor instead.
 func (OnIsolation) EnumDescriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{24}
 }
 
 // ShareType is a named set of extra specs that the scheduler and the share follow.
@@ -1775,7 +1837,9 @@ type Share struct {
 	Histories []*ReplicaHistory `protobuf:"bytes,261,rep,name=histories,proto3" json:"histories,omitempty"`
 	// With tarn:replicas: the zone of the active replica when the share got that spec. Manila's API
 	// shows it in place of availability_zone.
-	HomeZone      string `protobuf:"bytes,270,opt,name=home_zone,json=homeZone,proto3" json:"home_zone,omitempty"`
+	HomeZone string `protobuf:"bytes,270,opt,name=home_zone,json=homeZone,proto3" json:"home_zone,omitempty"`
+	// The members of a writable share. Unset for other replication types.
+	Mirror        *Mirror `protobuf:"bytes,300,opt,name=mirror,proto3" json:"mirror,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2125,6 +2189,166 @@ func (x *Share) GetHomeZone() string {
 	return ""
 }
 
+func (x *Share) GetMirror() *Mirror {
+	if x != nil {
+		return x.Mirror
+	}
+	return nil
+}
+
+// Mirror is the membership of a writable share, whose replicas mirror each write synchronously. A
+// replica's directory tree is called its brick. Each change of slots or quorum raises the share's epoch.
+type Mirror struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Three slots, of which one or all are occupied. None while the share is being deleted.
+	Slots []*MirrorSlot `protobuf:"bytes,1,rep,name=slots,proto3" json:"slots,omitempty"`
+	// The number of bricks that must have a write before it is acknowledged: 1 or 2.
+	Quorum uint32 `protobuf:"varint,2,opt,name=quorum,proto3" json:"quorum,omitempty"`
+	// Rises with every change of this message, and with every request for a snapshot.
+	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
+	// The user snapshot that the bricks take now, while replies to synced writes are held back.
+	SnapshotId string `protobuf:"bytes,4,opt,name=snapshot_id,json=snapshotId,proto3" json:"snapshot_id,omitempty"`
+	// The owner has to give up the service address, so that another replica can become the owner.
+	OwnerLeaving  bool `protobuf:"varint,5,opt,name=owner_leaving,json=ownerLeaving,proto3" json:"owner_leaving,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Mirror) Reset() {
+	*x = Mirror{}
+	mi := &file_tarn_v1_types_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Mirror) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Mirror) ProtoMessage() {}
+
+func (x *Mirror) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Mirror.ProtoReflect.Descriptor instead.
+func (*Mirror) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Mirror) GetSlots() []*MirrorSlot {
+	if x != nil {
+		return x.Slots
+	}
+	return nil
+}
+
+func (x *Mirror) GetQuorum() uint32 {
+	if x != nil {
+		return x.Quorum
+	}
+	return 0
+}
+
+func (x *Mirror) GetRevision() uint64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *Mirror) GetSnapshotId() string {
+	if x != nil {
+		return x.SnapshotId
+	}
+	return ""
+}
+
+func (x *Mirror) GetOwnerLeaving() bool {
+	if x != nil {
+		return x.OwnerLeaving
+	}
+	return false
+}
+
+// MirrorSlot is one of the three places of a Mirror.
+type MirrorSlot struct {
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	ReplicaId string                 `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
+	State     SlotState              `protobuf:"varint,2,opt,name=state,proto3,enum=tarn.v1.SlotState" json:"state,omitempty"`
+	// In assignments only: the replica's host, and host:port of its stream listener.
+	HostId        string `protobuf:"bytes,3,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
+	Address       string `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorSlot) Reset() {
+	*x = MirrorSlot{}
+	mi := &file_tarn_v1_types_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorSlot) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorSlot) ProtoMessage() {}
+
+func (x *MirrorSlot) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorSlot.ProtoReflect.Descriptor instead.
+func (*MirrorSlot) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *MirrorSlot) GetReplicaId() string {
+	if x != nil {
+		return x.ReplicaId
+	}
+	return ""
+}
+
+func (x *MirrorSlot) GetState() SlotState {
+	if x != nil {
+		return x.State
+	}
+	return SlotState_SLOT_STATE_UNSPECIFIED
+}
+
+func (x *MirrorSlot) GetHostId() string {
+	if x != nil {
+		return x.HostId
+	}
+	return ""
+}
+
+func (x *MirrorSlot) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
 // ShareOrigin is the state that a share was cloned from.
 type ShareOrigin struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2137,7 +2361,7 @@ type ShareOrigin struct {
 
 func (x *ShareOrigin) Reset() {
 	*x = ShareOrigin{}
-	mi := &file_tarn_v1_types_proto_msgTypes[2]
+	mi := &file_tarn_v1_types_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2149,7 +2373,7 @@ func (x *ShareOrigin) String() string {
 func (*ShareOrigin) ProtoMessage() {}
 
 func (x *ShareOrigin) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[2]
+	mi := &file_tarn_v1_types_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2162,7 +2386,7 @@ func (x *ShareOrigin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareOrigin.ProtoReflect.Descriptor instead.
 func (*ShareOrigin) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{2}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ShareOrigin) GetShareId() string {
@@ -2203,7 +2427,7 @@ type ReplicaHistory struct {
 
 func (x *ReplicaHistory) Reset() {
 	*x = ReplicaHistory{}
-	mi := &file_tarn_v1_types_proto_msgTypes[3]
+	mi := &file_tarn_v1_types_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2215,7 +2439,7 @@ func (x *ReplicaHistory) String() string {
 func (*ReplicaHistory) ProtoMessage() {}
 
 func (x *ReplicaHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[3]
+	mi := &file_tarn_v1_types_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2228,7 +2452,7 @@ func (x *ReplicaHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaHistory.ProtoReflect.Descriptor instead.
 func (*ReplicaHistory) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{3}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ReplicaHistory) GetReplicaId() string {
@@ -2282,7 +2506,7 @@ type HistoryExtent struct {
 
 func (x *HistoryExtent) Reset() {
 	*x = HistoryExtent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[4]
+	mi := &file_tarn_v1_types_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2294,7 +2518,7 @@ func (x *HistoryExtent) String() string {
 func (*HistoryExtent) ProtoMessage() {}
 
 func (x *HistoryExtent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[4]
+	mi := &file_tarn_v1_types_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2307,7 +2531,7 @@ func (x *HistoryExtent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryExtent.ProtoReflect.Descriptor instead.
 func (*HistoryExtent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{4}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *HistoryExtent) GetSince() *timestamppb.Timestamp {
@@ -2360,7 +2584,7 @@ type HistoryState struct {
 
 func (x *HistoryState) Reset() {
 	*x = HistoryState{}
-	mi := &file_tarn_v1_types_proto_msgTypes[5]
+	mi := &file_tarn_v1_types_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2372,7 +2596,7 @@ func (x *HistoryState) String() string {
 func (*HistoryState) ProtoMessage() {}
 
 func (x *HistoryState) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[5]
+	mi := &file_tarn_v1_types_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2385,7 +2609,7 @@ func (x *HistoryState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryState.ProtoReflect.Descriptor instead.
 func (*HistoryState) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{5}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *HistoryState) GetGuid() uint64 {
@@ -2459,7 +2683,7 @@ type Serving struct {
 
 func (x *Serving) Reset() {
 	*x = Serving{}
-	mi := &file_tarn_v1_types_proto_msgTypes[6]
+	mi := &file_tarn_v1_types_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2471,7 +2695,7 @@ func (x *Serving) String() string {
 func (*Serving) ProtoMessage() {}
 
 func (x *Serving) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[6]
+	mi := &file_tarn_v1_types_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2484,7 +2708,7 @@ func (x *Serving) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Serving.ProtoReflect.Descriptor instead.
 func (*Serving) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{6}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Serving) GetState() ServingState {
@@ -2585,7 +2809,7 @@ type Fencing struct {
 
 func (x *Fencing) Reset() {
 	*x = Fencing{}
-	mi := &file_tarn_v1_types_proto_msgTypes[7]
+	mi := &file_tarn_v1_types_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2597,7 +2821,7 @@ func (x *Fencing) String() string {
 func (*Fencing) ProtoMessage() {}
 
 func (x *Fencing) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[7]
+	mi := &file_tarn_v1_types_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2610,7 +2834,7 @@ func (x *Fencing) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fencing.ProtoReflect.Descriptor instead.
 func (*Fencing) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{7}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Fencing) GetEpoch() uint64 {
@@ -2838,7 +3062,7 @@ type UnknownReplica struct {
 
 func (x *UnknownReplica) Reset() {
 	*x = UnknownReplica{}
-	mi := &file_tarn_v1_types_proto_msgTypes[8]
+	mi := &file_tarn_v1_types_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2850,7 +3074,7 @@ func (x *UnknownReplica) String() string {
 func (*UnknownReplica) ProtoMessage() {}
 
 func (x *UnknownReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[8]
+	mi := &file_tarn_v1_types_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2863,7 +3087,7 @@ func (x *UnknownReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownReplica.ProtoReflect.Descriptor instead.
 func (*UnknownReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{8}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *UnknownReplica) GetReplicaId() string {
@@ -2964,7 +3188,7 @@ type SecondConsent struct {
 
 func (x *SecondConsent) Reset() {
 	*x = SecondConsent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[9]
+	mi := &file_tarn_v1_types_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2976,7 +3200,7 @@ func (x *SecondConsent) String() string {
 func (*SecondConsent) ProtoMessage() {}
 
 func (x *SecondConsent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[9]
+	mi := &file_tarn_v1_types_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2989,7 +3213,7 @@ func (x *SecondConsent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SecondConsent.ProtoReflect.Descriptor instead.
 func (*SecondConsent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{9}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SecondConsent) GetAskedBy() string {
@@ -3040,7 +3264,7 @@ type Preparation struct {
 
 func (x *Preparation) Reset() {
 	*x = Preparation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[10]
+	mi := &file_tarn_v1_types_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3052,7 +3276,7 @@ func (x *Preparation) String() string {
 func (*Preparation) ProtoMessage() {}
 
 func (x *Preparation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[10]
+	mi := &file_tarn_v1_types_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3065,7 +3289,7 @@ func (x *Preparation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Preparation.ProtoReflect.Descriptor instead.
 func (*Preparation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{10}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Preparation) GetTargetReplicaId() string {
@@ -3156,7 +3380,7 @@ type WriteRight struct {
 
 func (x *WriteRight) Reset() {
 	*x = WriteRight{}
-	mi := &file_tarn_v1_types_proto_msgTypes[11]
+	mi := &file_tarn_v1_types_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3168,7 +3392,7 @@ func (x *WriteRight) String() string {
 func (*WriteRight) ProtoMessage() {}
 
 func (x *WriteRight) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[11]
+	mi := &file_tarn_v1_types_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3181,7 +3405,7 @@ func (x *WriteRight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WriteRight.ProtoReflect.Descriptor instead.
 func (*WriteRight) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{11}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *WriteRight) GetReplicaId() string {
@@ -3272,7 +3496,7 @@ type LineageEntry struct {
 
 func (x *LineageEntry) Reset() {
 	*x = LineageEntry{}
-	mi := &file_tarn_v1_types_proto_msgTypes[12]
+	mi := &file_tarn_v1_types_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3284,7 +3508,7 @@ func (x *LineageEntry) String() string {
 func (*LineageEntry) ProtoMessage() {}
 
 func (x *LineageEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[12]
+	mi := &file_tarn_v1_types_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3297,7 +3521,7 @@ func (x *LineageEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LineageEntry.ProtoReflect.Descriptor instead.
 func (*LineageEntry) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{12}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *LineageEntry) GetEpoch() uint64 {
@@ -3359,7 +3583,7 @@ type Consent struct {
 
 func (x *Consent) Reset() {
 	*x = Consent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[13]
+	mi := &file_tarn_v1_types_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3371,7 +3595,7 @@ func (x *Consent) String() string {
 func (*Consent) ProtoMessage() {}
 
 func (x *Consent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[13]
+	mi := &file_tarn_v1_types_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3384,7 +3608,7 @@ func (x *Consent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consent.ProtoReflect.Descriptor instead.
 func (*Consent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{13}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Consent) GetMaxLoss() *durationpb.Duration {
@@ -3438,7 +3662,7 @@ type LossReport struct {
 
 func (x *LossReport) Reset() {
 	*x = LossReport{}
-	mi := &file_tarn_v1_types_proto_msgTypes[14]
+	mi := &file_tarn_v1_types_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3450,7 +3674,7 @@ func (x *LossReport) String() string {
 func (*LossReport) ProtoMessage() {}
 
 func (x *LossReport) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[14]
+	mi := &file_tarn_v1_types_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3463,7 +3687,7 @@ func (x *LossReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LossReport.ProtoReflect.Descriptor instead.
 func (*LossReport) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{14}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LossReport) GetEpochFrom() uint64 {
@@ -3547,7 +3771,7 @@ type Loss struct {
 
 func (x *Loss) Reset() {
 	*x = Loss{}
-	mi := &file_tarn_v1_types_proto_msgTypes[15]
+	mi := &file_tarn_v1_types_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3559,7 +3783,7 @@ func (x *Loss) String() string {
 func (*Loss) ProtoMessage() {}
 
 func (x *Loss) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[15]
+	mi := &file_tarn_v1_types_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3572,7 +3796,7 @@ func (x *Loss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loss.ProtoReflect.Descriptor instead.
 func (*Loss) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{15}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Loss) GetAt() *timestamppb.Timestamp {
@@ -3623,7 +3847,7 @@ type LostSnapshot struct {
 
 func (x *LostSnapshot) Reset() {
 	*x = LostSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[16]
+	mi := &file_tarn_v1_types_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3635,7 +3859,7 @@ func (x *LostSnapshot) String() string {
 func (*LostSnapshot) ProtoMessage() {}
 
 func (x *LostSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[16]
+	mi := &file_tarn_v1_types_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3648,7 +3872,7 @@ func (x *LostSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LostSnapshot.ProtoReflect.Descriptor instead.
 func (*LostSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{16}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *LostSnapshot) GetSnapshotId() string {
@@ -3733,14 +3957,18 @@ type Replica struct {
 	// For a copy that is not in sync: it has been behind since this time or longer.
 	BehindSince *timestamppb.Timestamp `protobuf:"bytes,270,opt,name=behind_since,json=behindSince,proto3" json:"behind_since,omitempty"`
 	// Values that an operator has set by hand. Responses show them in status and replica_state.
-	ManualReset   *ManualReset `protobuf:"bytes,271,opt,name=manual_reset,json=manualReset,proto3" json:"manual_reset,omitempty"`
+	ManualReset *ManualReset `protobuf:"bytes,271,opt,name=manual_reset,json=manualReset,proto3" json:"manual_reset,omitempty"`
+	// The replica of a writable share was added, as the third, with a replica that was asked for.
+	Companion bool `protobuf:"varint,300,opt,name=companion,proto3" json:"companion,omitempty"`
+	// The replica of a writable share was replaced. Its host keeps the data as a divergent copy.
+	Replaced      bool `protobuf:"varint,301,opt,name=replaced,proto3" json:"replaced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_tarn_v1_types_proto_msgTypes[17]
+	mi := &file_tarn_v1_types_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3752,7 +3980,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[17]
+	mi := &file_tarn_v1_types_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3765,7 +3993,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{17}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Replica) GetId() string {
@@ -3992,6 +4220,20 @@ func (x *Replica) GetManualReset() *ManualReset {
 	return nil
 }
 
+func (x *Replica) GetCompanion() bool {
+	if x != nil {
+		return x.Companion
+	}
+	return false
+}
+
+func (x *Replica) GetReplaced() bool {
+	if x != nil {
+		return x.Replaced
+	}
+	return false
+}
+
 // ManualReset holds values that replace the measured ones in responses and in the precondition checks
 // of requests. Hosts never act on them.
 type ManualReset struct {
@@ -4007,7 +4249,7 @@ type ManualReset struct {
 
 func (x *ManualReset) Reset() {
 	*x = ManualReset{}
-	mi := &file_tarn_v1_types_proto_msgTypes[18]
+	mi := &file_tarn_v1_types_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4019,7 +4261,7 @@ func (x *ManualReset) String() string {
 func (*ManualReset) ProtoMessage() {}
 
 func (x *ManualReset) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[18]
+	mi := &file_tarn_v1_types_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4032,7 +4274,7 @@ func (x *ManualReset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManualReset.ProtoReflect.Descriptor instead.
 func (*ManualReset) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{18}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ManualReset) GetStatus() Status {
@@ -4096,7 +4338,7 @@ type ReplicaObservation struct {
 
 func (x *ReplicaObservation) Reset() {
 	*x = ReplicaObservation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[19]
+	mi := &file_tarn_v1_types_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4108,7 +4350,7 @@ func (x *ReplicaObservation) String() string {
 func (*ReplicaObservation) ProtoMessage() {}
 
 func (x *ReplicaObservation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[19]
+	mi := &file_tarn_v1_types_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4121,7 +4363,7 @@ func (x *ReplicaObservation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaObservation.ProtoReflect.Descriptor instead.
 func (*ReplicaObservation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{19}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ReplicaObservation) GetReportedAt() *timestamppb.Timestamp {
@@ -4276,7 +4518,7 @@ type TransferProgress struct {
 
 func (x *TransferProgress) Reset() {
 	*x = TransferProgress{}
-	mi := &file_tarn_v1_types_proto_msgTypes[20]
+	mi := &file_tarn_v1_types_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4288,7 +4530,7 @@ func (x *TransferProgress) String() string {
 func (*TransferProgress) ProtoMessage() {}
 
 func (x *TransferProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[20]
+	mi := &file_tarn_v1_types_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4301,7 +4543,7 @@ func (x *TransferProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferProgress.ProtoReflect.Descriptor instead.
 func (*TransferProgress) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{20}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *TransferProgress) GetKind() string {
@@ -4374,7 +4616,7 @@ type ReplicaError struct {
 
 func (x *ReplicaError) Reset() {
 	*x = ReplicaError{}
-	mi := &file_tarn_v1_types_proto_msgTypes[21]
+	mi := &file_tarn_v1_types_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4386,7 +4628,7 @@ func (x *ReplicaError) String() string {
 func (*ReplicaError) ProtoMessage() {}
 
 func (x *ReplicaError) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[21]
+	mi := &file_tarn_v1_types_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4399,7 +4641,7 @@ func (x *ReplicaError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaError.ProtoReflect.Descriptor instead.
 func (*ReplicaError) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{21}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ReplicaError) GetCode() ReplicaErrorCode {
@@ -4444,7 +4686,7 @@ type KeepPolicy struct {
 
 func (x *KeepPolicy) Reset() {
 	*x = KeepPolicy{}
-	mi := &file_tarn_v1_types_proto_msgTypes[22]
+	mi := &file_tarn_v1_types_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4456,7 +4698,7 @@ func (x *KeepPolicy) String() string {
 func (*KeepPolicy) ProtoMessage() {}
 
 func (x *KeepPolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[22]
+	mi := &file_tarn_v1_types_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4469,7 +4711,7 @@ func (x *KeepPolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepPolicy.ProtoReflect.Descriptor instead.
 func (*KeepPolicy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{22}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *KeepPolicy) GetRules() []*KeepRule {
@@ -4499,7 +4741,7 @@ type KeepRule struct {
 
 func (x *KeepRule) Reset() {
 	*x = KeepRule{}
-	mi := &file_tarn_v1_types_proto_msgTypes[23]
+	mi := &file_tarn_v1_types_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4511,7 +4753,7 @@ func (x *KeepRule) String() string {
 func (*KeepRule) ProtoMessage() {}
 
 func (x *KeepRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[23]
+	mi := &file_tarn_v1_types_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4524,7 +4766,7 @@ func (x *KeepRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepRule.ProtoReflect.Descriptor instead.
 func (*KeepRule) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{23}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *KeepRule) GetUpTo() *durationpb.Duration {
@@ -4552,7 +4794,7 @@ type RetentionCause struct {
 
 func (x *RetentionCause) Reset() {
 	*x = RetentionCause{}
-	mi := &file_tarn_v1_types_proto_msgTypes[24]
+	mi := &file_tarn_v1_types_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4564,7 +4806,7 @@ func (x *RetentionCause) String() string {
 func (*RetentionCause) ProtoMessage() {}
 
 func (x *RetentionCause) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[24]
+	mi := &file_tarn_v1_types_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4577,7 +4819,7 @@ func (x *RetentionCause) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionCause.ProtoReflect.Descriptor instead.
 func (*RetentionCause) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{24}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RetentionCause) GetReason() RetentionReason {
@@ -4609,7 +4851,7 @@ type RetentionVerdict struct {
 
 func (x *RetentionVerdict) Reset() {
 	*x = RetentionVerdict{}
-	mi := &file_tarn_v1_types_proto_msgTypes[25]
+	mi := &file_tarn_v1_types_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4621,7 +4863,7 @@ func (x *RetentionVerdict) String() string {
 func (*RetentionVerdict) ProtoMessage() {}
 
 func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[25]
+	mi := &file_tarn_v1_types_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4634,7 +4876,7 @@ func (x *RetentionVerdict) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionVerdict.ProtoReflect.Descriptor instead.
 func (*RetentionVerdict) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{25}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RetentionVerdict) GetName() string {
@@ -4693,7 +4935,7 @@ type RetentionPreview struct {
 
 func (x *RetentionPreview) Reset() {
 	*x = RetentionPreview{}
-	mi := &file_tarn_v1_types_proto_msgTypes[26]
+	mi := &file_tarn_v1_types_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4705,7 +4947,7 @@ func (x *RetentionPreview) String() string {
 func (*RetentionPreview) ProtoMessage() {}
 
 func (x *RetentionPreview) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[26]
+	mi := &file_tarn_v1_types_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4718,7 +4960,7 @@ func (x *RetentionPreview) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetentionPreview.ProtoReflect.Descriptor instead.
 func (*RetentionPreview) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{26}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RetentionPreview) GetKeep() string {
@@ -4797,7 +5039,7 @@ type DivergentCopy struct {
 
 func (x *DivergentCopy) Reset() {
 	*x = DivergentCopy{}
-	mi := &file_tarn_v1_types_proto_msgTypes[27]
+	mi := &file_tarn_v1_types_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4809,7 +5051,7 @@ func (x *DivergentCopy) String() string {
 func (*DivergentCopy) ProtoMessage() {}
 
 func (x *DivergentCopy) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[27]
+	mi := &file_tarn_v1_types_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4822,7 +5064,7 @@ func (x *DivergentCopy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentCopy.ProtoReflect.Descriptor instead.
 func (*DivergentCopy) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{27}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *DivergentCopy) GetDataset() string {
@@ -4936,7 +5178,7 @@ type PurgeOrder struct {
 
 func (x *PurgeOrder) Reset() {
 	*x = PurgeOrder{}
-	mi := &file_tarn_v1_types_proto_msgTypes[28]
+	mi := &file_tarn_v1_types_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4948,7 +5190,7 @@ func (x *PurgeOrder) String() string {
 func (*PurgeOrder) ProtoMessage() {}
 
 func (x *PurgeOrder) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[28]
+	mi := &file_tarn_v1_types_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4961,7 +5203,7 @@ func (x *PurgeOrder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeOrder.ProtoReflect.Descriptor instead.
 func (*PurgeOrder) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{28}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PurgeOrder) GetHostId() string {
@@ -5065,7 +5307,7 @@ type DivergentDetail struct {
 
 func (x *DivergentDetail) Reset() {
 	*x = DivergentDetail{}
-	mi := &file_tarn_v1_types_proto_msgTypes[29]
+	mi := &file_tarn_v1_types_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5077,7 +5319,7 @@ func (x *DivergentDetail) String() string {
 func (*DivergentDetail) ProtoMessage() {}
 
 func (x *DivergentDetail) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[29]
+	mi := &file_tarn_v1_types_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5090,7 +5332,7 @@ func (x *DivergentDetail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentDetail.ProtoReflect.Descriptor instead.
 func (*DivergentDetail) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{29}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *DivergentDetail) GetCopy() *DivergentCopy {
@@ -5144,7 +5386,7 @@ type DivergentSnapshot struct {
 
 func (x *DivergentSnapshot) Reset() {
 	*x = DivergentSnapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[30]
+	mi := &file_tarn_v1_types_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5156,7 +5398,7 @@ func (x *DivergentSnapshot) String() string {
 func (*DivergentSnapshot) ProtoMessage() {}
 
 func (x *DivergentSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[30]
+	mi := &file_tarn_v1_types_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5169,7 +5411,7 @@ func (x *DivergentSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DivergentSnapshot.ProtoReflect.Descriptor instead.
 func (*DivergentSnapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{30}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *DivergentSnapshot) GetName() string {
@@ -5244,7 +5486,7 @@ type ManageFinding struct {
 
 func (x *ManageFinding) Reset() {
 	*x = ManageFinding{}
-	mi := &file_tarn_v1_types_proto_msgTypes[31]
+	mi := &file_tarn_v1_types_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5256,7 +5498,7 @@ func (x *ManageFinding) String() string {
 func (*ManageFinding) ProtoMessage() {}
 
 func (x *ManageFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[31]
+	mi := &file_tarn_v1_types_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5269,7 +5511,7 @@ func (x *ManageFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManageFinding.ProtoReflect.Descriptor instead.
 func (*ManageFinding) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{31}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *ManageFinding) GetObstacle() string {
@@ -5402,7 +5644,7 @@ type BaseFinding struct {
 
 func (x *BaseFinding) Reset() {
 	*x = BaseFinding{}
-	mi := &file_tarn_v1_types_proto_msgTypes[32]
+	mi := &file_tarn_v1_types_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5414,7 +5656,7 @@ func (x *BaseFinding) String() string {
 func (*BaseFinding) ProtoMessage() {}
 
 func (x *BaseFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[32]
+	mi := &file_tarn_v1_types_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5427,7 +5669,7 @@ func (x *BaseFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BaseFinding.ProtoReflect.Descriptor instead.
 func (*BaseFinding) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{32}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *BaseFinding) GetKind() string {
@@ -5488,7 +5730,7 @@ type ExportLocation struct {
 
 func (x *ExportLocation) Reset() {
 	*x = ExportLocation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[33]
+	mi := &file_tarn_v1_types_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5500,7 +5742,7 @@ func (x *ExportLocation) String() string {
 func (*ExportLocation) ProtoMessage() {}
 
 func (x *ExportLocation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[33]
+	mi := &file_tarn_v1_types_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5513,7 +5755,7 @@ func (x *ExportLocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportLocation.ProtoReflect.Descriptor instead.
 func (*ExportLocation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{33}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ExportLocation) GetId() string {
@@ -5609,7 +5851,8 @@ type Snapshot struct {
 	CreatedAt  *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=created_at,json=createdAt,proto3" json:"created_at,omitempty"`
 	UpdatedAt  *timestamppb.Timestamp `protobuf:"bytes,11,opt,name=updated_at,json=updatedAt,proto3" json:"updated_at,omitempty"`
 	Revision   uint64                 `protobuf:"varint,12,opt,name=revision,proto3" json:"revision,omitempty"`
-	// ZFS GUID, the same on every replica; 0 until the active replica took it.
+	// ZFS GUID, the same on every replica; 0 until the active replica took it. In a writable share each
+	// instance has a GUID of its own, and this is that of the first.
 	Guid uint64 `protobuf:"fixed64,13,opt,name=guid,proto3" json:"guid,omitempty"`
 	// When ZFS took it, by the active host's clock.
 	TakenAt *timestamppb.Timestamp `protobuf:"bytes,14,opt,name=taken_at,json=takenAt,proto3" json:"taken_at,omitempty"`
@@ -5635,7 +5878,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_tarn_v1_types_proto_msgTypes[34]
+	mi := &file_tarn_v1_types_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5647,7 +5890,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[34]
+	mi := &file_tarn_v1_types_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5660,7 +5903,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{34}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Snapshot) GetId() string {
@@ -5824,13 +6067,15 @@ type SnapshotInstance struct {
 	UpdatedAt *timestamppb.Timestamp `protobuf:"bytes,8,opt,name=updated_at,json=updatedAt,proto3" json:"updated_at,omitempty"`
 	// dataset@snapshot on the host; administrators only.
 	ProviderLocation string `protobuf:"bytes,9,opt,name=provider_location,json=providerLocation,proto3" json:"provider_location,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// In a writable share: the ZFS GUID of this replica's own snapshot.
+	Guid          uint64 `protobuf:"fixed64,300,opt,name=guid,proto3" json:"guid,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SnapshotInstance) Reset() {
 	*x = SnapshotInstance{}
-	mi := &file_tarn_v1_types_proto_msgTypes[35]
+	mi := &file_tarn_v1_types_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5842,7 +6087,7 @@ func (x *SnapshotInstance) String() string {
 func (*SnapshotInstance) ProtoMessage() {}
 
 func (x *SnapshotInstance) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[35]
+	mi := &file_tarn_v1_types_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5855,7 +6100,7 @@ func (x *SnapshotInstance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotInstance.ProtoReflect.Descriptor instead.
 func (*SnapshotInstance) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{35}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *SnapshotInstance) GetId() string {
@@ -5921,6 +6166,13 @@ func (x *SnapshotInstance) GetProviderLocation() string {
 	return ""
 }
 
+func (x *SnapshotInstance) GetGuid() uint64 {
+	if x != nil {
+		return x.Guid
+	}
+	return 0
+}
+
 // AccessRule lets clients reach a share. It fans out to every replica.
 type AccessRule struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -5952,7 +6204,7 @@ type AccessRule struct {
 
 func (x *AccessRule) Reset() {
 	*x = AccessRule{}
-	mi := &file_tarn_v1_types_proto_msgTypes[36]
+	mi := &file_tarn_v1_types_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5964,7 +6216,7 @@ func (x *AccessRule) String() string {
 func (*AccessRule) ProtoMessage() {}
 
 func (x *AccessRule) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[36]
+	mi := &file_tarn_v1_types_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5977,7 +6229,7 @@ func (x *AccessRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRule.ProtoReflect.Descriptor instead.
 func (*AccessRule) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{36}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *AccessRule) GetId() string {
@@ -6091,7 +6343,7 @@ type MetadataChange struct {
 
 func (x *MetadataChange) Reset() {
 	*x = MetadataChange{}
-	mi := &file_tarn_v1_types_proto_msgTypes[37]
+	mi := &file_tarn_v1_types_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6103,7 +6355,7 @@ func (x *MetadataChange) String() string {
 func (*MetadataChange) ProtoMessage() {}
 
 func (x *MetadataChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[37]
+	mi := &file_tarn_v1_types_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6116,7 +6368,7 @@ func (x *MetadataChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MetadataChange.ProtoReflect.Descriptor instead.
 func (*MetadataChange) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{37}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *MetadataChange) GetSet() map[string]string {
@@ -6150,7 +6402,7 @@ type RuleError struct {
 
 func (x *RuleError) Reset() {
 	*x = RuleError{}
-	mi := &file_tarn_v1_types_proto_msgTypes[38]
+	mi := &file_tarn_v1_types_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6162,7 +6414,7 @@ func (x *RuleError) String() string {
 func (*RuleError) ProtoMessage() {}
 
 func (x *RuleError) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[38]
+	mi := &file_tarn_v1_types_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6175,7 +6427,7 @@ func (x *RuleError) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RuleError.ProtoReflect.Descriptor instead.
 func (*RuleError) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{38}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RuleError) GetAccessRuleId() string {
@@ -6206,7 +6458,7 @@ type RefusedRegistration struct {
 
 func (x *RefusedRegistration) Reset() {
 	*x = RefusedRegistration{}
-	mi := &file_tarn_v1_types_proto_msgTypes[39]
+	mi := &file_tarn_v1_types_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6218,7 +6470,7 @@ func (x *RefusedRegistration) String() string {
 func (*RefusedRegistration) ProtoMessage() {}
 
 func (x *RefusedRegistration) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[39]
+	mi := &file_tarn_v1_types_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6231,7 +6483,7 @@ func (x *RefusedRegistration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefusedRegistration.ProtoReflect.Descriptor instead.
 func (*RefusedRegistration) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{39}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RefusedRegistration) GetAt() *timestamppb.Timestamp {
@@ -6316,7 +6568,7 @@ type Host struct {
 
 func (x *Host) Reset() {
 	*x = Host{}
-	mi := &file_tarn_v1_types_proto_msgTypes[40]
+	mi := &file_tarn_v1_types_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6328,7 +6580,7 @@ func (x *Host) String() string {
 func (*Host) ProtoMessage() {}
 
 func (x *Host) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[40]
+	mi := &file_tarn_v1_types_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6341,7 +6593,7 @@ func (x *Host) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Host.ProtoReflect.Descriptor instead.
 func (*Host) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{40}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Host) GetId() string {
@@ -6562,7 +6814,7 @@ type HeldSetting struct {
 
 func (x *HeldSetting) Reset() {
 	*x = HeldSetting{}
-	mi := &file_tarn_v1_types_proto_msgTypes[41]
+	mi := &file_tarn_v1_types_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6574,7 +6826,7 @@ func (x *HeldSetting) String() string {
 func (*HeldSetting) ProtoMessage() {}
 
 func (x *HeldSetting) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[41]
+	mi := &file_tarn_v1_types_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6587,7 +6839,7 @@ func (x *HeldSetting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldSetting.ProtoReflect.Descriptor instead.
 func (*HeldSetting) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{41}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *HeldSetting) GetKey() string {
@@ -6652,7 +6904,7 @@ type Pool struct {
 
 func (x *Pool) Reset() {
 	*x = Pool{}
-	mi := &file_tarn_v1_types_proto_msgTypes[42]
+	mi := &file_tarn_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6664,7 +6916,7 @@ func (x *Pool) String() string {
 func (*Pool) ProtoMessage() {}
 
 func (x *Pool) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[42]
+	mi := &file_tarn_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6677,7 +6929,7 @@ func (x *Pool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pool.ProtoReflect.Descriptor instead.
 func (*Pool) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{42}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Pool) GetName() string {
@@ -6803,7 +7055,7 @@ type AvailabilityZone struct {
 
 func (x *AvailabilityZone) Reset() {
 	*x = AvailabilityZone{}
-	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	mi := &file_tarn_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6815,7 +7067,7 @@ func (x *AvailabilityZone) String() string {
 func (*AvailabilityZone) ProtoMessage() {}
 
 func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	mi := &file_tarn_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6828,7 +7080,7 @@ func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AvailabilityZone.ProtoReflect.Descriptor instead.
 func (*AvailabilityZone) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *AvailabilityZone) GetName() string {
@@ -6872,7 +7124,7 @@ type QuotaLimits struct {
 
 func (x *QuotaLimits) Reset() {
 	*x = QuotaLimits{}
-	mi := &file_tarn_v1_types_proto_msgTypes[44]
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6884,7 +7136,7 @@ func (x *QuotaLimits) String() string {
 func (*QuotaLimits) ProtoMessage() {}
 
 func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[44]
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6897,7 +7149,7 @@ func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaLimits.ProtoReflect.Descriptor instead.
 func (*QuotaLimits) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *QuotaLimits) GetProjectId() string {
@@ -6952,7 +7204,7 @@ type QuotaUsage struct {
 
 func (x *QuotaUsage) Reset() {
 	*x = QuotaUsage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[45]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6964,7 +7216,7 @@ func (x *QuotaUsage) String() string {
 func (*QuotaUsage) ProtoMessage() {}
 
 func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[45]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6977,7 +7229,7 @@ func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaUsage.ProtoReflect.Descriptor instead.
 func (*QuotaUsage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *QuotaUsage) GetLimit() int64 {
@@ -7019,7 +7271,7 @@ type UserMessage struct {
 
 func (x *UserMessage) Reset() {
 	*x = UserMessage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7031,7 +7283,7 @@ func (x *UserMessage) String() string {
 func (*UserMessage) ProtoMessage() {}
 
 func (x *UserMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7044,7 +7296,7 @@ func (x *UserMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserMessage.ProtoReflect.Descriptor instead.
 func (*UserMessage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *UserMessage) GetId() string {
@@ -7142,7 +7394,7 @@ type FieldViolation struct {
 
 func (x *FieldViolation) Reset() {
 	*x = FieldViolation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7154,7 +7406,7 @@ func (x *FieldViolation) String() string {
 func (*FieldViolation) ProtoMessage() {}
 
 func (x *FieldViolation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7167,7 +7419,7 @@ func (x *FieldViolation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FieldViolation.ProtoReflect.Descriptor instead.
 func (*FieldViolation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *FieldViolation) GetField() string {
@@ -7196,7 +7448,7 @@ type NotLeader struct {
 
 func (x *NotLeader) Reset() {
 	*x = NotLeader{}
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7208,7 +7460,7 @@ func (x *NotLeader) String() string {
 func (*NotLeader) ProtoMessage() {}
 
 func (x *NotLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7221,7 +7473,7 @@ func (x *NotLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotLeader.ProtoReflect.Descriptor instead.
 func (*NotLeader) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *NotLeader) GetLeaderId() string {
@@ -7254,7 +7506,7 @@ type IdentityRevoked struct {
 
 func (x *IdentityRevoked) Reset() {
 	*x = IdentityRevoked{}
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7266,7 +7518,7 @@ func (x *IdentityRevoked) String() string {
 func (*IdentityRevoked) ProtoMessage() {}
 
 func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7279,7 +7531,7 @@ func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentityRevoked.ProtoReflect.Descriptor instead.
 func (*IdentityRevoked) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 // OwnerSilent is attached when a planned promotion is refused because the active replica's host sends
@@ -7304,7 +7556,7 @@ type OwnerSilent struct {
 
 func (x *OwnerSilent) Reset() {
 	*x = OwnerSilent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7316,7 +7568,7 @@ func (x *OwnerSilent) String() string {
 func (*OwnerSilent) ProtoMessage() {}
 
 func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7329,7 +7581,7 @@ func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerSilent.ProtoReflect.Descriptor instead.
 func (*OwnerSilent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *OwnerSilent) GetHost() string {
@@ -7387,7 +7639,7 @@ type PlacementFailure struct {
 
 func (x *PlacementFailure) Reset() {
 	*x = PlacementFailure{}
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7399,7 +7651,7 @@ func (x *PlacementFailure) String() string {
 func (*PlacementFailure) ProtoMessage() {}
 
 func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7412,7 +7664,7 @@ func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementFailure.ProtoReflect.Descriptor instead.
 func (*PlacementFailure) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *PlacementFailure) GetRefusals() []*PoolRefusal {
@@ -7442,7 +7694,7 @@ type PoolRefusal struct {
 
 func (x *PoolRefusal) Reset() {
 	*x = PoolRefusal{}
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7454,7 +7706,7 @@ func (x *PoolRefusal) String() string {
 func (*PoolRefusal) ProtoMessage() {}
 
 func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7467,7 +7719,7 @@ func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolRefusal.ProtoReflect.Descriptor instead.
 func (*PoolRefusal) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *PoolRefusal) GetPool() string {
@@ -7504,7 +7756,7 @@ type QuotaExceeded struct {
 
 func (x *QuotaExceeded) Reset() {
 	*x = QuotaExceeded{}
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7516,7 +7768,7 @@ func (x *QuotaExceeded) String() string {
 func (*QuotaExceeded) ProtoMessage() {}
 
 func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7529,7 +7781,7 @@ func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaExceeded.ProtoReflect.Descriptor instead.
 func (*QuotaExceeded) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *QuotaExceeded) GetKey() string {
@@ -7598,7 +7850,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7610,7 +7862,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7623,7 +7875,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *AuditRecord) GetSeq() uint64 {
@@ -7768,7 +8020,7 @@ type AuditLink struct {
 
 func (x *AuditLink) Reset() {
 	*x = AuditLink{}
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7780,7 +8032,7 @@ func (x *AuditLink) String() string {
 func (*AuditLink) ProtoMessage() {}
 
 func (x *AuditLink) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7793,7 +8045,7 @@ func (x *AuditLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLink.ProtoReflect.Descriptor instead.
 func (*AuditLink) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *AuditLink) GetSeq() uint64 {
@@ -7847,7 +8099,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7859,7 +8111,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7872,7 +8124,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *User) GetId() string {
@@ -7975,7 +8227,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7987,7 +8239,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8000,7 +8252,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Lock) GetId() string {
@@ -8086,7 +8338,7 @@ type ServiceAddress struct {
 
 func (x *ServiceAddress) Reset() {
 	*x = ServiceAddress{}
-	mi := &file_tarn_v1_types_proto_msgTypes[58]
+	mi := &file_tarn_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8098,7 +8350,7 @@ func (x *ServiceAddress) String() string {
 func (*ServiceAddress) ProtoMessage() {}
 
 func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[58]
+	mi := &file_tarn_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8111,7 +8363,7 @@ func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceAddress.ProtoReflect.Descriptor instead.
 func (*ServiceAddress) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ServiceAddress) GetPoolId() string {
@@ -8150,7 +8402,7 @@ type ReplicaServer struct {
 
 func (x *ReplicaServer) Reset() {
 	*x = ReplicaServer{}
-	mi := &file_tarn_v1_types_proto_msgTypes[59]
+	mi := &file_tarn_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8162,7 +8414,7 @@ func (x *ReplicaServer) String() string {
 func (*ReplicaServer) ProtoMessage() {}
 
 func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[59]
+	mi := &file_tarn_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8175,7 +8427,7 @@ func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaServer.ProtoReflect.Descriptor instead.
 func (*ReplicaServer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ReplicaServer) GetId() string {
@@ -8236,7 +8488,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	" \x01(\x04R\brevision\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd1\x10\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfb\x10\n" +
 	"\x05Share\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
@@ -8289,13 +8541,28 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x10former_addresses\x18\xfd\x01 \x03(\tR\x0fformerAddresses\x12-\n" +
 	"\x06origin\x18\x84\x02 \x01(\v2\x14.tarn.v1.ShareOriginR\x06origin\x126\n" +
 	"\thistories\x18\x85\x02 \x03(\v2\x17.tarn.v1.ReplicaHistoryR\thistories\x12\x1c\n" +
-	"\thome_zone\x18\x8e\x02 \x01(\tR\bhomeZone\x1a;\n" +
+	"\thome_zone\x18\x8e\x02 \x01(\tR\bhomeZone\x12(\n" +
+	"\x06mirror\x18\xac\x02 \x01(\v2\x0f.tarn.v1.MirrorR\x06mirror\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"s\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xad\x01\n" +
+	"\x06Mirror\x12)\n" +
+	"\x05slots\x18\x01 \x03(\v2\x13.tarn.v1.MirrorSlotR\x05slots\x12\x16\n" +
+	"\x06quorum\x18\x02 \x01(\rR\x06quorum\x12\x1a\n" +
+	"\brevision\x18\x03 \x01(\x04R\brevision\x12\x1f\n" +
+	"\vsnapshot_id\x18\x04 \x01(\tR\n" +
+	"snapshotId\x12#\n" +
+	"\rowner_leaving\x18\x05 \x01(\bR\fownerLeaving\"\x88\x01\n" +
+	"\n" +
+	"MirrorSlot\x12\x1d\n" +
+	"\n" +
+	"replica_id\x18\x01 \x01(\tR\treplicaId\x12(\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x12.tarn.v1.SlotStateR\x05state\x12\x17\n" +
+	"\ahost_id\x18\x03 \x01(\tR\x06hostId\x12\x18\n" +
+	"\aaddress\x18\x04 \x01(\tR\aaddress\"s\n" +
 	"\vShareOrigin\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\x06R\x04guid\x125\n" +
@@ -8449,7 +8716,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x04guid\x18\x03 \x01(\x06R\x04guid\x12\x1e\n" +
 	"\n" +
 	"replicated\x18\x04 \x01(\bR\n" +
-	"replicated\"\xe6\v\n" +
+	"replicated\"\xa2\f\n" +
 	"\aReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
@@ -8489,7 +8756,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"no_history\x18\x85\x02 \x01(\bR\tnoHistory\x12>\n" +
 	"\fbehind_since\x18\x8e\x02 \x01(\v2\x1a.google.protobuf.TimestampR\vbehindSince\x128\n" +
-	"\fmanual_reset\x18\x8f\x02 \x01(\v2\x14.tarn.v1.ManualResetR\vmanualReset\x1a;\n" +
+	"\fmanual_reset\x18\x8f\x02 \x01(\v2\x14.tarn.v1.ManualResetR\vmanualReset\x12\x1d\n" +
+	"\tcompanion\x18\xac\x02 \x01(\bR\tcompanion\x12\x1b\n" +
+	"\breplaced\x18\xad\x02 \x01(\bR\breplaced\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbe\x01\n" +
@@ -8684,7 +8953,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x06status\x18( \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe5\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfa\x02\n" +
 	"\x10SnapshotInstance\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
 	"\vsnapshot_id\x18\x02 \x01(\tR\n" +
@@ -8698,7 +8967,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"created_at\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x129\n" +
 	"\n" +
 	"updated_at\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\tupdatedAt\x12+\n" +
-	"\x11provider_location\x18\t \x01(\tR\x10providerLocation\"\xf0\x04\n" +
+	"\x11provider_location\x18\t \x01(\tR\x10providerLocation\x12\x13\n" +
+	"\x04guid\x18\xac\x02 \x01(\x06R\x04guid\"\xf0\x04\n" +
 	"\n" +
 	"AccessRule\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
@@ -8987,7 +9257,13 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x1cREPLICATION_TYPE_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19REPLICATION_TYPE_WRITABLE\x10\x01\x12\x1d\n" +
 	"\x19REPLICATION_TYPE_READABLE\x10\x02\x12\x17\n" +
-	"\x13REPLICATION_TYPE_DR\x10\x03*q\n" +
+	"\x13REPLICATION_TYPE_DR\x10\x03*\x88\x01\n" +
+	"\tSlotState\x12\x1a\n" +
+	"\x16SLOT_STATE_UNSPECIFIED\x10\x00\x12\x16\n" +
+	"\x12SLOT_STATE_MARKING\x10\x01\x12\x16\n" +
+	"\x12SLOT_STATE_FILLING\x10\x02\x12\x17\n" +
+	"\x13SLOT_STATE_COMPLETE\x10\x03\x12\x16\n" +
+	"\x12SLOT_STATE_LEAVING\x10\x04*q\n" +
 	"\n" +
 	"StateMaker\x12\x1b\n" +
 	"\x17STATE_MAKER_UNSPECIFIED\x10\x00\x12\x14\n" +
@@ -9161,277 +9437,283 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 	return file_tarn_v1_types_proto_rawDescData
 }
 
-var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 24)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 71)
+var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 25)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 73)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
 	(ReplicationType)(0),          // 2: tarn.v1.ReplicationType
-	(StateMaker)(0),               // 3: tarn.v1.StateMaker
-	(ServingState)(0),             // 4: tarn.v1.ServingState
-	(ServingCause)(0),             // 5: tarn.v1.ServingCause
-	(FencingPhase)(0),             // 6: tarn.v1.FencingPhase
-	(PromotionMode)(0),            // 7: tarn.v1.PromotionMode
-	(FencingProof)(0),             // 8: tarn.v1.FencingProof
-	(WaitReason)(0),               // 9: tarn.v1.WaitReason
-	(WriteState)(0),               // 10: tarn.v1.WriteState
-	(KeyState)(0),                 // 11: tarn.v1.KeyState
-	(ReplicaErrorCode)(0),         // 12: tarn.v1.ReplicaErrorCode
-	(RetentionReason)(0),          // 13: tarn.v1.RetentionReason
-	(AccessLevel)(0),              // 14: tarn.v1.AccessLevel
-	(AccessRuleState)(0),          // 15: tarn.v1.AccessRuleState
-	(AccessRulesStatus)(0),        // 16: tarn.v1.AccessRulesStatus
-	(Role)(0),                     // 17: tarn.v1.Role
-	(HostState)(0),                // 18: tarn.v1.HostState
-	(HostAdminState)(0),           // 19: tarn.v1.HostAdminState
-	(FenceClass)(0),               // 20: tarn.v1.FenceClass
-	(MissingProof)(0),             // 21: tarn.v1.MissingProof
-	(LockAction)(0),               // 22: tarn.v1.LockAction
-	(OnIsolation)(0),              // 23: tarn.v1.OnIsolation
-	(*ShareType)(nil),             // 24: tarn.v1.ShareType
-	(*Share)(nil),                 // 25: tarn.v1.Share
-	(*ShareOrigin)(nil),           // 26: tarn.v1.ShareOrigin
-	(*ReplicaHistory)(nil),        // 27: tarn.v1.ReplicaHistory
-	(*HistoryExtent)(nil),         // 28: tarn.v1.HistoryExtent
-	(*HistoryState)(nil),          // 29: tarn.v1.HistoryState
-	(*Serving)(nil),               // 30: tarn.v1.Serving
-	(*Fencing)(nil),               // 31: tarn.v1.Fencing
-	(*UnknownReplica)(nil),        // 32: tarn.v1.UnknownReplica
-	(*SecondConsent)(nil),         // 33: tarn.v1.SecondConsent
-	(*Preparation)(nil),           // 34: tarn.v1.Preparation
-	(*WriteRight)(nil),            // 35: tarn.v1.WriteRight
-	(*LineageEntry)(nil),          // 36: tarn.v1.LineageEntry
-	(*Consent)(nil),               // 37: tarn.v1.Consent
-	(*LossReport)(nil),            // 38: tarn.v1.LossReport
-	(*Loss)(nil),                  // 39: tarn.v1.Loss
-	(*LostSnapshot)(nil),          // 40: tarn.v1.LostSnapshot
-	(*Replica)(nil),               // 41: tarn.v1.Replica
-	(*ManualReset)(nil),           // 42: tarn.v1.ManualReset
-	(*ReplicaObservation)(nil),    // 43: tarn.v1.ReplicaObservation
-	(*TransferProgress)(nil),      // 44: tarn.v1.TransferProgress
-	(*ReplicaError)(nil),          // 45: tarn.v1.ReplicaError
-	(*KeepPolicy)(nil),            // 46: tarn.v1.KeepPolicy
-	(*KeepRule)(nil),              // 47: tarn.v1.KeepRule
-	(*RetentionCause)(nil),        // 48: tarn.v1.RetentionCause
-	(*RetentionVerdict)(nil),      // 49: tarn.v1.RetentionVerdict
-	(*RetentionPreview)(nil),      // 50: tarn.v1.RetentionPreview
-	(*DivergentCopy)(nil),         // 51: tarn.v1.DivergentCopy
-	(*PurgeOrder)(nil),            // 52: tarn.v1.PurgeOrder
-	(*DivergentDetail)(nil),       // 53: tarn.v1.DivergentDetail
-	(*DivergentSnapshot)(nil),     // 54: tarn.v1.DivergentSnapshot
-	(*ManageFinding)(nil),         // 55: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 56: tarn.v1.BaseFinding
-	(*ExportLocation)(nil),        // 57: tarn.v1.ExportLocation
-	(*Snapshot)(nil),              // 58: tarn.v1.Snapshot
-	(*SnapshotInstance)(nil),      // 59: tarn.v1.SnapshotInstance
-	(*AccessRule)(nil),            // 60: tarn.v1.AccessRule
-	(*MetadataChange)(nil),        // 61: tarn.v1.MetadataChange
-	(*RuleError)(nil),             // 62: tarn.v1.RuleError
-	(*RefusedRegistration)(nil),   // 63: tarn.v1.RefusedRegistration
-	(*Host)(nil),                  // 64: tarn.v1.Host
-	(*HeldSetting)(nil),           // 65: tarn.v1.HeldSetting
-	(*Pool)(nil),                  // 66: tarn.v1.Pool
-	(*AvailabilityZone)(nil),      // 67: tarn.v1.AvailabilityZone
-	(*QuotaLimits)(nil),           // 68: tarn.v1.QuotaLimits
-	(*QuotaUsage)(nil),            // 69: tarn.v1.QuotaUsage
-	(*UserMessage)(nil),           // 70: tarn.v1.UserMessage
-	(*FieldViolation)(nil),        // 71: tarn.v1.FieldViolation
-	(*NotLeader)(nil),             // 72: tarn.v1.NotLeader
-	(*IdentityRevoked)(nil),       // 73: tarn.v1.IdentityRevoked
-	(*OwnerSilent)(nil),           // 74: tarn.v1.OwnerSilent
-	(*PlacementFailure)(nil),      // 75: tarn.v1.PlacementFailure
-	(*PoolRefusal)(nil),           // 76: tarn.v1.PoolRefusal
-	(*QuotaExceeded)(nil),         // 77: tarn.v1.QuotaExceeded
-	(*AuditRecord)(nil),           // 78: tarn.v1.AuditRecord
-	(*AuditLink)(nil),             // 79: tarn.v1.AuditLink
-	(*User)(nil),                  // 80: tarn.v1.User
-	(*Lock)(nil),                  // 81: tarn.v1.Lock
-	(*ServiceAddress)(nil),        // 82: tarn.v1.ServiceAddress
-	(*ReplicaServer)(nil),         // 83: tarn.v1.ReplicaServer
-	nil,                           // 84: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 85: tarn.v1.Share.MetadataEntry
-	nil,                           // 86: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 87: tarn.v1.Replica.MetadataEntry
-	nil,                           // 88: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 89: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 90: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 91: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 92: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 93: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 94: tarn.v1.PlacementFailure.RefusedByEntry
-	(*timestamppb.Timestamp)(nil), // 95: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 96: google.protobuf.Duration
+	(SlotState)(0),                // 3: tarn.v1.SlotState
+	(StateMaker)(0),               // 4: tarn.v1.StateMaker
+	(ServingState)(0),             // 5: tarn.v1.ServingState
+	(ServingCause)(0),             // 6: tarn.v1.ServingCause
+	(FencingPhase)(0),             // 7: tarn.v1.FencingPhase
+	(PromotionMode)(0),            // 8: tarn.v1.PromotionMode
+	(FencingProof)(0),             // 9: tarn.v1.FencingProof
+	(WaitReason)(0),               // 10: tarn.v1.WaitReason
+	(WriteState)(0),               // 11: tarn.v1.WriteState
+	(KeyState)(0),                 // 12: tarn.v1.KeyState
+	(ReplicaErrorCode)(0),         // 13: tarn.v1.ReplicaErrorCode
+	(RetentionReason)(0),          // 14: tarn.v1.RetentionReason
+	(AccessLevel)(0),              // 15: tarn.v1.AccessLevel
+	(AccessRuleState)(0),          // 16: tarn.v1.AccessRuleState
+	(AccessRulesStatus)(0),        // 17: tarn.v1.AccessRulesStatus
+	(Role)(0),                     // 18: tarn.v1.Role
+	(HostState)(0),                // 19: tarn.v1.HostState
+	(HostAdminState)(0),           // 20: tarn.v1.HostAdminState
+	(FenceClass)(0),               // 21: tarn.v1.FenceClass
+	(MissingProof)(0),             // 22: tarn.v1.MissingProof
+	(LockAction)(0),               // 23: tarn.v1.LockAction
+	(OnIsolation)(0),              // 24: tarn.v1.OnIsolation
+	(*ShareType)(nil),             // 25: tarn.v1.ShareType
+	(*Share)(nil),                 // 26: tarn.v1.Share
+	(*Mirror)(nil),                // 27: tarn.v1.Mirror
+	(*MirrorSlot)(nil),            // 28: tarn.v1.MirrorSlot
+	(*ShareOrigin)(nil),           // 29: tarn.v1.ShareOrigin
+	(*ReplicaHistory)(nil),        // 30: tarn.v1.ReplicaHistory
+	(*HistoryExtent)(nil),         // 31: tarn.v1.HistoryExtent
+	(*HistoryState)(nil),          // 32: tarn.v1.HistoryState
+	(*Serving)(nil),               // 33: tarn.v1.Serving
+	(*Fencing)(nil),               // 34: tarn.v1.Fencing
+	(*UnknownReplica)(nil),        // 35: tarn.v1.UnknownReplica
+	(*SecondConsent)(nil),         // 36: tarn.v1.SecondConsent
+	(*Preparation)(nil),           // 37: tarn.v1.Preparation
+	(*WriteRight)(nil),            // 38: tarn.v1.WriteRight
+	(*LineageEntry)(nil),          // 39: tarn.v1.LineageEntry
+	(*Consent)(nil),               // 40: tarn.v1.Consent
+	(*LossReport)(nil),            // 41: tarn.v1.LossReport
+	(*Loss)(nil),                  // 42: tarn.v1.Loss
+	(*LostSnapshot)(nil),          // 43: tarn.v1.LostSnapshot
+	(*Replica)(nil),               // 44: tarn.v1.Replica
+	(*ManualReset)(nil),           // 45: tarn.v1.ManualReset
+	(*ReplicaObservation)(nil),    // 46: tarn.v1.ReplicaObservation
+	(*TransferProgress)(nil),      // 47: tarn.v1.TransferProgress
+	(*ReplicaError)(nil),          // 48: tarn.v1.ReplicaError
+	(*KeepPolicy)(nil),            // 49: tarn.v1.KeepPolicy
+	(*KeepRule)(nil),              // 50: tarn.v1.KeepRule
+	(*RetentionCause)(nil),        // 51: tarn.v1.RetentionCause
+	(*RetentionVerdict)(nil),      // 52: tarn.v1.RetentionVerdict
+	(*RetentionPreview)(nil),      // 53: tarn.v1.RetentionPreview
+	(*DivergentCopy)(nil),         // 54: tarn.v1.DivergentCopy
+	(*PurgeOrder)(nil),            // 55: tarn.v1.PurgeOrder
+	(*DivergentDetail)(nil),       // 56: tarn.v1.DivergentDetail
+	(*DivergentSnapshot)(nil),     // 57: tarn.v1.DivergentSnapshot
+	(*ManageFinding)(nil),         // 58: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 59: tarn.v1.BaseFinding
+	(*ExportLocation)(nil),        // 60: tarn.v1.ExportLocation
+	(*Snapshot)(nil),              // 61: tarn.v1.Snapshot
+	(*SnapshotInstance)(nil),      // 62: tarn.v1.SnapshotInstance
+	(*AccessRule)(nil),            // 63: tarn.v1.AccessRule
+	(*MetadataChange)(nil),        // 64: tarn.v1.MetadataChange
+	(*RuleError)(nil),             // 65: tarn.v1.RuleError
+	(*RefusedRegistration)(nil),   // 66: tarn.v1.RefusedRegistration
+	(*Host)(nil),                  // 67: tarn.v1.Host
+	(*HeldSetting)(nil),           // 68: tarn.v1.HeldSetting
+	(*Pool)(nil),                  // 69: tarn.v1.Pool
+	(*AvailabilityZone)(nil),      // 70: tarn.v1.AvailabilityZone
+	(*QuotaLimits)(nil),           // 71: tarn.v1.QuotaLimits
+	(*QuotaUsage)(nil),            // 72: tarn.v1.QuotaUsage
+	(*UserMessage)(nil),           // 73: tarn.v1.UserMessage
+	(*FieldViolation)(nil),        // 74: tarn.v1.FieldViolation
+	(*NotLeader)(nil),             // 75: tarn.v1.NotLeader
+	(*IdentityRevoked)(nil),       // 76: tarn.v1.IdentityRevoked
+	(*OwnerSilent)(nil),           // 77: tarn.v1.OwnerSilent
+	(*PlacementFailure)(nil),      // 78: tarn.v1.PlacementFailure
+	(*PoolRefusal)(nil),           // 79: tarn.v1.PoolRefusal
+	(*QuotaExceeded)(nil),         // 80: tarn.v1.QuotaExceeded
+	(*AuditRecord)(nil),           // 81: tarn.v1.AuditRecord
+	(*AuditLink)(nil),             // 82: tarn.v1.AuditLink
+	(*User)(nil),                  // 83: tarn.v1.User
+	(*Lock)(nil),                  // 84: tarn.v1.Lock
+	(*ServiceAddress)(nil),        // 85: tarn.v1.ServiceAddress
+	(*ReplicaServer)(nil),         // 86: tarn.v1.ReplicaServer
+	nil,                           // 87: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 88: tarn.v1.Share.MetadataEntry
+	nil,                           // 89: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 90: tarn.v1.Replica.MetadataEntry
+	nil,                           // 91: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 92: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 93: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 94: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 95: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 96: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 97: tarn.v1.PlacementFailure.RefusedByEntry
+	(*timestamppb.Timestamp)(nil), // 98: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 99: google.protobuf.Duration
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	84,  // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	95,  // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	95,  // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	87,  // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	98,  // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	98,  // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	85,  // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	96,  // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	95,  // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	95,  // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
-	31,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
+	88,  // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	99,  // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	98,  // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	98,  // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	34,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	86,  // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
-	39,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	95,  // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	89,  // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	42,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
+	98,  // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
-	16,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
-	57,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
-	30,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
-	82,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
-	26,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
-	27,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
-	95,  // 20: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
-	28,  // 21: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
-	95,  // 22: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	95,  // 23: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
-	3,   // 24: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
-	4,   // 25: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
-	5,   // 26: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	95,  // 27: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
-	6,   // 28: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
-	7,   // 29: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
-	8,   // 30: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	37,  // 31: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	38,  // 32: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	95,  // 33: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	36,  // 34: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	34,  // 35: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	33,  // 36: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	95,  // 37: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	32,  // 38: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	35,  // 39: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
-	23,  // 40: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	95,  // 41: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	52,  // 42: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	95,  // 43: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	95,  // 44: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	95,  // 45: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	37,  // 46: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	33,  // 47: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
-	8,   // 48: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	95,  // 49: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
-	10,  // 50: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
-	9,   // 51: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
-	20,  // 52: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	95,  // 53: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	95,  // 54: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	96,  // 55: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	95,  // 56: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	96,  // 57: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	40,  // 58: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	95,  // 59: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	95,  // 60: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	38,  // 61: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	51,  // 62: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
-	0,   // 63: tarn.v1.Replica.status:type_name -> tarn.v1.Status
-	1,   // 64: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	95,  // 65: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	95,  // 66: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	95,  // 67: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	87,  // 68: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	57,  // 69: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	62,  // 70: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	95,  // 71: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	45,  // 72: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	51,  // 73: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	43,  // 74: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	83,  // 75: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	95,  // 76: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	42,  // 77: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	0,   // 78: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
-	1,   // 79: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	95,  // 80: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	95,  // 81: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	96,  // 82: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	44,  // 83: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	17,  // 84: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	95,  // 85: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	45,  // 86: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	11,  // 87: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	28,  // 88: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	96,  // 89: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	96,  // 90: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	12,  // 91: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	95,  // 92: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	47,  // 93: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	96,  // 94: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	96,  // 95: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	13,  // 96: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	95,  // 97: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	48,  // 98: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	95,  // 99: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	49,  // 100: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	95,  // 101: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	95,  // 102: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	52,  // 103: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	95,  // 104: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	51,  // 105: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	54,  // 106: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	95,  // 107: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	95,  // 108: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	95,  // 109: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	95,  // 110: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	95,  // 111: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 112: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	88,  // 113: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	95,  // 114: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	95,  // 115: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	95,  // 116: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 117: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 118: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 119: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	95,  // 120: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	95,  // 121: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	14,  // 122: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	89,  // 123: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	95,  // 124: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	95,  // 125: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	15,  // 126: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	90,  // 127: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	95,  // 128: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	66,  // 129: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	20,  // 130: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	18,  // 131: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	19,  // 132: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	95,  // 133: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	95,  // 134: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	91,  // 135: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	52,  // 136: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	95,  // 137: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	20,  // 138: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	95,  // 139: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	63,  // 140: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	95,  // 141: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	65,  // 142: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	2,   // 143: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	92,  // 144: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	95,  // 145: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	93,  // 146: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	95,  // 147: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	95,  // 148: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	96,  // 149: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	96,  // 150: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	21,  // 151: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	96,  // 152: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	38,  // 153: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	76,  // 154: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	94,  // 155: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	95,  // 156: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	95,  // 157: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	95,  // 158: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	95,  // 159: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	22,  // 160: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	95,  // 161: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	95,  // 162: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	95,  // 163: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	164, // [164:164] is the sub-list for method output_type
-	164, // [164:164] is the sub-list for method input_type
-	164, // [164:164] is the sub-list for extension type_name
-	164, // [164:164] is the sub-list for extension extendee
-	0,   // [0:164] is the sub-list for field type_name
+	17,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
+	60,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
+	33,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
+	85,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
+	29,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
+	30,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
+	27,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
+	28,  // 21: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
+	3,   // 22: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
+	98,  // 23: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	31,  // 24: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
+	98,  // 25: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	98,  // 26: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	4,   // 27: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
+	5,   // 28: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
+	6,   // 29: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
+	98,  // 30: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	7,   // 31: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
+	8,   // 32: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
+	9,   // 33: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
+	40,  // 34: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	41,  // 35: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	98,  // 36: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	39,  // 37: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	37,  // 38: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	36,  // 39: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	98,  // 40: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	35,  // 41: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	38,  // 42: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	24,  // 43: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
+	98,  // 44: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	55,  // 45: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	98,  // 46: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	98,  // 47: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	98,  // 48: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	40,  // 49: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	36,  // 50: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	9,   // 51: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
+	98,  // 52: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	11,  // 53: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
+	10,  // 54: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
+	21,  // 55: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
+	98,  // 56: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	98,  // 57: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	99,  // 58: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	98,  // 59: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	99,  // 60: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	43,  // 61: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	98,  // 62: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	98,  // 63: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	41,  // 64: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	54,  // 65: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	0,   // 66: tarn.v1.Replica.status:type_name -> tarn.v1.Status
+	1,   // 67: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
+	98,  // 68: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	98,  // 69: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	98,  // 70: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	90,  // 71: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	60,  // 72: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	65,  // 73: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	98,  // 74: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	48,  // 75: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	54,  // 76: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	46,  // 77: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	86,  // 78: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	98,  // 79: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	45,  // 80: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	0,   // 81: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
+	1,   // 82: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
+	98,  // 83: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	98,  // 84: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	99,  // 85: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	47,  // 86: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	18,  // 87: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	98,  // 88: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	48,  // 89: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	12,  // 90: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	31,  // 91: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	99,  // 92: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	99,  // 93: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	13,  // 94: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	98,  // 95: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	50,  // 96: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	99,  // 97: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	99,  // 98: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	14,  // 99: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	98,  // 100: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	51,  // 101: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	98,  // 102: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	52,  // 103: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	98,  // 104: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	98,  // 105: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	55,  // 106: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	98,  // 107: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	54,  // 108: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	57,  // 109: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	98,  // 110: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	98,  // 111: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	98,  // 112: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	98,  // 113: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	98,  // 114: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 115: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	91,  // 116: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	98,  // 117: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	98,  // 118: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	98,  // 119: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 120: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 121: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 122: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	98,  // 123: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	98,  // 124: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	15,  // 125: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	92,  // 126: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	98,  // 127: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	98,  // 128: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	16,  // 129: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	93,  // 130: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	98,  // 131: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	69,  // 132: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	21,  // 133: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	19,  // 134: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	20,  // 135: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	98,  // 136: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	98,  // 137: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	94,  // 138: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	55,  // 139: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	98,  // 140: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	21,  // 141: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	98,  // 142: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	66,  // 143: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	98,  // 144: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	68,  // 145: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	2,   // 146: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	95,  // 147: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	98,  // 148: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	96,  // 149: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	98,  // 150: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	98,  // 151: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	99,  // 152: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	99,  // 153: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	22,  // 154: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	99,  // 155: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	41,  // 156: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	79,  // 157: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	97,  // 158: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	98,  // 159: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	98,  // 160: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	98,  // 161: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	98,  // 162: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	23,  // 163: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	98,  // 164: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	98,  // 165: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	98,  // 166: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	167, // [167:167] is the sub-list for method output_type
+	167, // [167:167] is the sub-list for method input_type
+	167, // [167:167] is the sub-list for extension type_name
+	167, // [167:167] is the sub-list for extension extendee
+	0,   // [0:167] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -9439,14 +9721,14 @@ func file_tarn_v1_types_proto_init() {
 	if File_tarn_v1_types_proto != nil {
 		return
 	}
-	file_tarn_v1_types_proto_msgTypes[33].OneofWrappers = []any{}
+	file_tarn_v1_types_proto_msgTypes[35].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
-			NumEnums:      24,
-			NumMessages:   71,
+			NumEnums:      25,
+			NumMessages:   73,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

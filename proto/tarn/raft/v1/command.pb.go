@@ -27,6 +27,81 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// MirrorStep is a step that the leader derives from the reports of a writable share's hosts.
+type MirrorStep int32
+
+const (
+	MirrorStep_MIRROR_STEP_UNSPECIFIED MirrorStep = 0
+	// The slots in state MARKING become FILLING.
+	MirrorStep_MIRROR_STEP_FILL         MirrorStep = 1
+	MirrorStep_MIRROR_STEP_RAISE_QUORUM MirrorStep = 2
+	// The slots in state FILLING become COMPLETE, and their replicas active.
+	MirrorStep_MIRROR_STEP_COMPLETE     MirrorStep = 3
+	MirrorStep_MIRROR_STEP_LOWER_QUORUM MirrorStep = 4
+	// The slots in state LEAVING become empty.
+	MirrorStep_MIRROR_STEP_RELEASE MirrorStep = 5
+	// Sets Mirror.owner_leaving.
+	MirrorStep_MIRROR_STEP_DISMISS_OWNER  MirrorStep = 6
+	MirrorStep_MIRROR_STEP_PASS_OWNER     MirrorStep = 7
+	MirrorStep_MIRROR_STEP_BEGIN_SNAPSHOT MirrorStep = 8
+	MirrorStep_MIRROR_STEP_END_SNAPSHOT   MirrorStep = 9
+)
+
+// Enum value maps for MirrorStep.
+var (
+	MirrorStep_name = map[int32]string{
+		0: "MIRROR_STEP_UNSPECIFIED",
+		1: "MIRROR_STEP_FILL",
+		2: "MIRROR_STEP_RAISE_QUORUM",
+		3: "MIRROR_STEP_COMPLETE",
+		4: "MIRROR_STEP_LOWER_QUORUM",
+		5: "MIRROR_STEP_RELEASE",
+		6: "MIRROR_STEP_DISMISS_OWNER",
+		7: "MIRROR_STEP_PASS_OWNER",
+		8: "MIRROR_STEP_BEGIN_SNAPSHOT",
+		9: "MIRROR_STEP_END_SNAPSHOT",
+	}
+	MirrorStep_value = map[string]int32{
+		"MIRROR_STEP_UNSPECIFIED":    0,
+		"MIRROR_STEP_FILL":           1,
+		"MIRROR_STEP_RAISE_QUORUM":   2,
+		"MIRROR_STEP_COMPLETE":       3,
+		"MIRROR_STEP_LOWER_QUORUM":   4,
+		"MIRROR_STEP_RELEASE":        5,
+		"MIRROR_STEP_DISMISS_OWNER":  6,
+		"MIRROR_STEP_PASS_OWNER":     7,
+		"MIRROR_STEP_BEGIN_SNAPSHOT": 8,
+		"MIRROR_STEP_END_SNAPSHOT":   9,
+	}
+)
+
+func (x MirrorStep) Enum() *MirrorStep {
+	p := new(MirrorStep)
+	*p = x
+	return p
+}
+
+func (x MirrorStep) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (MirrorStep) Descriptor() protoreflect.EnumDescriptor {
+	return file_tarn_raft_v1_command_proto_enumTypes[0].Descriptor()
+}
+
+func (MirrorStep) Type() protoreflect.EnumType {
+	return &file_tarn_raft_v1_command_proto_enumTypes[0]
+}
+
+func (x MirrorStep) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use MirrorStep.Descriptor instead.
+func (MirrorStep) EnumDescriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{0}
+}
+
 // Command is one entry of the Raft log. The proposer fills in all times and ids, so that applying it
 // is deterministic.
 type Command struct {
@@ -2406,8 +2481,12 @@ type CreateReplica struct {
 	Replica *v1.Replica            `protobuf:"bytes,1,opt,name=replica,proto3" json:"replica,omitempty"`
 	// snapshot id -> id of the new instance.
 	SnapshotInstanceIds map[string]string `protobuf:"bytes,2,rep,name=snapshot_instance_ids,json=snapshotInstanceIds,proto3" json:"snapshot_instance_ids,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// For a writable share, from command version 8 on: the third replica, which comes with the second, or
+	// else the id of the replica that the new one replaces.
+	Companion     *v1.Replica `protobuf:"bytes,3,opt,name=companion,proto3" json:"companion,omitempty"`
+	Replaces      string      `protobuf:"bytes,4,opt,name=replaces,proto3" json:"replaces,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CreateReplica) Reset() {
@@ -2452,6 +2531,20 @@ func (x *CreateReplica) GetSnapshotInstanceIds() map[string]string {
 		return x.SnapshotInstanceIds
 	}
 	return nil
+}
+
+func (x *CreateReplica) GetCompanion() *v1.Replica {
+	if x != nil {
+		return x.Companion
+	}
+	return nil
+}
+
+func (x *CreateReplica) GetReplaces() string {
+	if x != nil {
+		return x.Replaces
+	}
+	return ""
 }
 
 type UpdateReplicaMetadata struct {
@@ -5089,7 +5182,9 @@ type ShareTransition struct {
 	Isolation *IsolationChange `protobuf:"bytes,240,opt,name=isolation,proto3" json:"isolation,omitempty"`
 	// A secondary has data of this epoch, which another control plane issued after a takeover. The owner
 	// continues with a higher epoch. From command version 7 on.
-	ForeignEpoch  uint64 `protobuf:"varint,241,opt,name=foreign_epoch,json=foreignEpoch,proto3" json:"foreign_epoch,omitempty"`
+	ForeignEpoch uint64 `protobuf:"varint,241,opt,name=foreign_epoch,json=foreignEpoch,proto3" json:"foreign_epoch,omitempty"`
+	// From command version 8 on.
+	Mirror        *MirrorChange `protobuf:"bytes,300,opt,name=mirror,proto3" json:"mirror,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5187,6 +5282,76 @@ func (x *ShareTransition) GetForeignEpoch() uint64 {
 	return 0
 }
 
+func (x *ShareTransition) GetMirror() *MirrorChange {
+	if x != nil {
+		return x.Mirror
+	}
+	return nil
+}
+
+// MirrorChange advances the membership of a writable share by one step.
+type MirrorChange struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Guard: applies only while Mirror.revision has this value.
+	ExpectedRevision uint64     `protobuf:"varint,1,opt,name=expected_revision,json=expectedRevision,proto3" json:"expected_revision,omitempty"`
+	Step             MirrorStep `protobuf:"varint,2,opt,name=step,proto3,enum=tarn.raft.v1.MirrorStep" json:"step,omitempty"`
+	// With PASS_OWNER the new owner, and with BEGIN_SNAPSHOT the snapshot.
+	Id            string `protobuf:"bytes,3,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MirrorChange) Reset() {
+	*x = MirrorChange{}
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MirrorChange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MirrorChange) ProtoMessage() {}
+
+func (x *MirrorChange) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MirrorChange.ProtoReflect.Descriptor instead.
+func (*MirrorChange) Descriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{60}
+}
+
+func (x *MirrorChange) GetExpectedRevision() uint64 {
+	if x != nil {
+		return x.ExpectedRevision
+	}
+	return 0
+}
+
+func (x *MirrorChange) GetStep() MirrorStep {
+	if x != nil {
+		return x.Step
+	}
+	return MirrorStep_MIRROR_STEP_UNSPECIFIED
+}
+
+func (x *MirrorChange) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
 // FoundEpochs holds the epochs that hosts reported after a restore.
 type FoundEpochs struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5207,7 +5372,7 @@ type FoundEpochs struct {
 
 func (x *FoundEpochs) Reset() {
 	*x = FoundEpochs{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5219,7 +5384,7 @@ func (x *FoundEpochs) String() string {
 func (*FoundEpochs) ProtoMessage() {}
 
 func (x *FoundEpochs) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[60]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5232,7 +5397,7 @@ func (x *FoundEpochs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundEpochs.ProtoReflect.Descriptor instead.
 func (*FoundEpochs) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{60}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *FoundEpochs) GetExpectedEpoch() uint64 {
@@ -5289,7 +5454,7 @@ type DismissUnknownReplica struct {
 
 func (x *DismissUnknownReplica) Reset() {
 	*x = DismissUnknownReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5301,7 +5466,7 @@ func (x *DismissUnknownReplica) String() string {
 func (*DismissUnknownReplica) ProtoMessage() {}
 
 func (x *DismissUnknownReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[61]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5314,7 +5479,7 @@ func (x *DismissUnknownReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DismissUnknownReplica.ProtoReflect.Descriptor instead.
 func (*DismissUnknownReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{61}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *DismissUnknownReplica) GetShareId() string {
@@ -5345,7 +5510,7 @@ type CommitDemotion struct {
 
 func (x *CommitDemotion) Reset() {
 	*x = CommitDemotion{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5357,7 +5522,7 @@ func (x *CommitDemotion) String() string {
 func (*CommitDemotion) ProtoMessage() {}
 
 func (x *CommitDemotion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[62]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5370,7 +5535,7 @@ func (x *CommitDemotion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitDemotion.ProtoReflect.Descriptor instead.
 func (*CommitDemotion) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{62}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *CommitDemotion) GetShareId() string {
@@ -5422,7 +5587,7 @@ type CommitSeal struct {
 
 func (x *CommitSeal) Reset() {
 	*x = CommitSeal{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5434,7 +5599,7 @@ func (x *CommitSeal) String() string {
 func (*CommitSeal) ProtoMessage() {}
 
 func (x *CommitSeal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[63]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5447,7 +5612,7 @@ func (x *CommitSeal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitSeal.ProtoReflect.Descriptor instead.
 func (*CommitSeal) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{63}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *CommitSeal) GetShareId() string {
@@ -5500,7 +5665,7 @@ type CommitProof struct {
 
 func (x *CommitProof) Reset() {
 	*x = CommitProof{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5512,7 +5677,7 @@ func (x *CommitProof) String() string {
 func (*CommitProof) ProtoMessage() {}
 
 func (x *CommitProof) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[64]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5525,7 +5690,7 @@ func (x *CommitProof) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CommitProof.ProtoReflect.Descriptor instead.
 func (*CommitProof) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{64}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *CommitProof) GetShareId() string {
@@ -5587,7 +5752,7 @@ type Activate struct {
 
 func (x *Activate) Reset() {
 	*x = Activate{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5599,7 +5764,7 @@ func (x *Activate) String() string {
 func (*Activate) ProtoMessage() {}
 
 func (x *Activate) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[65]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5612,7 +5777,7 @@ func (x *Activate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activate.ProtoReflect.Descriptor instead.
 func (*Activate) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{65}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Activate) GetShareId() string {
@@ -5662,7 +5827,7 @@ type AcknowledgeLoss struct {
 
 func (x *AcknowledgeLoss) Reset() {
 	*x = AcknowledgeLoss{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5674,7 +5839,7 @@ func (x *AcknowledgeLoss) String() string {
 func (*AcknowledgeLoss) ProtoMessage() {}
 
 func (x *AcknowledgeLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[66]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5687,7 +5852,7 @@ func (x *AcknowledgeLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeLoss.ProtoReflect.Descriptor instead.
 func (*AcknowledgeLoss) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{66}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *AcknowledgeLoss) GetShareId() string {
@@ -5714,7 +5879,7 @@ type CheckHash struct {
 
 func (x *CheckHash) Reset() {
 	*x = CheckHash{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5726,7 +5891,7 @@ func (x *CheckHash) String() string {
 func (*CheckHash) ProtoMessage() {}
 
 func (x *CheckHash) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[67]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5739,7 +5904,7 @@ func (x *CheckHash) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckHash.ProtoReflect.Descriptor instead.
 func (*CheckHash) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{67}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *CheckHash) GetIndex() uint64 {
@@ -5765,7 +5930,7 @@ type InitCluster struct {
 
 func (x *InitCluster) Reset() {
 	*x = InitCluster{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5777,7 +5942,7 @@ func (x *InitCluster) String() string {
 func (*InitCluster) ProtoMessage() {}
 
 func (x *InitCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[68]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5790,7 +5955,7 @@ func (x *InitCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InitCluster.ProtoReflect.Descriptor instead.
 func (*InitCluster) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{68}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *InitCluster) GetClusterId() string {
@@ -5810,7 +5975,7 @@ type SetCommandVersion struct {
 
 func (x *SetCommandVersion) Reset() {
 	*x = SetCommandVersion{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5822,7 +5987,7 @@ func (x *SetCommandVersion) String() string {
 func (*SetCommandVersion) ProtoMessage() {}
 
 func (x *SetCommandVersion) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[69]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5835,7 +6000,7 @@ func (x *SetCommandVersion) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetCommandVersion.ProtoReflect.Descriptor instead.
 func (*SetCommandVersion) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{69}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *SetCommandVersion) GetVersion() uint32 {
@@ -5861,7 +6026,7 @@ type SetLeaseWait struct {
 
 func (x *SetLeaseWait) Reset() {
 	*x = SetLeaseWait{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5873,7 +6038,7 @@ func (x *SetLeaseWait) String() string {
 func (*SetLeaseWait) ProtoMessage() {}
 
 func (x *SetLeaseWait) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[70]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5886,7 +6051,7 @@ func (x *SetLeaseWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLeaseWait.ProtoReflect.Descriptor instead.
 func (*SetLeaseWait) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{70}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *SetLeaseWait) GetWait() *durationpb.Duration {
@@ -5919,7 +6084,7 @@ type SnapshotHeader struct {
 
 func (x *SnapshotHeader) Reset() {
 	*x = SnapshotHeader{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5931,7 +6096,7 @@ func (x *SnapshotHeader) String() string {
 func (*SnapshotHeader) ProtoMessage() {}
 
 func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[71]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5944,7 +6109,7 @@ func (x *SnapshotHeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotHeader.ProtoReflect.Descriptor instead.
 func (*SnapshotHeader) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{71}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *SnapshotHeader) GetFormat() uint32 {
@@ -6025,7 +6190,7 @@ type SnapshotRecord struct {
 
 func (x *SnapshotRecord) Reset() {
 	*x = SnapshotRecord{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6037,7 +6202,7 @@ func (x *SnapshotRecord) String() string {
 func (*SnapshotRecord) ProtoMessage() {}
 
 func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[72]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6050,7 +6215,7 @@ func (x *SnapshotRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SnapshotRecord.ProtoReflect.Descriptor instead.
 func (*SnapshotRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{72}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *SnapshotRecord) GetRecord() isSnapshotRecord_Record {
@@ -6347,7 +6512,7 @@ type KeptAudit struct {
 
 func (x *KeptAudit) Reset() {
 	*x = KeptAudit{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6359,7 +6524,7 @@ func (x *KeptAudit) String() string {
 func (*KeptAudit) ProtoMessage() {}
 
 func (x *KeptAudit) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[73]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6372,7 +6537,7 @@ func (x *KeptAudit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeptAudit.ProtoReflect.Descriptor instead.
 func (*KeptAudit) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{73}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *KeptAudit) GetRecord() *v1.AuditRecord {
@@ -6400,7 +6565,7 @@ type PurgeUnknownReplica struct {
 
 func (x *PurgeUnknownReplica) Reset() {
 	*x = PurgeUnknownReplica{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6412,7 +6577,7 @@ func (x *PurgeUnknownReplica) String() string {
 func (*PurgeUnknownReplica) ProtoMessage() {}
 
 func (x *PurgeUnknownReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[74]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6425,7 +6590,7 @@ func (x *PurgeUnknownReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeUnknownReplica.ProtoReflect.Descriptor instead.
 func (*PurgeUnknownReplica) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{74}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *PurgeUnknownReplica) GetOrder() *v1.PurgeOrder {
@@ -6447,7 +6612,7 @@ type IsolationChange struct {
 
 func (x *IsolationChange) Reset() {
 	*x = IsolationChange{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[75]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6459,7 +6624,7 @@ func (x *IsolationChange) String() string {
 func (*IsolationChange) ProtoMessage() {}
 
 func (x *IsolationChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[75]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6472,7 +6637,7 @@ func (x *IsolationChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IsolationChange.ProtoReflect.Descriptor instead.
 func (*IsolationChange) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{75}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *IsolationChange) GetTo() v1.OnIsolation {
@@ -6505,7 +6670,7 @@ type DeleteNetwork struct {
 
 func (x *DeleteNetwork) Reset() {
 	*x = DeleteNetwork{}
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[76]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6517,7 +6682,7 @@ func (x *DeleteNetwork) String() string {
 func (*DeleteNetwork) ProtoMessage() {}
 
 func (x *DeleteNetwork) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_raft_v1_command_proto_msgTypes[76]
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6530,7 +6695,7 @@ func (x *DeleteNetwork) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteNetwork.ProtoReflect.Descriptor instead.
 func (*DeleteNetwork) Descriptor() ([]byte, []int) {
-	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{76}
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *DeleteNetwork) GetId() string {
@@ -6731,10 +6896,12 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x11expected_revision\x18\x02 \x01(\x04R\x10expectedRevision\"K\n" +
 	"\x10ResetShareStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12'\n" +
-	"\x06status\x18\x02 \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\"\xed\x01\n" +
+	"\x06status\x18\x02 \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\"\xb9\x02\n" +
 	"\rCreateReplica\x12*\n" +
 	"\areplica\x18\x01 \x01(\v2\x10.tarn.v1.ReplicaR\areplica\x12h\n" +
-	"\x15snapshot_instance_ids\x18\x02 \x03(\v24.tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntryR\x13snapshotInstanceIds\x1aF\n" +
+	"\x15snapshot_instance_ids\x18\x02 \x03(\v24.tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntryR\x13snapshotInstanceIds\x12.\n" +
+	"\tcompanion\x18\x03 \x01(\v2\x10.tarn.v1.ReplicaR\tcompanion\x12\x1a\n" +
+	"\breplaces\x18\x04 \x01(\tR\breplaces\x1aF\n" +
 	"\x18SnapshotInstanceIdsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x92\x02\n" +
@@ -6952,7 +7119,7 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x04guid\x18\x02 \x01(\x06R\x04guid\"2\n" +
 	"\x11RemovalTransition\x12\x1d\n" +
 	"\n" +
-	"replica_id\x18\x01 \x01(\tR\treplicaId\"\x96\x03\n" +
+	"replica_id\x18\x01 \x01(\tR\treplicaId\"\xcb\x03\n" +
 	"\x0fShareTransition\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x129\n" +
 	"\x19expected_pending_size_gib\x18\x02 \x01(\x03R\x16expectedPendingSizeGib\x124\n" +
@@ -6963,7 +7130,12 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\rroot_revision\x18\x82\x01 \x01(\x04R\frootRevision\x12&\n" +
 	"\x0ereverted_epoch\x18\xd4\x01 \x01(\x04R\rrevertedEpoch\x12<\n" +
 	"\tisolation\x18\xf0\x01 \x01(\v2\x1d.tarn.raft.v1.IsolationChangeR\tisolation\x12$\n" +
-	"\rforeign_epoch\x18\xf1\x01 \x01(\x04R\fforeignEpoch\"\xfb\x01\n" +
+	"\rforeign_epoch\x18\xf1\x01 \x01(\x04R\fforeignEpoch\x123\n" +
+	"\x06mirror\x18\xac\x02 \x01(\v2\x1a.tarn.raft.v1.MirrorChangeR\x06mirror\"y\n" +
+	"\fMirrorChange\x12+\n" +
+	"\x11expected_revision\x18\x01 \x01(\x04R\x10expectedRevision\x12,\n" +
+	"\x04step\x18\x02 \x01(\x0e2\x18.tarn.raft.v1.MirrorStepR\x04step\x12\x0e\n" +
+	"\x02id\x18\x03 \x01(\tR\x02id\"\xfb\x01\n" +
 	"\vFoundEpochs\x12%\n" +
 	"\x0eexpected_epoch\x18\x01 \x01(\x04R\rexpectedEpoch\x12*\n" +
 	"\x11heard_replica_ids\x18\x02 \x03(\tR\x0fheardReplicaIds\x12\x1f\n" +
@@ -7062,7 +7234,19 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x10expected_changes\x18\x02 \x01(\x04R\x0fexpectedChanges\x12%\n" +
 	"\x0eexpected_epoch\x18\x03 \x01(\x04R\rexpectedEpoch\"\x1f\n" +
 	"\rDeleteNetwork\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02idB Z\x1etarn/proto/tarn/raft/v1;raftv1b\x06proto3"
+	"\x02id\x18\x01 \x01(\tR\x02id*\xa7\x02\n" +
+	"\n" +
+	"MirrorStep\x12\x1b\n" +
+	"\x17MIRROR_STEP_UNSPECIFIED\x10\x00\x12\x14\n" +
+	"\x10MIRROR_STEP_FILL\x10\x01\x12\x1c\n" +
+	"\x18MIRROR_STEP_RAISE_QUORUM\x10\x02\x12\x18\n" +
+	"\x14MIRROR_STEP_COMPLETE\x10\x03\x12\x1c\n" +
+	"\x18MIRROR_STEP_LOWER_QUORUM\x10\x04\x12\x17\n" +
+	"\x13MIRROR_STEP_RELEASE\x10\x05\x12\x1d\n" +
+	"\x19MIRROR_STEP_DISMISS_OWNER\x10\x06\x12\x1a\n" +
+	"\x16MIRROR_STEP_PASS_OWNER\x10\a\x12\x1e\n" +
+	"\x1aMIRROR_STEP_BEGIN_SNAPSHOT\x10\b\x12\x1c\n" +
+	"\x18MIRROR_STEP_END_SNAPSHOT\x10\tB Z\x1etarn/proto/tarn/raft/v1;raftv1b\x06proto3"
 
 var (
 	file_tarn_raft_v1_command_proto_rawDescOnce sync.Once
@@ -7076,302 +7260,308 @@ func file_tarn_raft_v1_command_proto_rawDescGZIP() []byte {
 	return file_tarn_raft_v1_command_proto_rawDescData
 }
 
-var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
+var file_tarn_raft_v1_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 82)
 var file_tarn_raft_v1_command_proto_goTypes = []any{
-	(*Command)(nil),               // 0: tarn.raft.v1.Command
-	(*RequestKey)(nil),            // 1: tarn.raft.v1.RequestKey
-	(*KeptOutcome)(nil),           // 2: tarn.raft.v1.KeptOutcome
-	(*Refusal)(nil),               // 3: tarn.raft.v1.Refusal
-	(*AuditNote)(nil),             // 4: tarn.raft.v1.AuditNote
-	(*PutShareType)(nil),          // 5: tarn.raft.v1.PutShareType
-	(*DeleteShareType)(nil),       // 6: tarn.raft.v1.DeleteShareType
-	(*CreateShare)(nil),           // 7: tarn.raft.v1.CreateShare
-	(*UpdateShare)(nil),           // 8: tarn.raft.v1.UpdateShare
-	(*SetShareSpecs)(nil),         // 9: tarn.raft.v1.SetShareSpecs
-	(*DeleteShare)(nil),           // 10: tarn.raft.v1.DeleteShare
-	(*SoftDeleteShare)(nil),       // 11: tarn.raft.v1.SoftDeleteShare
-	(*RestoreShare)(nil),          // 12: tarn.raft.v1.RestoreShare
-	(*RevertShare)(nil),           // 13: tarn.raft.v1.RevertShare
-	(*ResizeShare)(nil),           // 14: tarn.raft.v1.ResizeShare
-	(*UnmanageShare)(nil),         // 15: tarn.raft.v1.UnmanageShare
-	(*ResetShareStatus)(nil),      // 16: tarn.raft.v1.ResetShareStatus
-	(*CreateReplica)(nil),         // 17: tarn.raft.v1.CreateReplica
-	(*UpdateReplicaMetadata)(nil), // 18: tarn.raft.v1.UpdateReplicaMetadata
-	(*SetReplicaKeep)(nil),        // 19: tarn.raft.v1.SetReplicaKeep
-	(*DeleteReplica)(nil),         // 20: tarn.raft.v1.DeleteReplica
-	(*UnmanageReplica)(nil),       // 21: tarn.raft.v1.UnmanageReplica
-	(*PromoteReplica)(nil),        // 22: tarn.raft.v1.PromoteReplica
-	(*BeginPromotion)(nil),        // 23: tarn.raft.v1.BeginPromotion
-	(*CancelPromotion)(nil),       // 24: tarn.raft.v1.CancelPromotion
-	(*ResyncReplica)(nil),         // 25: tarn.raft.v1.ResyncReplica
-	(*ResetReplicaStatus)(nil),    // 26: tarn.raft.v1.ResetReplicaStatus
-	(*ResetReplicaState)(nil),     // 27: tarn.raft.v1.ResetReplicaState
-	(*CreateSnapshot)(nil),        // 28: tarn.raft.v1.CreateSnapshot
-	(*UpdateSnapshot)(nil),        // 29: tarn.raft.v1.UpdateSnapshot
-	(*DeleteSnapshot)(nil),        // 30: tarn.raft.v1.DeleteSnapshot
-	(*UnmanageSnapshot)(nil),      // 31: tarn.raft.v1.UnmanageSnapshot
-	(*ResetSnapshotStatus)(nil),   // 32: tarn.raft.v1.ResetSnapshotStatus
-	(*AllowAccess)(nil),           // 33: tarn.raft.v1.AllowAccess
-	(*UpdateAccess)(nil),          // 34: tarn.raft.v1.UpdateAccess
-	(*DenyAccess)(nil),            // 35: tarn.raft.v1.DenyAccess
-	(*CreateLock)(nil),            // 36: tarn.raft.v1.CreateLock
-	(*UpdateLock)(nil),            // 37: tarn.raft.v1.UpdateLock
-	(*DeleteLock)(nil),            // 38: tarn.raft.v1.DeleteLock
-	(*PutQuota)(nil),              // 39: tarn.raft.v1.PutQuota
-	(*ResetQuota)(nil),            // 40: tarn.raft.v1.ResetQuota
-	(*DeleteMessage)(nil),         // 41: tarn.raft.v1.DeleteMessage
-	(*RegisterHost)(nil),          // 42: tarn.raft.v1.RegisterHost
-	(*SetHostAdminState)(nil),     // 43: tarn.raft.v1.SetHostAdminState
-	(*RemoveHost)(nil),            // 44: tarn.raft.v1.RemoveHost
-	(*PurgeDivergentCopy)(nil),    // 45: tarn.raft.v1.PurgeDivergentCopy
-	(*JoinToken)(nil),             // 46: tarn.raft.v1.JoinToken
-	(*RevokeJoinToken)(nil),       // 47: tarn.raft.v1.RevokeJoinToken
-	(*UserRecord)(nil),            // 48: tarn.raft.v1.UserRecord
-	(*PutUser)(nil),               // 49: tarn.raft.v1.PutUser
-	(*RevokeUser)(nil),            // 50: tarn.raft.v1.RevokeUser
-	(*PutJoinToken)(nil),          // 51: tarn.raft.v1.PutJoinToken
-	(*UseJoinToken)(nil),          // 52: tarn.raft.v1.UseJoinToken
-	(*Transitions)(nil),           // 53: tarn.raft.v1.Transitions
-	(*ReplicaTransition)(nil),     // 54: tarn.raft.v1.ReplicaTransition
-	(*SnapshotTransition)(nil),    // 55: tarn.raft.v1.SnapshotTransition
-	(*HostTransition)(nil),        // 56: tarn.raft.v1.HostTransition
-	(*PurgeTransition)(nil),       // 57: tarn.raft.v1.PurgeTransition
-	(*RemovalTransition)(nil),     // 58: tarn.raft.v1.RemovalTransition
-	(*ShareTransition)(nil),       // 59: tarn.raft.v1.ShareTransition
-	(*FoundEpochs)(nil),           // 60: tarn.raft.v1.FoundEpochs
-	(*DismissUnknownReplica)(nil), // 61: tarn.raft.v1.DismissUnknownReplica
-	(*CommitDemotion)(nil),        // 62: tarn.raft.v1.CommitDemotion
-	(*CommitSeal)(nil),            // 63: tarn.raft.v1.CommitSeal
-	(*CommitProof)(nil),           // 64: tarn.raft.v1.CommitProof
-	(*Activate)(nil),              // 65: tarn.raft.v1.Activate
-	(*AcknowledgeLoss)(nil),       // 66: tarn.raft.v1.AcknowledgeLoss
-	(*CheckHash)(nil),             // 67: tarn.raft.v1.CheckHash
-	(*InitCluster)(nil),           // 68: tarn.raft.v1.InitCluster
-	(*SetCommandVersion)(nil),     // 69: tarn.raft.v1.SetCommandVersion
-	(*SetLeaseWait)(nil),          // 70: tarn.raft.v1.SetLeaseWait
-	(*SnapshotHeader)(nil),        // 71: tarn.raft.v1.SnapshotHeader
-	(*SnapshotRecord)(nil),        // 72: tarn.raft.v1.SnapshotRecord
-	(*KeptAudit)(nil),             // 73: tarn.raft.v1.KeptAudit
-	(*PurgeUnknownReplica)(nil),   // 74: tarn.raft.v1.PurgeUnknownReplica
-	(*IsolationChange)(nil),       // 75: tarn.raft.v1.IsolationChange
-	(*DeleteNetwork)(nil),         // 76: tarn.raft.v1.DeleteNetwork
-	nil,                           // 77: tarn.raft.v1.UpdateShare.SetMetadataEntry
-	nil,                           // 78: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	nil,                           // 79: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	nil,                           // 80: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	(*timestamppb.Timestamp)(nil), // 81: google.protobuf.Timestamp
-	(*v1.AddressPool)(nil),        // 82: tarn.v1.AddressPool
-	(*v1.ShareNetwork)(nil),       // 83: tarn.v1.ShareNetwork
-	(*v1.ShareType)(nil),          // 84: tarn.v1.ShareType
-	(*v1.Share)(nil),              // 85: tarn.v1.Share
-	(*v1.Replica)(nil),            // 86: tarn.v1.Replica
-	(*v1.Snapshot)(nil),           // 87: tarn.v1.Snapshot
-	(*v1.AccessRule)(nil),         // 88: tarn.v1.AccessRule
-	(*v1.QuotaLimits)(nil),        // 89: tarn.v1.QuotaLimits
-	(*v1.Host)(nil),               // 90: tarn.v1.Host
-	(*v1.PurgeOrder)(nil),         // 91: tarn.v1.PurgeOrder
-	(*v1.User)(nil),               // 92: tarn.v1.User
-	(*v1.Lock)(nil),               // 93: tarn.v1.Lock
-	(*v1.QuotaExceeded)(nil),      // 94: tarn.v1.QuotaExceeded
-	(*durationpb.Duration)(nil),   // 95: google.protobuf.Duration
-	(v1.Status)(0),                // 96: tarn.v1.Status
-	(v1.PromotionMode)(0),         // 97: tarn.v1.PromotionMode
-	(*v1.Consent)(nil),            // 98: tarn.v1.Consent
-	(v1.ReplicaState)(0),          // 99: tarn.v1.ReplicaState
-	(*v1.MetadataChange)(nil),     // 100: tarn.v1.MetadataChange
-	(v1.AccessLevel)(0),           // 101: tarn.v1.AccessLevel
-	(v1.LockAction)(0),            // 102: tarn.v1.LockAction
-	(v1.HostAdminState)(0),        // 103: tarn.v1.HostAdminState
-	(*v1.UserMessage)(nil),        // 104: tarn.v1.UserMessage
-	(*v1.ExportLocation)(nil),     // 105: tarn.v1.ExportLocation
-	(*v1.RuleError)(nil),          // 106: tarn.v1.RuleError
-	(*v1.ReplicaError)(nil),       // 107: tarn.v1.ReplicaError
-	(*v1.DivergentCopy)(nil),      // 108: tarn.v1.DivergentCopy
-	(v1.HostState)(0),             // 109: tarn.v1.HostState
-	(*v1.UnknownReplica)(nil),     // 110: tarn.v1.UnknownReplica
-	(v1.FencingProof)(0),          // 111: tarn.v1.FencingProof
-	(*v1.LossReport)(nil),         // 112: tarn.v1.LossReport
-	(*v1.SnapshotInstance)(nil),   // 113: tarn.v1.SnapshotInstance
-	(*v1.AuditRecord)(nil),        // 114: tarn.v1.AuditRecord
-	(*v1.AuditLink)(nil),          // 115: tarn.v1.AuditLink
-	(v1.OnIsolation)(0),           // 116: tarn.v1.OnIsolation
+	(MirrorStep)(0),               // 0: tarn.raft.v1.MirrorStep
+	(*Command)(nil),               // 1: tarn.raft.v1.Command
+	(*RequestKey)(nil),            // 2: tarn.raft.v1.RequestKey
+	(*KeptOutcome)(nil),           // 3: tarn.raft.v1.KeptOutcome
+	(*Refusal)(nil),               // 4: tarn.raft.v1.Refusal
+	(*AuditNote)(nil),             // 5: tarn.raft.v1.AuditNote
+	(*PutShareType)(nil),          // 6: tarn.raft.v1.PutShareType
+	(*DeleteShareType)(nil),       // 7: tarn.raft.v1.DeleteShareType
+	(*CreateShare)(nil),           // 8: tarn.raft.v1.CreateShare
+	(*UpdateShare)(nil),           // 9: tarn.raft.v1.UpdateShare
+	(*SetShareSpecs)(nil),         // 10: tarn.raft.v1.SetShareSpecs
+	(*DeleteShare)(nil),           // 11: tarn.raft.v1.DeleteShare
+	(*SoftDeleteShare)(nil),       // 12: tarn.raft.v1.SoftDeleteShare
+	(*RestoreShare)(nil),          // 13: tarn.raft.v1.RestoreShare
+	(*RevertShare)(nil),           // 14: tarn.raft.v1.RevertShare
+	(*ResizeShare)(nil),           // 15: tarn.raft.v1.ResizeShare
+	(*UnmanageShare)(nil),         // 16: tarn.raft.v1.UnmanageShare
+	(*ResetShareStatus)(nil),      // 17: tarn.raft.v1.ResetShareStatus
+	(*CreateReplica)(nil),         // 18: tarn.raft.v1.CreateReplica
+	(*UpdateReplicaMetadata)(nil), // 19: tarn.raft.v1.UpdateReplicaMetadata
+	(*SetReplicaKeep)(nil),        // 20: tarn.raft.v1.SetReplicaKeep
+	(*DeleteReplica)(nil),         // 21: tarn.raft.v1.DeleteReplica
+	(*UnmanageReplica)(nil),       // 22: tarn.raft.v1.UnmanageReplica
+	(*PromoteReplica)(nil),        // 23: tarn.raft.v1.PromoteReplica
+	(*BeginPromotion)(nil),        // 24: tarn.raft.v1.BeginPromotion
+	(*CancelPromotion)(nil),       // 25: tarn.raft.v1.CancelPromotion
+	(*ResyncReplica)(nil),         // 26: tarn.raft.v1.ResyncReplica
+	(*ResetReplicaStatus)(nil),    // 27: tarn.raft.v1.ResetReplicaStatus
+	(*ResetReplicaState)(nil),     // 28: tarn.raft.v1.ResetReplicaState
+	(*CreateSnapshot)(nil),        // 29: tarn.raft.v1.CreateSnapshot
+	(*UpdateSnapshot)(nil),        // 30: tarn.raft.v1.UpdateSnapshot
+	(*DeleteSnapshot)(nil),        // 31: tarn.raft.v1.DeleteSnapshot
+	(*UnmanageSnapshot)(nil),      // 32: tarn.raft.v1.UnmanageSnapshot
+	(*ResetSnapshotStatus)(nil),   // 33: tarn.raft.v1.ResetSnapshotStatus
+	(*AllowAccess)(nil),           // 34: tarn.raft.v1.AllowAccess
+	(*UpdateAccess)(nil),          // 35: tarn.raft.v1.UpdateAccess
+	(*DenyAccess)(nil),            // 36: tarn.raft.v1.DenyAccess
+	(*CreateLock)(nil),            // 37: tarn.raft.v1.CreateLock
+	(*UpdateLock)(nil),            // 38: tarn.raft.v1.UpdateLock
+	(*DeleteLock)(nil),            // 39: tarn.raft.v1.DeleteLock
+	(*PutQuota)(nil),              // 40: tarn.raft.v1.PutQuota
+	(*ResetQuota)(nil),            // 41: tarn.raft.v1.ResetQuota
+	(*DeleteMessage)(nil),         // 42: tarn.raft.v1.DeleteMessage
+	(*RegisterHost)(nil),          // 43: tarn.raft.v1.RegisterHost
+	(*SetHostAdminState)(nil),     // 44: tarn.raft.v1.SetHostAdminState
+	(*RemoveHost)(nil),            // 45: tarn.raft.v1.RemoveHost
+	(*PurgeDivergentCopy)(nil),    // 46: tarn.raft.v1.PurgeDivergentCopy
+	(*JoinToken)(nil),             // 47: tarn.raft.v1.JoinToken
+	(*RevokeJoinToken)(nil),       // 48: tarn.raft.v1.RevokeJoinToken
+	(*UserRecord)(nil),            // 49: tarn.raft.v1.UserRecord
+	(*PutUser)(nil),               // 50: tarn.raft.v1.PutUser
+	(*RevokeUser)(nil),            // 51: tarn.raft.v1.RevokeUser
+	(*PutJoinToken)(nil),          // 52: tarn.raft.v1.PutJoinToken
+	(*UseJoinToken)(nil),          // 53: tarn.raft.v1.UseJoinToken
+	(*Transitions)(nil),           // 54: tarn.raft.v1.Transitions
+	(*ReplicaTransition)(nil),     // 55: tarn.raft.v1.ReplicaTransition
+	(*SnapshotTransition)(nil),    // 56: tarn.raft.v1.SnapshotTransition
+	(*HostTransition)(nil),        // 57: tarn.raft.v1.HostTransition
+	(*PurgeTransition)(nil),       // 58: tarn.raft.v1.PurgeTransition
+	(*RemovalTransition)(nil),     // 59: tarn.raft.v1.RemovalTransition
+	(*ShareTransition)(nil),       // 60: tarn.raft.v1.ShareTransition
+	(*MirrorChange)(nil),          // 61: tarn.raft.v1.MirrorChange
+	(*FoundEpochs)(nil),           // 62: tarn.raft.v1.FoundEpochs
+	(*DismissUnknownReplica)(nil), // 63: tarn.raft.v1.DismissUnknownReplica
+	(*CommitDemotion)(nil),        // 64: tarn.raft.v1.CommitDemotion
+	(*CommitSeal)(nil),            // 65: tarn.raft.v1.CommitSeal
+	(*CommitProof)(nil),           // 66: tarn.raft.v1.CommitProof
+	(*Activate)(nil),              // 67: tarn.raft.v1.Activate
+	(*AcknowledgeLoss)(nil),       // 68: tarn.raft.v1.AcknowledgeLoss
+	(*CheckHash)(nil),             // 69: tarn.raft.v1.CheckHash
+	(*InitCluster)(nil),           // 70: tarn.raft.v1.InitCluster
+	(*SetCommandVersion)(nil),     // 71: tarn.raft.v1.SetCommandVersion
+	(*SetLeaseWait)(nil),          // 72: tarn.raft.v1.SetLeaseWait
+	(*SnapshotHeader)(nil),        // 73: tarn.raft.v1.SnapshotHeader
+	(*SnapshotRecord)(nil),        // 74: tarn.raft.v1.SnapshotRecord
+	(*KeptAudit)(nil),             // 75: tarn.raft.v1.KeptAudit
+	(*PurgeUnknownReplica)(nil),   // 76: tarn.raft.v1.PurgeUnknownReplica
+	(*IsolationChange)(nil),       // 77: tarn.raft.v1.IsolationChange
+	(*DeleteNetwork)(nil),         // 78: tarn.raft.v1.DeleteNetwork
+	nil,                           // 79: tarn.raft.v1.UpdateShare.SetMetadataEntry
+	nil,                           // 80: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	nil,                           // 81: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	nil,                           // 82: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	(*timestamppb.Timestamp)(nil), // 83: google.protobuf.Timestamp
+	(*v1.AddressPool)(nil),        // 84: tarn.v1.AddressPool
+	(*v1.ShareNetwork)(nil),       // 85: tarn.v1.ShareNetwork
+	(*v1.ShareType)(nil),          // 86: tarn.v1.ShareType
+	(*v1.Share)(nil),              // 87: tarn.v1.Share
+	(*v1.Replica)(nil),            // 88: tarn.v1.Replica
+	(*v1.Snapshot)(nil),           // 89: tarn.v1.Snapshot
+	(*v1.AccessRule)(nil),         // 90: tarn.v1.AccessRule
+	(*v1.QuotaLimits)(nil),        // 91: tarn.v1.QuotaLimits
+	(*v1.Host)(nil),               // 92: tarn.v1.Host
+	(*v1.PurgeOrder)(nil),         // 93: tarn.v1.PurgeOrder
+	(*v1.User)(nil),               // 94: tarn.v1.User
+	(*v1.Lock)(nil),               // 95: tarn.v1.Lock
+	(*v1.QuotaExceeded)(nil),      // 96: tarn.v1.QuotaExceeded
+	(*durationpb.Duration)(nil),   // 97: google.protobuf.Duration
+	(v1.Status)(0),                // 98: tarn.v1.Status
+	(v1.PromotionMode)(0),         // 99: tarn.v1.PromotionMode
+	(*v1.Consent)(nil),            // 100: tarn.v1.Consent
+	(v1.ReplicaState)(0),          // 101: tarn.v1.ReplicaState
+	(*v1.MetadataChange)(nil),     // 102: tarn.v1.MetadataChange
+	(v1.AccessLevel)(0),           // 103: tarn.v1.AccessLevel
+	(v1.LockAction)(0),            // 104: tarn.v1.LockAction
+	(v1.HostAdminState)(0),        // 105: tarn.v1.HostAdminState
+	(*v1.UserMessage)(nil),        // 106: tarn.v1.UserMessage
+	(*v1.ExportLocation)(nil),     // 107: tarn.v1.ExportLocation
+	(*v1.RuleError)(nil),          // 108: tarn.v1.RuleError
+	(*v1.ReplicaError)(nil),       // 109: tarn.v1.ReplicaError
+	(*v1.DivergentCopy)(nil),      // 110: tarn.v1.DivergentCopy
+	(v1.HostState)(0),             // 111: tarn.v1.HostState
+	(*v1.UnknownReplica)(nil),     // 112: tarn.v1.UnknownReplica
+	(v1.FencingProof)(0),          // 113: tarn.v1.FencingProof
+	(*v1.LossReport)(nil),         // 114: tarn.v1.LossReport
+	(*v1.SnapshotInstance)(nil),   // 115: tarn.v1.SnapshotInstance
+	(*v1.AuditRecord)(nil),        // 116: tarn.v1.AuditRecord
+	(*v1.AuditLink)(nil),          // 117: tarn.v1.AuditLink
+	(v1.OnIsolation)(0),           // 118: tarn.v1.OnIsolation
 }
 var file_tarn_raft_v1_command_proto_depIdxs = []int32{
-	81,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
-	4,   // 1: tarn.raft.v1.Command.audit:type_name -> tarn.raft.v1.AuditNote
-	1,   // 2: tarn.raft.v1.Command.key:type_name -> tarn.raft.v1.RequestKey
-	5,   // 3: tarn.raft.v1.Command.put_share_type:type_name -> tarn.raft.v1.PutShareType
-	6,   // 4: tarn.raft.v1.Command.delete_share_type:type_name -> tarn.raft.v1.DeleteShareType
-	7,   // 5: tarn.raft.v1.Command.create_share:type_name -> tarn.raft.v1.CreateShare
-	8,   // 6: tarn.raft.v1.Command.update_share:type_name -> tarn.raft.v1.UpdateShare
-	10,  // 7: tarn.raft.v1.Command.delete_share:type_name -> tarn.raft.v1.DeleteShare
-	14,  // 8: tarn.raft.v1.Command.resize_share:type_name -> tarn.raft.v1.ResizeShare
-	16,  // 9: tarn.raft.v1.Command.reset_share_status:type_name -> tarn.raft.v1.ResetShareStatus
-	17,  // 10: tarn.raft.v1.Command.create_replica:type_name -> tarn.raft.v1.CreateReplica
-	18,  // 11: tarn.raft.v1.Command.update_replica_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata
-	20,  // 12: tarn.raft.v1.Command.delete_replica:type_name -> tarn.raft.v1.DeleteReplica
-	22,  // 13: tarn.raft.v1.Command.promote_replica:type_name -> tarn.raft.v1.PromoteReplica
-	24,  // 14: tarn.raft.v1.Command.cancel_promotion:type_name -> tarn.raft.v1.CancelPromotion
-	25,  // 15: tarn.raft.v1.Command.resync_replica:type_name -> tarn.raft.v1.ResyncReplica
-	26,  // 16: tarn.raft.v1.Command.reset_replica_status:type_name -> tarn.raft.v1.ResetReplicaStatus
-	27,  // 17: tarn.raft.v1.Command.reset_replica_state:type_name -> tarn.raft.v1.ResetReplicaState
-	28,  // 18: tarn.raft.v1.Command.create_snapshot:type_name -> tarn.raft.v1.CreateSnapshot
-	29,  // 19: tarn.raft.v1.Command.update_snapshot:type_name -> tarn.raft.v1.UpdateSnapshot
-	30,  // 20: tarn.raft.v1.Command.delete_snapshot:type_name -> tarn.raft.v1.DeleteSnapshot
-	32,  // 21: tarn.raft.v1.Command.reset_snapshot_status:type_name -> tarn.raft.v1.ResetSnapshotStatus
-	33,  // 22: tarn.raft.v1.Command.allow_access:type_name -> tarn.raft.v1.AllowAccess
-	34,  // 23: tarn.raft.v1.Command.update_access:type_name -> tarn.raft.v1.UpdateAccess
-	35,  // 24: tarn.raft.v1.Command.deny_access:type_name -> tarn.raft.v1.DenyAccess
-	39,  // 25: tarn.raft.v1.Command.put_quota:type_name -> tarn.raft.v1.PutQuota
-	40,  // 26: tarn.raft.v1.Command.reset_quota:type_name -> tarn.raft.v1.ResetQuota
-	41,  // 27: tarn.raft.v1.Command.delete_message:type_name -> tarn.raft.v1.DeleteMessage
-	42,  // 28: tarn.raft.v1.Command.register_host:type_name -> tarn.raft.v1.RegisterHost
-	43,  // 29: tarn.raft.v1.Command.set_host_admin_state:type_name -> tarn.raft.v1.SetHostAdminState
-	44,  // 30: tarn.raft.v1.Command.remove_host:type_name -> tarn.raft.v1.RemoveHost
-	51,  // 31: tarn.raft.v1.Command.put_join_token:type_name -> tarn.raft.v1.PutJoinToken
-	52,  // 32: tarn.raft.v1.Command.use_join_token:type_name -> tarn.raft.v1.UseJoinToken
-	21,  // 33: tarn.raft.v1.Command.unmanage_replica:type_name -> tarn.raft.v1.UnmanageReplica
-	15,  // 34: tarn.raft.v1.Command.unmanage_share:type_name -> tarn.raft.v1.UnmanageShare
-	31,  // 35: tarn.raft.v1.Command.unmanage_snapshot:type_name -> tarn.raft.v1.UnmanageSnapshot
-	53,  // 36: tarn.raft.v1.Command.transitions:type_name -> tarn.raft.v1.Transitions
-	23,  // 37: tarn.raft.v1.Command.begin_promotion:type_name -> tarn.raft.v1.BeginPromotion
-	62,  // 38: tarn.raft.v1.Command.commit_demotion:type_name -> tarn.raft.v1.CommitDemotion
-	63,  // 39: tarn.raft.v1.Command.commit_seal:type_name -> tarn.raft.v1.CommitSeal
-	64,  // 40: tarn.raft.v1.Command.commit_proof:type_name -> tarn.raft.v1.CommitProof
-	65,  // 41: tarn.raft.v1.Command.activate:type_name -> tarn.raft.v1.Activate
-	67,  // 42: tarn.raft.v1.Command.check_hash:type_name -> tarn.raft.v1.CheckHash
-	68,  // 43: tarn.raft.v1.Command.init_cluster:type_name -> tarn.raft.v1.InitCluster
-	45,  // 44: tarn.raft.v1.Command.purge_divergent_copy:type_name -> tarn.raft.v1.PurgeDivergentCopy
-	74,  // 45: tarn.raft.v1.Command.purge_unknown_replica:type_name -> tarn.raft.v1.PurgeUnknownReplica
-	69,  // 46: tarn.raft.v1.Command.set_command_version:type_name -> tarn.raft.v1.SetCommandVersion
-	49,  // 47: tarn.raft.v1.Command.put_user:type_name -> tarn.raft.v1.PutUser
-	50,  // 48: tarn.raft.v1.Command.revoke_user:type_name -> tarn.raft.v1.RevokeUser
-	61,  // 49: tarn.raft.v1.Command.dismiss_unknown_replica:type_name -> tarn.raft.v1.DismissUnknownReplica
-	70,  // 50: tarn.raft.v1.Command.set_lease_wait:type_name -> tarn.raft.v1.SetLeaseWait
-	66,  // 51: tarn.raft.v1.Command.acknowledge_loss:type_name -> tarn.raft.v1.AcknowledgeLoss
-	9,   // 52: tarn.raft.v1.Command.set_share_specs:type_name -> tarn.raft.v1.SetShareSpecs
-	47,  // 53: tarn.raft.v1.Command.revoke_join_token:type_name -> tarn.raft.v1.RevokeJoinToken
-	11,  // 54: tarn.raft.v1.Command.soft_delete_share:type_name -> tarn.raft.v1.SoftDeleteShare
-	12,  // 55: tarn.raft.v1.Command.restore_share:type_name -> tarn.raft.v1.RestoreShare
-	13,  // 56: tarn.raft.v1.Command.revert_share:type_name -> tarn.raft.v1.RevertShare
-	36,  // 57: tarn.raft.v1.Command.create_lock:type_name -> tarn.raft.v1.CreateLock
-	37,  // 58: tarn.raft.v1.Command.update_lock:type_name -> tarn.raft.v1.UpdateLock
-	38,  // 59: tarn.raft.v1.Command.delete_lock:type_name -> tarn.raft.v1.DeleteLock
-	82,  // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
-	83,  // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
-	76,  // 62: tarn.raft.v1.Command.delete_address_pool:type_name -> tarn.raft.v1.DeleteNetwork
-	76,  // 63: tarn.raft.v1.Command.delete_share_network:type_name -> tarn.raft.v1.DeleteNetwork
-	19,  // 64: tarn.raft.v1.Command.set_replica_keep:type_name -> tarn.raft.v1.SetReplicaKeep
-	81,  // 65: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
-	3,   // 66: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
-	84,  // 67: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
-	85,  // 68: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
-	86,  // 69: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
-	87,  // 70: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
-	88,  // 71: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
-	89,  // 72: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
-	90,  // 73: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
-	91,  // 74: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
-	92,  // 75: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
-	93,  // 76: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
-	82,  // 77: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
-	83,  // 78: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
-	94,  // 79: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
-	84,  // 80: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
-	85,  // 81: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
-	86,  // 82: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
-	77,  // 83: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
-	85,  // 84: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
-	95,  // 85: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
-	81,  // 86: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
-	96,  // 87: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
-	86,  // 88: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
-	78,  // 89: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	79,  // 90: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	97,  // 91: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
-	98,  // 92: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
-	95,  // 93: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
-	95,  // 94: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
-	96,  // 95: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
-	99,  // 96: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
-	95,  // 97: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
-	87,  // 98: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
-	80,  // 99: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	100, // 100: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
-	96,  // 101: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
-	88,  // 102: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
-	93,  // 103: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
-	101, // 104: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
-	100, // 105: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
-	93,  // 106: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
-	102, // 107: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
-	89,  // 108: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
-	90,  // 109: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
-	103, // 110: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
-	91,  // 111: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
-	81,  // 112: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	81,  // 113: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	92,  // 114: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
-	92,  // 115: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
-	46,  // 116: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
-	54,  // 117: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
-	55,  // 118: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
-	56,  // 119: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
-	59,  // 120: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
-	104, // 121: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
-	57,  // 122: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
-	58,  // 123: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
-	96,  // 124: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
-	99,  // 125: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
-	105, // 126: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
-	106, // 127: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
-	81,  // 128: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
-	107, // 129: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
-	108, // 130: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	81,  // 131: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
-	96,  // 132: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
-	81,  // 133: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
-	109, // 134: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
-	109, // 135: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
-	96,  // 136: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
-	60,  // 137: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
-	75,  // 138: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
-	110, // 139: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	81,  // 140: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	81,  // 141: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	111, // 142: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	112, // 143: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	104, // 144: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
-	95,  // 145: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	81,  // 146: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	95,  // 147: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	84,  // 148: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	85,  // 149: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	86,  // 150: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	87,  // 151: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	113, // 152: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	88,  // 153: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	89,  // 154: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	104, // 155: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	90,  // 156: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
-	46,  // 157: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	114, // 158: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
-	48,  // 159: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
-	2,   // 160: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
-	73,  // 161: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	91,  // 162: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	93,  // 163: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
-	82,  // 164: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
-	83,  // 165: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
-	114, // 166: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	115, // 167: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	91,  // 168: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	116, // 169: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
-	170, // [170:170] is the sub-list for method output_type
-	170, // [170:170] is the sub-list for method input_type
-	170, // [170:170] is the sub-list for extension type_name
-	170, // [170:170] is the sub-list for extension extendee
-	0,   // [0:170] is the sub-list for field type_name
+	83,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
+	5,   // 1: tarn.raft.v1.Command.audit:type_name -> tarn.raft.v1.AuditNote
+	2,   // 2: tarn.raft.v1.Command.key:type_name -> tarn.raft.v1.RequestKey
+	6,   // 3: tarn.raft.v1.Command.put_share_type:type_name -> tarn.raft.v1.PutShareType
+	7,   // 4: tarn.raft.v1.Command.delete_share_type:type_name -> tarn.raft.v1.DeleteShareType
+	8,   // 5: tarn.raft.v1.Command.create_share:type_name -> tarn.raft.v1.CreateShare
+	9,   // 6: tarn.raft.v1.Command.update_share:type_name -> tarn.raft.v1.UpdateShare
+	11,  // 7: tarn.raft.v1.Command.delete_share:type_name -> tarn.raft.v1.DeleteShare
+	15,  // 8: tarn.raft.v1.Command.resize_share:type_name -> tarn.raft.v1.ResizeShare
+	17,  // 9: tarn.raft.v1.Command.reset_share_status:type_name -> tarn.raft.v1.ResetShareStatus
+	18,  // 10: tarn.raft.v1.Command.create_replica:type_name -> tarn.raft.v1.CreateReplica
+	19,  // 11: tarn.raft.v1.Command.update_replica_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata
+	21,  // 12: tarn.raft.v1.Command.delete_replica:type_name -> tarn.raft.v1.DeleteReplica
+	23,  // 13: tarn.raft.v1.Command.promote_replica:type_name -> tarn.raft.v1.PromoteReplica
+	25,  // 14: tarn.raft.v1.Command.cancel_promotion:type_name -> tarn.raft.v1.CancelPromotion
+	26,  // 15: tarn.raft.v1.Command.resync_replica:type_name -> tarn.raft.v1.ResyncReplica
+	27,  // 16: tarn.raft.v1.Command.reset_replica_status:type_name -> tarn.raft.v1.ResetReplicaStatus
+	28,  // 17: tarn.raft.v1.Command.reset_replica_state:type_name -> tarn.raft.v1.ResetReplicaState
+	29,  // 18: tarn.raft.v1.Command.create_snapshot:type_name -> tarn.raft.v1.CreateSnapshot
+	30,  // 19: tarn.raft.v1.Command.update_snapshot:type_name -> tarn.raft.v1.UpdateSnapshot
+	31,  // 20: tarn.raft.v1.Command.delete_snapshot:type_name -> tarn.raft.v1.DeleteSnapshot
+	33,  // 21: tarn.raft.v1.Command.reset_snapshot_status:type_name -> tarn.raft.v1.ResetSnapshotStatus
+	34,  // 22: tarn.raft.v1.Command.allow_access:type_name -> tarn.raft.v1.AllowAccess
+	35,  // 23: tarn.raft.v1.Command.update_access:type_name -> tarn.raft.v1.UpdateAccess
+	36,  // 24: tarn.raft.v1.Command.deny_access:type_name -> tarn.raft.v1.DenyAccess
+	40,  // 25: tarn.raft.v1.Command.put_quota:type_name -> tarn.raft.v1.PutQuota
+	41,  // 26: tarn.raft.v1.Command.reset_quota:type_name -> tarn.raft.v1.ResetQuota
+	42,  // 27: tarn.raft.v1.Command.delete_message:type_name -> tarn.raft.v1.DeleteMessage
+	43,  // 28: tarn.raft.v1.Command.register_host:type_name -> tarn.raft.v1.RegisterHost
+	44,  // 29: tarn.raft.v1.Command.set_host_admin_state:type_name -> tarn.raft.v1.SetHostAdminState
+	45,  // 30: tarn.raft.v1.Command.remove_host:type_name -> tarn.raft.v1.RemoveHost
+	52,  // 31: tarn.raft.v1.Command.put_join_token:type_name -> tarn.raft.v1.PutJoinToken
+	53,  // 32: tarn.raft.v1.Command.use_join_token:type_name -> tarn.raft.v1.UseJoinToken
+	22,  // 33: tarn.raft.v1.Command.unmanage_replica:type_name -> tarn.raft.v1.UnmanageReplica
+	16,  // 34: tarn.raft.v1.Command.unmanage_share:type_name -> tarn.raft.v1.UnmanageShare
+	32,  // 35: tarn.raft.v1.Command.unmanage_snapshot:type_name -> tarn.raft.v1.UnmanageSnapshot
+	54,  // 36: tarn.raft.v1.Command.transitions:type_name -> tarn.raft.v1.Transitions
+	24,  // 37: tarn.raft.v1.Command.begin_promotion:type_name -> tarn.raft.v1.BeginPromotion
+	64,  // 38: tarn.raft.v1.Command.commit_demotion:type_name -> tarn.raft.v1.CommitDemotion
+	65,  // 39: tarn.raft.v1.Command.commit_seal:type_name -> tarn.raft.v1.CommitSeal
+	66,  // 40: tarn.raft.v1.Command.commit_proof:type_name -> tarn.raft.v1.CommitProof
+	67,  // 41: tarn.raft.v1.Command.activate:type_name -> tarn.raft.v1.Activate
+	69,  // 42: tarn.raft.v1.Command.check_hash:type_name -> tarn.raft.v1.CheckHash
+	70,  // 43: tarn.raft.v1.Command.init_cluster:type_name -> tarn.raft.v1.InitCluster
+	46,  // 44: tarn.raft.v1.Command.purge_divergent_copy:type_name -> tarn.raft.v1.PurgeDivergentCopy
+	76,  // 45: tarn.raft.v1.Command.purge_unknown_replica:type_name -> tarn.raft.v1.PurgeUnknownReplica
+	71,  // 46: tarn.raft.v1.Command.set_command_version:type_name -> tarn.raft.v1.SetCommandVersion
+	50,  // 47: tarn.raft.v1.Command.put_user:type_name -> tarn.raft.v1.PutUser
+	51,  // 48: tarn.raft.v1.Command.revoke_user:type_name -> tarn.raft.v1.RevokeUser
+	63,  // 49: tarn.raft.v1.Command.dismiss_unknown_replica:type_name -> tarn.raft.v1.DismissUnknownReplica
+	72,  // 50: tarn.raft.v1.Command.set_lease_wait:type_name -> tarn.raft.v1.SetLeaseWait
+	68,  // 51: tarn.raft.v1.Command.acknowledge_loss:type_name -> tarn.raft.v1.AcknowledgeLoss
+	10,  // 52: tarn.raft.v1.Command.set_share_specs:type_name -> tarn.raft.v1.SetShareSpecs
+	48,  // 53: tarn.raft.v1.Command.revoke_join_token:type_name -> tarn.raft.v1.RevokeJoinToken
+	12,  // 54: tarn.raft.v1.Command.soft_delete_share:type_name -> tarn.raft.v1.SoftDeleteShare
+	13,  // 55: tarn.raft.v1.Command.restore_share:type_name -> tarn.raft.v1.RestoreShare
+	14,  // 56: tarn.raft.v1.Command.revert_share:type_name -> tarn.raft.v1.RevertShare
+	37,  // 57: tarn.raft.v1.Command.create_lock:type_name -> tarn.raft.v1.CreateLock
+	38,  // 58: tarn.raft.v1.Command.update_lock:type_name -> tarn.raft.v1.UpdateLock
+	39,  // 59: tarn.raft.v1.Command.delete_lock:type_name -> tarn.raft.v1.DeleteLock
+	84,  // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
+	85,  // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
+	78,  // 62: tarn.raft.v1.Command.delete_address_pool:type_name -> tarn.raft.v1.DeleteNetwork
+	78,  // 63: tarn.raft.v1.Command.delete_share_network:type_name -> tarn.raft.v1.DeleteNetwork
+	20,  // 64: tarn.raft.v1.Command.set_replica_keep:type_name -> tarn.raft.v1.SetReplicaKeep
+	83,  // 65: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
+	4,   // 66: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
+	86,  // 67: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
+	87,  // 68: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
+	88,  // 69: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
+	89,  // 70: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
+	90,  // 71: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
+	91,  // 72: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
+	92,  // 73: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
+	93,  // 74: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
+	94,  // 75: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
+	95,  // 76: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
+	84,  // 77: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
+	85,  // 78: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
+	96,  // 79: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
+	86,  // 80: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
+	87,  // 81: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
+	88,  // 82: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
+	79,  // 83: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
+	87,  // 84: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
+	97,  // 85: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
+	83,  // 86: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
+	98,  // 87: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
+	88,  // 88: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
+	80,  // 89: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	88,  // 90: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
+	81,  // 91: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	99,  // 92: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
+	100, // 93: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
+	97,  // 94: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
+	97,  // 95: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
+	98,  // 96: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
+	101, // 97: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
+	97,  // 98: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
+	89,  // 99: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
+	82,  // 100: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	102, // 101: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
+	98,  // 102: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
+	90,  // 103: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
+	95,  // 104: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
+	103, // 105: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
+	102, // 106: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
+	95,  // 107: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
+	104, // 108: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
+	91,  // 109: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
+	92,  // 110: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
+	105, // 111: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
+	93,  // 112: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
+	83,  // 113: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	83,  // 114: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	94,  // 115: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
+	94,  // 116: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
+	47,  // 117: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
+	55,  // 118: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
+	56,  // 119: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
+	57,  // 120: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
+	60,  // 121: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
+	106, // 122: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
+	58,  // 123: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
+	59,  // 124: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
+	98,  // 125: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
+	101, // 126: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
+	107, // 127: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
+	108, // 128: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
+	83,  // 129: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
+	109, // 130: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
+	110, // 131: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	83,  // 132: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
+	98,  // 133: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
+	83,  // 134: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
+	111, // 135: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
+	111, // 136: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
+	98,  // 137: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
+	62,  // 138: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
+	77,  // 139: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
+	61,  // 140: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
+	0,   // 141: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
+	112, // 142: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
+	83,  // 143: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	83,  // 144: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	113, // 145: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	114, // 146: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	106, // 147: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	97,  // 148: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	83,  // 149: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	97,  // 150: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	86,  // 151: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	87,  // 152: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	88,  // 153: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	89,  // 154: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	115, // 155: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	90,  // 156: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	91,  // 157: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	106, // 158: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	92,  // 159: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	47,  // 160: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
+	116, // 161: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	49,  // 162: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
+	3,   // 163: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
+	75,  // 164: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
+	93,  // 165: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	95,  // 166: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	84,  // 167: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
+	85,  // 168: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
+	116, // 169: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	117, // 170: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	93,  // 171: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	118, // 172: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
+	173, // [173:173] is the sub-list for method output_type
+	173, // [173:173] is the sub-list for method input_type
+	173, // [173:173] is the sub-list for extension type_name
+	173, // [173:173] is the sub-list for extension extendee
+	0,   // [0:173] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }
@@ -7461,7 +7651,7 @@ func file_tarn_raft_v1_command_proto_init() {
 	file_tarn_raft_v1_command_proto_msgTypes[29].OneofWrappers = []any{}
 	file_tarn_raft_v1_command_proto_msgTypes[37].OneofWrappers = []any{}
 	file_tarn_raft_v1_command_proto_msgTypes[54].OneofWrappers = []any{}
-	file_tarn_raft_v1_command_proto_msgTypes[72].OneofWrappers = []any{
+	file_tarn_raft_v1_command_proto_msgTypes[73].OneofWrappers = []any{
 		(*SnapshotRecord_ShareType)(nil),
 		(*SnapshotRecord_Share)(nil),
 		(*SnapshotRecord_Replica)(nil),
@@ -7486,13 +7676,14 @@ func file_tarn_raft_v1_command_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_raft_v1_command_proto_rawDesc), len(file_tarn_raft_v1_command_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   81,
+			NumEnums:      1,
+			NumMessages:   82,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_tarn_raft_v1_command_proto_goTypes,
 		DependencyIndexes: file_tarn_raft_v1_command_proto_depIdxs,
+		EnumInfos:         file_tarn_raft_v1_command_proto_enumTypes,
 		MessageInfos:      file_tarn_raft_v1_command_proto_msgTypes,
 	}.Build()
 	File_tarn_raft_v1_command_proto = out.File
