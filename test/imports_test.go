@@ -53,6 +53,7 @@ var arrows = map[string][]string{
 	"agent/export":                {"agent/export", "agent/export/nfs3", "agent/netns", "proto/tarn/v1"},
 	"agent/endpoint":              {"agent/export", "agent/netns", "proto/tarn/v1"},
 	"agent/netns":                 {},
+	"agent/gluster":               {"agent/endpoint", "agent/export", "agent/mirror", "agent/netns", "proto/tarn/v1"},
 	"agent/export/nfs3":           {},
 	"controlplane/gossip":         {"proto/tarn/v1"}, // agents are in the ring, too
 	"controlplane/gossip/control": {"controlplane/gossip", "controlplane/consensus", "controlplane/observe", "raftfsm", "proto/tarn/v1"},

@@ -1,0 +1,2 @@
+// Package gluster mirrors writable shares with GlusterFS, without its daemon glusterd.
+package gluster
