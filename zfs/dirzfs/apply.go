@@ -13,7 +13,6 @@ import (
 	"reflect"
 	"runtime"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -360,37 +359,6 @@ func (a *applier) metadata(d *dir, name string, e *tree.Entry) error {
 		return nil
 	}
 	return d.chmod(name, liveMode(e.Mode, a.root))
-}
-
-// setXattrs makes a node's user.* attributes match e. It ignores other namespaces, so that a stream
-// cannot grant file capabilities.
-func (a *applier) setXattrs(d *dir, name string, e *tree.Entry) error {
-	if e.Kind != tree.File && e.Kind != tree.Dir {
-		return nil // the calls below could follow a symlink
-	}
-	have, err := d.xattrs(name, e.Kind)
-	if err != nil || reflect.DeepEqual(have, e.Xattrs) {
-		return err
-	}
-	if !a.root {
-		if err := d.chmod(name, 0o700); err != nil {
-			return err
-		}
-	}
-	for _, x := range have {
-		if err := unix.Lremovexattr(d.proc(name), x.Name); err != nil {
-			return fmt.Errorf("remove attribute %s of %s: %w", x.Name, d.path(name), err)
-		}
-	}
-	for _, x := range e.Xattrs {
-		if !strings.HasPrefix(x.Name, "user.") {
-			continue
-		}
-		if err := unix.Lsetxattr(d.proc(name), x.Name, x.Value, 0); err != nil {
-			return fmt.Errorf("set attribute %s of %s: %w", x.Name, d.path(name), err)
-		}
-	}
-	return nil
 }
 
 // remember adds a node's signature to the index. If its mtime or size shows that another process has

@@ -1,11 +1,8 @@
 package dirzfs
 
 import (
-	"bytes"
-	"cmp"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
 	"slices"
@@ -219,40 +216,4 @@ func signatureOf(st *unix.Stat_t) (s signature) {
 	binary.BigEndian.PutUint64(s[16:], uint64(st.Mtim.Nano()))
 	binary.BigEndian.PutUint64(s[24:], uint64(st.Ctim.Nano()))
 	return s
-}
-
-// xattrs reads the user.* attributes of a node that can have some.
-func (d *dir) xattrs(name string, kind tree.Kind) ([]tree.Xattr, error) {
-	if kind != tree.File && kind != tree.Dir {
-		return nil, nil
-	}
-	if n, err := unix.Llistxattr(d.proc(name), nil); n == 0 || errors.Is(err, unix.ENOTSUP) || errors.Is(err, unix.EACCES) {
-		return nil, nil
-	}
-	f, err := d.open(cmp.Or(name, "."), unix.O_RDONLY)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close() //nolint:errcheck // read only
-	buf := make([]byte, 64<<10)
-	n, err := unix.Flistxattr(int(f.Fd()), buf)
-	if err != nil {
-		return nil, fmt.Errorf("list attributes of %s: %w", d.path(name), err)
-	}
-	var list []tree.Xattr
-	for _, attr := range strings.Split(string(buf[:n]), "\x00") {
-		if !strings.HasPrefix(attr, "user.") {
-			continue
-		}
-		n, err := unix.Fgetxattr(int(f.Fd()), attr, buf)
-		if errors.Is(err, unix.ENODATA) {
-			continue
-		}
-		if err != nil {
-			return nil, fmt.Errorf("read attribute %s of %s: %w", attr, d.path(name), err)
-		}
-		list = append(list, tree.Xattr{Name: attr, Value: bytes.Clone(buf[:n])})
-	}
-	slices.SortFunc(list, func(a, b tree.Xattr) int { return strings.Compare(a.Name, b.Name) })
-	return list, nil
 }

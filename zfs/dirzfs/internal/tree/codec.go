@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -213,8 +214,8 @@ func (d *decoder) entry(root bool) Entry {
 	e.Bytes = int64(d.uvarint(maxSize))
 	e.Nodes = 1
 	e.Xattrs = d.xattrs()
-	if len(e.Xattrs) > 0 && e.Kind != File && e.Kind != Dir {
-		// Setting them would follow a symlink, or could never succeed.
+	if slices.ContainsFunc(e.Xattrs, func(x Xattr) bool { return !e.Kind.MayHave(x.Name) }) {
+		// Setting them could never succeed.
 		d.fail("node kind %d with attributes", e.Kind)
 	}
 	switch e.Kind {

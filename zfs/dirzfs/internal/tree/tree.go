@@ -4,6 +4,7 @@ import (
 	"encoding/hex"
 	"hash/fnv"
 	"slices"
+	"strings"
 
 	"github.com/zeebo/blake3"
 )
@@ -68,6 +69,12 @@ const (
 	BlockDevice
 	kindEnd
 )
+
+// MayHave reports whether a node of this kind can have an extended attribute. Linux allows trusted.*
+// on every kind.
+func (k Kind) MayHave(attribute string) bool {
+	return k == File || k == Dir || strings.HasPrefix(attribute, "trusted.")
+}
 
 // Xattr is one extended attribute with its full name ("user.x").
 type Xattr struct {
