@@ -10,6 +10,15 @@ import (
 	"tarn/agent/export"
 )
 
+// Disconnect drops all service addresses of the Host whose Config.Dir is dir. It uses only files.
+func Disconnect(dir string) (err error) {
+	all, _ := filepath.Glob(filepath.Join(dir, addresses, "*")) // the pattern is valid
+	for _, service := range all {
+		err = errors.Join(err, namespaceIn(service).Disconnect())
+	}
+	return err
+}
+
 // Severer cuts clients off from replicas. It uses only files on disk, so the dead-man needs no agent
 // for it. Safe for concurrent use.
 type Severer struct {

@@ -52,6 +52,8 @@ type GaneshaConfig struct {
 	Bus string
 
 	Logger *slog.Logger
+
+	name string // by which NFSv4 clients tell servers apart; default: the host's name
 }
 
 func (c GaneshaConfig) check() error {

@@ -1,6 +1,7 @@
 package export
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -81,8 +82,8 @@ func ganeshaText(export Export, clients []ganeshaClient) string {
 	major, minor := fsidNumbers(export.FSID)
 	fmt.Fprintf(&b, "# Written by the tarn agent, which owns this file: changes are lost.\nEXPORT {\n"+
 		"\tExport_Id = %d;\n\tPath = \"%s\";\n\tPseudo = \"%s\";\n\tFilesystem_Id = %d.%d;\n"+
-		"\tAccess_Type = None;\n\tProtocols = 4;\n\tTransports = TCP;\n\tSecType = sys;\n\tFSAL { Name = VFS; }\n",
-		export.ID, export.Mountpoint, export.path(), major, minor)
+		"\tAccess_Type = None;\n\tProtocols = 4;\n\tTransports = TCP;\n\tSecType = sys;\n\tFSAL { %s }\n",
+		export.ID, export.Mountpoint, export.path(), major, minor, cmp.Or(export.fsal, "Name = VFS;"))
 	if export.Twice {
 		b.WriteString("\tAttr_Expiration_Time = 0;\n") // cached attributes would hide writes through the other server
 	}
@@ -160,7 +161,10 @@ func ganeshaConfig(l ganeshaLayout, c GaneshaConfig) string {
 	if c.Namespace != netns.Host {
 		// Ganesha cannot use Bind_addr while the namespace has no address yet. Nfsd.start explains the
 		// server's name.
-		bind, owner = "", fmt.Sprintf("\tServer_Owner = %q;\n\tServer_Scope = %[1]q;\n", serverName(c.Host))
+		bind, c.name = "", serverName(c.Host)
+	}
+	if c.name != "" {
+		owner = fmt.Sprintf("\tServer_Owner = %q;\n\tServer_Scope = %[1]q;\n", c.name)
 	}
 	return "# Written by the tarn agent, which owns this file: changes are lost.\n" +
 		"NFS_CORE_PARAM {\n\tProtocols = 4;\n\tNFS_Port = " + strconv.Itoa(int(c.Listen.Port())) + ";\n" +
