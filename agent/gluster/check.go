@@ -1,0 +1,86 @@
+package gluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"sync"
+	"time"
+
+	"tarn/agent/netns"
+)
+
+const install = "run `apt install glusterfs-server nfs-ganesha-gluster dbus-daemon`"
+
+// Check returns an error, with its remedy, unless the engine can run on this host. It runs a program
+// only if the program's file has changed, so it may be called often.
+func Check(ctx context.Context) error {
+	for _, program := range []string{"glusterfsd", "glusterfs", "ganesha.nfsd", "dbus-daemon"} {
+		if _, err := exec.LookPath(program); err != nil {
+			return fmt.Errorf("needs the program %s: %s", program, install)
+		}
+	}
+	debian, _ := filepath.Glob("/usr/lib/*-linux-*/ganesha/libfsalgluster.so") // the patterns are valid
+	others, _ := filepath.Glob("/usr/lib*/ganesha/libfsalgluster.so")
+	if len(debian)+len(others) == 0 {
+		return errors.New("needs NFS-Ganesha's library libfsalgluster.so: " + install)
+	}
+	if err := checkVersion(ctx, "GlusterFS", 10, 11, "glusterfsd", "--version"); err != nil {
+		return err
+	}
+	if err := checkVersion(ctx, "NFS-Ganesha", 4, 6, "ganesha.nfsd", "-v"); err != nil {
+		return err
+	}
+	if os.Geteuid() != 0 {
+		return errors.New("needs root's rights: run `tarn setup --writable`")
+	}
+	if _, err := os.Stat("/dev/fuse"); err != nil {
+		return errors.New("needs /dev/fuse: run `modprobe fuse`")
+	}
+	listener, err := listenForHead(netns.Host)
+	if err != nil {
+		return err
+	}
+	return listener.Close()
+}
+
+// versions holds the output of each programFile for its version flag.
+var versions sync.Map
+
+type programFile struct {
+	path    string
+	changed time.Time
+}
+
+var versionPattern = regexp.MustCompile(`(?:glusterfs |Release = V?)((\d+)[.\w-]*)`)
+
+// checkVersion returns an error unless the major version of a program is between first and last.
+func checkVersion(ctx context.Context, name string, first, last int, program, flag string) error {
+	path, _ := exec.LookPath(program) // Stat fails, too
+	info, err := os.Stat(path)
+	if err != nil {
+		return fmt.Errorf("needs the program %s: %s", program, install)
+	}
+	file := programFile{path, info.ModTime()}
+	known, _ := versions.Load(file)
+	said, ok := known.([]byte)
+	if !ok {
+		if said, err = exec.CommandContext(ctx, path, flag).CombinedOutput(); err != nil {
+			return fmt.Errorf("`%s %s` fails (%w): %s", program, flag, err, install)
+		}
+		versions.Store(file, said)
+	}
+	found := versionPattern.FindSubmatch(said)
+	if found == nil {
+		return fmt.Errorf("`%s %s` prints no version: %s", program, flag, install)
+	}
+	if major, _ := strconv.Atoi(string(found[2])); major < first || major > last {
+		return fmt.Errorf("needs %s %d to %d, not %s: on Debian 12 or 13, %s", name, first, last, found[1], install)
+	}
+	return nil
+}

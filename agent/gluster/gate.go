@@ -1,0 +1,243 @@
+package gluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+const (
+	// pingEvery is the interval between pings of a brick.
+	pingEvery = 2 * time.Second
+	// pingTimeout is how long a brick may take to answer. It exceeds mirror.Timeout, so it matters only
+	// for a brick that hangs on a live host.
+	pingTimeout = 5 * time.Second
+	// maxHold is how long a connection waits for its brick. GlusterFS gives a call up after 30 minutes.
+	maxHold = 10 * time.Minute
+)
+
+var errQuorum = errors.New("the NFS server has lost its quorum")
+
+// client is a process that uses the bricks through a socket for each slot: a head or the healer. The
+// replica's mu guards its fields.
+type client struct {
+	*task
+	links [slots]*link
+	// starting marks the slots for whose first connection the process still waits before it serves.
+	starting [slots]bool
+	// quorum is the number of bricks below which the process is killed; 0 for the healer.
+	quorum int
+
+	// These are for heads only.
+	applied int             // the quorum that is known to be in force; 0 during a change
+	rules   *tarnv1.Exports // in force
+	serving bool
+}
+
+// link is a client's connection to a brick.
+type link struct {
+	replica string
+	up      bool // the brick has accepted the client
+}
+
+func (c *client) socket(slot int) string { return fmt.Sprintf("%s-%d", c.path, slot) }
+
+func (c *client) connected(slot int) bool { return c.links[slot] != nil && c.links[slot].up }
+
+// hasAllComplete reports whether has is true for each complete slot.
+func (r *replica) hasAllComplete(has func(slot int) bool) bool {
+	for i := range slots {
+		if r.state(i) == complete && !has(i) {
+			return false
+		}
+	}
+	return true
+}
+
+// admits reports whether a client that has some bricks may also use a slot. A brick that is not complete
+// is admitted only beside all complete ones. Otherwise it could be part of a quorum in which no brick
+// knows what it lacks, and an empty or old share would be served.
+func (r *replica) admits(slot int, has func(slot int) bool) bool {
+	return r.state(slot) == complete || r.inUse(slot) && r.hasAllComplete(has)
+}
+
+// usable counts the slots for which has is true and that count towards a quorum.
+func (r *replica) usable(has func(slot int) bool) (n int) {
+	for i := range slots {
+		if has(i) && r.admits(i, has) {
+			n++
+		}
+	}
+	return n
+}
+
+// expected returns a test for the slots that a client has, or will have before it begins to serve.
+func (r *replica) expected(c *client) func(slot int) bool {
+	return func(slot int) bool { return c.connected(slot) || c.starting[slot] && r.reached(slot) }
+}
+
+// allows reports whether a client may be connected to a replica's brick in a slot.
+func (r *replica) allows(c *client, slot int, replica string) bool {
+	return r.member(slot) == replica && r.reached(slot) && r.admits(slot, c.connected)
+}
+
+// open registers a client and listens on its sockets. The caller must call release in any case.
+func (r *replica) open(p part, c *client) (err error) {
+	r.update(func() { r.clients[p] = c })
+	for i := range slots {
+		err = errors.Join(err, c.listen(c.socket(i), func(conn net.Conn) { r.carry(c, i, conn) }))
+	}
+	return err
+}
+
+// release ends a client.
+func (r *replica) release(p part, c *client) {
+	c.close()
+	r.update(func() { delete(r.clients, p) })
+}
+
+// carry connects a client to the brick of a slot for as long as that is allowed. If the loss of the
+// connection leaves the client without its quorum, carry kills the client before it returns.
+func (r *replica) carry(c *client, slot int, conn net.Conn) {
+	l := r.admit(c, slot)
+	var copying sync.WaitGroup
+	if l != nil {
+		ctx, cancel := r.while(c.ctx, func() bool { return r.allows(c, slot, l.replica) })
+		slow := time.AfterFunc(patience, cancel)
+		if brick, err := r.dial(ctx, l.replica); err == nil {
+			defer copying.Wait()
+			defer conn.Close()
+			defer brick.Close()
+			splice(&copying, conn, brick, cancel, func() {
+				slow.Stop()
+				r.update(func() { l.up, c.starting[slot] = true, false })
+			})
+			<-ctx.Done()
+		}
+		slow.Stop()
+		cancel()
+	}
+	var fatal bool
+	r.update(func() {
+		if c.starting[slot] = false; c.links[slot] == l {
+			c.links[slot] = nil
+		}
+		fatal = r.usable(r.expected(c)) < c.quorum
+	})
+	if fatal {
+		c.end(errQuorum)
+	}
+}
+
+// admit waits until a client may use a slot, and records the link. It returns nil for a refusal.
+//
+// GlusterFS retries only every three seconds, and logs each failure. So a connection is kept waiting,
+// except the first of a head: the head does not serve before each slot has answered or refused.
+func (r *replica) admit(c *client, slot int) (l *link) {
+	r.awaitFor(c.ctx, maxHold, func() bool {
+		if c.links[slot] == nil && r.allows(c, slot, r.member(slot)) {
+			l = &link{replica: r.member(slot)}
+			c.links[slot] = l
+		}
+		return l != nil || c.starting[slot] && !(r.reached(slot) && r.admits(slot, r.expected(c)))
+	})
+	return l
+}
+
+// splice copies between a client and a brick, and closes neither. It calls accepted once the brick has
+// accepted the client, and failed when a direction ends.
+func splice(copying *sync.WaitGroup, client, brick net.Conn, failed, accepted func()) {
+	var login atomic.Int64 // the id of the call that ends the handshake
+	login.Store(-1)
+	copying.Go(func() {
+		defer failed()
+		for login.Load() < 0 {
+			record, err := readRecord(client)
+			if c := decodeCall(record); c.program == handshakeProgram && c.procedure == procSetVolume {
+				login.Store(int64(c.xid))
+			}
+			if err != nil || writeRecord(brick, record) != nil {
+				return
+			}
+		}
+		pour(brick, client)
+	})
+	copying.Go(func() {
+		defer failed()
+		for done := false; !done; {
+			record, err := readRecord(brick)
+			xid, isReply, succeeded := decodeReply(record)
+			done = isReply && int64(xid) == login.Load()
+			if err != nil || done && !succeeded || writeRecord(client, record) != nil {
+				return
+			}
+		}
+		accepted()
+		pour(client, brick)
+	})
+}
+
+// pour copies until an error. It hides the connections' own methods for that, whose buffers are small.
+func pour(to io.Writer, from io.Reader) {
+	_, _ = io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{from}, make([]byte, 128<<10))
+}
+
+// dial connects to the brick of a replica.
+func (r *replica) dial(ctx context.Context, replica string) (net.Conn, error) {
+	if replica == r.id {
+		return new(net.Dialer).DialContext(ctx, "unix", r.brickSocket())
+	}
+	return r.config.Dial(ctx, r.id, replica)
+}
+
+// watchSlot keeps track of whether the brick of a slot answers, until ctx ends.
+func (r *replica) watchSlot(ctx context.Context, slot int) {
+	var replica string
+	for r.await(ctx, func() bool { replica = r.member(slot); return replica != "" }) {
+		watched := replica
+		same, cancel := r.while(ctx, func() bool { return r.member(slot) == watched })
+		for delay := time.Duration(0); pause(same, delay); delay = min(delay+delay/4+20*time.Millisecond, time.Second) {
+			err := r.ping(same, slot, watched)
+			if r.holds(func() bool { return r.answering[slot] != "" }) {
+				r.update(func() { r.answering[slot] = "" })
+				if delay = 0; same.Err() == nil {
+					r.log.Warn("a brick no longer answers", "brick", watched, "err", err)
+				}
+			}
+		}
+		cancel()
+	}
+}
+
+// ping pings a brick over a connection of its own until that fails.
+func (r *replica) ping(ctx context.Context, slot int, replica string) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	silent := time.AfterFunc(pingTimeout, func() { cancel(fmt.Errorf("no answer for %s", pingTimeout)) })
+	defer silent.Stop()
+	conn, err := r.dial(ctx, replica)
+	if err != nil {
+		return err
+	}
+	defer closeWith(ctx, conn)()
+	send := func() { _ = writeRecord(conn, emptyCall(dumpProgram, procPing)) } // the read fails, too
+	next := time.AfterFunc(0, send)
+	defer next.Stop()
+	for first := true; ; first = false {
+		if _, err := readRecord(conn); err != nil {
+			return errors.Join(context.Cause(ctx), err)
+		}
+		if first {
+			r.update(func() { r.answering[slot] = replica })
+		}
+		next.Reset(pingEvery)
+		silent.Reset(pingEvery + pingTimeout)
+	}
+}

@@ -1,0 +1,113 @@
+package gluster
+
+import (
+	"encoding/binary"
+	"errors"
+	"io"
+)
+
+// GlusterFS speaks ONC RPC (RFC 5531). The numbers are those of its protocol-common.h.
+const (
+	handshakeProgram  = 14398633
+	procSetVolume     = 1
+	procGetSpec       = 2
+	procGetVolumeInfo = 6
+
+	callbackProgram = 52743234
+	procFetchSpec   = 1
+
+	dumpProgram = 123451501
+	procPing    = 2
+)
+
+const (
+	lastFragment = 1 << 31
+	maxRecord    = 64 << 10
+)
+
+var errRecord = errors.New("an RPC record is too long or has several fragments")
+
+// readRecord reads one short record, without its length.
+func readRecord(from io.Reader) ([]byte, error) {
+	var mark [4]byte
+	if _, err := io.ReadFull(from, mark[:]); err != nil {
+		return nil, err
+	}
+	size := binary.BigEndian.Uint32(mark[:]) ^ lastFragment
+	if size > maxRecord {
+		return nil, errRecord
+	}
+	record := make([]byte, size)
+	_, err := io.ReadFull(from, record)
+	return record, err
+}
+
+func writeRecord(to io.Writer, record []byte) error {
+	_, err := to.Write(append(words(lastFragment|uint32(len(record))), record...))
+	return err
+}
+
+func words(all ...uint32) (out []byte) {
+	for _, w := range all {
+		out = binary.BigEndian.AppendUint32(out, w)
+	}
+	return out
+}
+
+func appendOpaque(out []byte, data string) []byte {
+	out = append(binary.BigEndian.AppendUint32(out, uint32(len(data))), data...)
+	return append(out, make([]byte, -len(data)&3)...)
+}
+
+// emptyCall returns a call without credentials or arguments to version 1 of a program.
+func emptyCall(program, procedure uint32) []byte {
+	return words(1, 0, 2, program, 1, procedure, 0, 0, 0, 0)
+}
+
+// decoder reads XDR. Beyond the end of its data it returns zeros.
+type decoder []byte
+
+func (d *decoder) take(n uint64) []byte {
+	n = min(n, uint64(len(*d)))
+	taken := (*d)[:n]
+	*d = (*d)[n:]
+	return taken
+}
+
+func (d *decoder) word() uint32 {
+	var w [4]byte
+	copy(w[:], d.take(4))
+	return binary.BigEndian.Uint32(w[:])
+}
+
+func (d *decoder) opaque() string {
+	size := uint64(d.word())
+	data := d.take(size)
+	d.take(-size & 3)
+	return string(data)
+}
+
+// call is a decoded RPC call. A record that is no call has program 0.
+type call struct {
+	xid, program, procedure uint32
+	arguments               decoder
+}
+
+func decodeCall(d decoder) (c call) {
+	if c.xid = d.word(); d.word() != 0 {
+		return c
+	}
+	_, c.program, _, c.procedure = d.word(), d.word(), d.word(), d.word()
+	_, _, _, _ = d.word(), d.opaque(), d.word(), d.opaque() // credentials and verifier
+	c.arguments = d
+	return c
+}
+
+// decodeReply returns the id of the call that a record answers, and whether the call was executed and
+// its first result is not negative.
+func decodeReply(d decoder) (xid uint32, isReply, succeeded bool) {
+	xid, isReply = d.word(), d.word() == 1
+	accepted := d.word() == 0
+	_, _ = d.word(), d.opaque() // verifier
+	return xid, isReply, accepted && d.word() == 0 && len(d) >= 4 && int32(d.word()) >= 0
+}
