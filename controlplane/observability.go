@@ -203,8 +203,9 @@ func (n *Node) sampleShare(f *metrics.Fleet, v *raftfsm.View, s *tarnv1.Share, n
 		if h, ok := v.Host(r.GetHostId()); ok {
 			name = h.GetName()
 		}
-		seen := n.soft.Following(r, s.GetFencing().GetOwnerReplicaId(), now)
-		if seen.GetWritable() {
+		seen := n.soft.Of(s, r, now)
+		// All replicas of a writable share take writes, so only its owner counts as the primary.
+		if seen.GetWritable() && (!raftfsm.Mirrored(s) || r.GetId() == s.GetFencing().GetOwnerReplicaId()) {
 			share.Writers = append(share.Writers, name)
 		}
 		if r.GetId() == s.GetFencing().GetOwnerReplicaId() {

@@ -89,8 +89,11 @@ func (s *state) ExpandShare(share *tarnv1.Share) *tarnv1.Share {
 			}
 		}
 		if showsExports(share, r) {
-			out.ExportLocations = append(out.ExportLocations, withoutFormerAddress(share, expandExports(r))...)
+			out.ExportLocations = append(out.ExportLocations, shareExports(share, r)...)
 		}
+	}
+	if Mirrored(share) {
+		slices.SortStableFunc(out.ExportLocations, preferredFirst)
 	}
 	out.HasReplicas, out.AccessRulesStatus = states >= 2, rules
 	return out
@@ -108,10 +111,38 @@ func accessOf(share *tarnv1.Share, r *tarnv1.Replica) tarnv1.AccessRulesStatus {
 }
 
 // showsExports reports whether the share lists the export locations of r. It lists those of active
-// replicas only; a secondary's appear in its own record.
+// replicas only; a secondary's appear in its own record. The owner of a writable share serves the
+// service address also while its own brick heals.
 func showsExports(share *tarnv1.Share, r *tarnv1.Replica) bool {
 	return share.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED ||
-		r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE
+		r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE || Mirrored(share) && share.GetFencing().GetOwnerReplicaId() == r.GetId()
+}
+
+// shareExports returns the export locations that r adds to its share's list. Of a writable share only
+// the owner's first one is preferred, so that clients meet at one server, where their locks hold.
+func shareExports(share *tarnv1.Share, r *tarnv1.Replica) []*tarnv1.ExportLocation {
+	all := withoutFormerAddress(share, expandExports(r))
+	if !Mirrored(share) {
+		return all
+	}
+	owner := share.GetFencing().GetOwnerReplicaId() == r.GetId()
+	if !owner && len(all) > 1 {
+		all = all[1:] // a former owner has not reported since it had the service address
+	}
+	for i, e := range all {
+		e.Preferred = owner && i == 0
+	}
+	return all
+}
+
+func preferredFirst(a, b *tarnv1.ExportLocation) int {
+	switch {
+	case a.GetPreferred() == b.GetPreferred():
+		return 0
+	case a.GetPreferred():
+		return -1
+	}
+	return 1
 }
 
 func progressOf(r *tarnv1.Replica) string {
@@ -148,6 +179,9 @@ func (s *state) SnapshotStatus(snap *tarnv1.Snapshot) tarnv1.Status {
 func (s *state) measuredStatus(snap *tarnv1.Snapshot) tarnv1.Status {
 	var best, primary tarnv1.Status
 	share, _ := s.Share(snap.GetShareId())
+	if Mirrored(share) {
+		return s.mirroredStatus(snap)
+	}
 	for i := range s.InstancesOfSnapshot(snap.GetId()) {
 		if i.GetReplicaId() == share.GetFencing().GetOwnerReplicaId() {
 			primary = i.GetStatus()

@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -71,6 +72,8 @@ func (tx *txn) moveShare(t *raftv1.ShareTransition) bool {
 		return tx.changeIsolation(t)
 	case t.GetForeignEpoch() != 0:
 		return tx.passEpoch(t)
+	case t.GetMirror() != nil:
+		return tx.changeMirror(t)
 	}
 	s, ok := tx.s.Share(t.GetId())
 	pending := s.GetPendingSizeGib()
@@ -117,7 +120,11 @@ func (tx *txn) moveSnapshot(t *raftv1.SnapshotTransition) bool {
 		return false
 	}
 	tx.saveSnapshot(snap, taken)
-	tx.saveInstance(inst, afterTransition(inst, t))
+	next := afterTransition(inst, t)
+	if s, _ := tx.s.Share(snap.GetShareId()); Mirrored(s) {
+		next.Guid = cmp.Or(next.GetGuid(), t.GetGuid())
+	}
+	tx.saveInstance(inst, next)
 	return true
 }
 
@@ -130,8 +137,11 @@ func (tx *txn) withGUID(snap *tarnv1.Snapshot, t *raftv1.SnapshotTransition) (*t
 		return snap, true
 	}
 	s, _ := tx.s.Share(snap.GetShareId())
+	if Mirrored(s) && snap.GetGuid() != 0 {
+		return snap, true // each brick takes a snapshot of its own
+	}
 	told := tx.s.minVersion > baseVersion && isFencing(s) && s.GetFencing().GetLoss() != nil
-	if snap.GetGuid() != 0 || s.GetFencing().GetOwnerReplicaId() != t.GetReplicaId() || told {
+	if snap.GetGuid() != 0 || s.GetFencing().GetOwnerReplicaId() != t.GetReplicaId() && !Mirrored(s) || told {
 		return nil, false
 	}
 	next := proto.CloneOf(snap)

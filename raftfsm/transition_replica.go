@@ -14,16 +14,16 @@ func (tx *txn) moveReplica(t *raftv1.ReplicaTransition) bool {
 	if want := t.GetExpectedRevision(); !ok || (want != 0 && want != old.GetRevision()) {
 		return false
 	}
+	s, _ := tx.s.Share(old.GetShareId())
 	if t.GetGone() {
 		// A failed deletion may still succeed, because the host keeps retrying.
-		if st := old.GetStatus(); !isLeaving(st) && st != tarnv1.Status_STATUS_ERROR_DELETING {
+		if st := old.GetStatus(); !isLeaving(st) && st != tarnv1.Status_STATUS_ERROR_DELETING || mirrorNeeds(s, old.GetId()) {
 			return false
 		}
 		tx.removeReplica(old)
 		return true
 	}
-	s, _ := tx.s.Share(old.GetShareId())
-	if !mayMoveStatus(s, old, t.GetStatus()) || !mayMoveState(s, old, t.GetReplicaState()) || !sizeKnown(s, old, t) {
+	if !mayMoveStatus(s, old, t.GetStatus()) || !tx.mayMoveState(s, old, t.GetReplicaState()) || !sizeKnown(s, old, t) {
 		return false
 	}
 	next := tx.movedReplica(s, old, t)
@@ -70,8 +70,11 @@ func mayMoveStatus(s *tarnv1.Share, r *tarnv1.Replica, to tarnv1.Status) bool {
 }
 
 // mayMoveState reports whether a host report may set the replica_state to. A report never makes a
-// replica active, and never changes an active one.
-func mayMoveState(s *tarnv1.Share, r *tarnv1.Replica, to tarnv1.ReplicaState) bool {
+// replica active, and never changes an active one, except in a writable share.
+func (tx *txn) mayMoveState(s *tarnv1.Share, r *tarnv1.Replica, to tarnv1.ReplicaState) bool {
+	if Mirrored(s) {
+		return tx.mayMoveBrick(s, r, to)
+	}
 	switch to {
 	case tarnv1.ReplicaState_REPLICA_STATE_UNSPECIFIED:
 		return true
@@ -107,7 +110,7 @@ func (tx *txn) becomeAvailable(s *tarnv1.Share, next *tarnv1.Replica) {
 	if next.GetLaunchedAt() == nil {
 		next.LaunchedAt = tx.now
 	}
-	if writable(s) {
+	if writable(s) && !Mirrored(s) {
 		next.ReplicaState = tarnv1.ReplicaState_REPLICA_STATE_ACTIVE
 	}
 }

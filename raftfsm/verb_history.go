@@ -22,6 +22,9 @@ func (tx *txn) setReplicaKeep(c *raftv1.SetReplicaKeep) (*tarnv1.Replica, *Error
 	if !ok {
 		return nil, missing("id", "replica", c.GetId())
 	}
+	if s, _ := tx.s.Share(old.GetShareId()); Mirrored(s) {
+		return nil, NotForMirror(s, "keep", "history")
+	}
 	next := proto.CloneOf(old)
 	next.Keep = c.GetKeep()
 	return tx.saveReplica(old, next), nil
@@ -59,6 +62,9 @@ func (tx *txn) checkOrigin(s *tarnv1.Share, r *tarnv1.Replica) *Error {
 // checkSnapshotSource validates a snapshot that is made from an existing ZFS snapshot: an adopted one,
 // or a state in the share's history.
 func (tx *txn) checkSnapshotSource(s *tarnv1.Share, asked *tarnv1.Snapshot) *Error {
+	if Mirrored(s) && asked.GetManagedFrom() != "" {
+		return NotForMirror(s, "share_id", "manage")
+	}
 	if !asked.GetFromHistory() {
 		return tx.checkManagedSnapshot(s, asked.GetManagedFrom())
 	}

@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"cmp"
 	"strings"
 
 	raftv1 "tarn/proto/tarn/raft/v1"
@@ -80,7 +81,7 @@ func (tx *txn) unmanageShare(c *raftv1.UnmanageShare) (*tarnv1.Share, *Error) {
 
 // checkUnmanageable applies Manila's preconditions for unmanaging a share.
 func (tx *txn) checkUnmanageable(s *tarnv1.Share) *Error {
-	if err := checkUnlocked(tx.s.LocksOfShare(s.GetId())); err != nil {
+	if err := cmp.Or(NotForMirror(s, "id", "unmanage"), checkUnlocked(tx.s.LocksOfShare(s.GetId()))); err != nil {
 		return err
 	}
 	if n := tx.s.countReplicas(s.GetId()); n > 1 {
@@ -112,6 +113,8 @@ func (tx *txn) unmanageReplica(c *raftv1.UnmanageReplica) (*tarnv1.Replica, *Err
 	s, _ := tx.s.Share(r.GetShareId())
 	f := s.GetFencing()
 	switch {
+	case Mirrored(s):
+		return nil, NotForMirror(s, "id", "unmanage")
 	case f.GetOwnerReplicaId() == r.GetId():
 		return nil, refuse(FailedPrecondition, "id", "this is the active replica; unmanage the share, or promote another replica first")
 	case isFencing(s) && f.GetTargetReplicaId() == r.GetId():

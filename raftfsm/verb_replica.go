@@ -32,6 +32,14 @@ func (tx *txn) createReplica(c *raftv1.CreateReplica) (*tarnv1.Replica, *Error) 
 	if err := checkMetadata(asked.GetMetadata()); err != nil {
 		return nil, err
 	}
+	switch {
+	case Mirrored(s) && exists:
+		return nil, refuseForeign()
+	case Mirrored(s):
+		return tx.joinMirror(s, c)
+	case c.GetReplaces() != "":
+		return nil, refuse(FailedPrecondition, "replaces", "is for writable shares; add a replica, and then delete the old one")
+	}
 	if err := tx.checkReplicable(s); err != nil {
 		return nil, err
 	}
@@ -184,6 +192,9 @@ func (tx *txn) deleteReplica(c *raftv1.DeleteReplica) (*tarnv1.Replica, *Error) 
 		return nil, stale("replica", c.GetId(), r.GetRevision(), want)
 	}
 	s, _ := tx.s.Share(r.GetShareId())
+	if len(Members(s)) > 0 {
+		return tx.leaveMirror(s, r, c.GetForce())
+	}
 	if err := tx.checkReplicaDeletable(s, r, c.GetForce()); err != nil {
 		return nil, err
 	}
@@ -208,7 +219,7 @@ func (tx *txn) checkReplicaDeletable(s *tarnv1.Share, r *tarnv1.Replica, force b
 }
 
 // nextWritableOwner returns another active, available replica of a writable share that can become its
-// owner; nil if there is none.
+// owner; nil if there is none. It serves logs below Version8, whose writable shares have no Mirror.
 func (tx *txn) nextWritableOwner(s *tarnv1.Share, except *tarnv1.Replica) *tarnv1.Replica {
 	if !writable(s) {
 		return nil
@@ -289,7 +300,7 @@ func (tx *txn) resyncReplica(c *raftv1.ResyncReplica) (*tarnv1.Replica, *Error) 
 		return nil, missing("id", "replica", c.GetId())
 	}
 	s, _ := tx.s.Share(r.GetShareId())
-	if s.GetFencing().GetOwnerReplicaId() == r.GetId() {
+	if s.GetFencing().GetOwnerReplicaId() == r.GetId() || Mirrored(s) { // a brick heals by itself
 		return r, nil
 	}
 	if isLeaving(r.GetStatus()) {

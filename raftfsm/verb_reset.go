@@ -117,6 +117,9 @@ func (tx *txn) checkResetStatus(s *tarnv1.Share, r *tarnv1.Replica, to tarnv1.St
 	if s.GetFencing().GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING && s.GetFencing().GetTargetReplicaId() == r.GetId() {
 		return refuse(FailedPrecondition, "status", "replica %s is being promoted; cancel the promotion first", r.GetId())
 	}
+	if Mirrored(s) && hostDestroys(r.GetStatus()) && !hostDestroys(to) {
+		return refuse(FailedPrecondition, "status", "replica %s has left its writable share, and cannot come back; only error_deleting is allowed", r.GetId())
+	}
 	if r.GetStatus() == tarnv1.Status_STATUS_DELETING && to != r.GetStatus() && to != tarnv1.Status_STATUS_ERROR && to != tarnv1.Status_STATUS_ERROR_DELETING {
 		return refuse(FailedPrecondition, "status", "replica %s is being deleted, its data may be gone; only error and error_deleting are allowed", r.GetId())
 	}
@@ -201,18 +204,22 @@ func (tx *txn) resetSnapshotStatus(c *raftv1.ResetSnapshotStatus) (*tarnv1.Snaps
 	s, _ := tx.s.Share(snap.GetShareId())
 	i, found := tx.s.InstanceOn(snap.GetId(), s.GetFencing().GetOwnerReplicaId())
 	switch {
+	case Mirrored(s) && to == tarnv1.Status_STATUS_AVAILABLE && tx.s.mirroredStatus(snap) != to:
+		return nil, refuse(FailedPrecondition, "status", "no replica has the snapshot; delete it and take another")
 	case !tx.resettable(to):
 		return nil, refuse(InvalidArgument, "status", "cannot be reset to %s", statusWord(to))
 	case snap.GetDeleting():
 		return nil, refuse(FailedPrecondition, "id", "the snapshot is being deleted; force the deletion instead")
-	case !found:
+	case !found && !Mirrored(s):
 		return nil, refuse(FailedPrecondition, "id", "the snapshot has no instance on the active replica")
 	case to == tarnv1.Status_STATUS_AVAILABLE && snap.GetGuid() == 0:
 		return nil, refuse(FailedPrecondition, "status", "the snapshot was never taken; delete it and take another")
 	}
 	changed := proto.CloneOf(snap)
 	changed.UpdatedAt, changed.ManualStatus = tx.now, to
-	if tx.s.minVersion < Version8 || to == tarnv1.Status_STATUS_AVAILABLE {
+	if Mirrored(s) && to == tarnv1.Status_STATUS_AVAILABLE {
+		changed.ManualStatus = tarnv1.Status_STATUS_UNSPECIFIED
+	} else if tx.s.minVersion < Version8 || to == tarnv1.Status_STATUS_AVAILABLE {
 		next := proto.CloneOf(i)
 		next.Status, next.UpdatedAt, changed.ManualStatus = to, tx.now, tarnv1.Status_STATUS_UNSPECIFIED
 		tx.putInstance(next)

@@ -70,6 +70,8 @@ func (tx *txn) checkRevert(s *tarnv1.Share) *Error {
 	h, _ := tx.s.Host(owner.GetHostId())
 	st := tx.s.ShareStatus(s)
 	switch {
+	case Mirrored(s):
+		return NotForMirror(s, "id", "revert")
 	case !s.GetRevertToSnapshotSupport():
 		return refuse(FailedPrecondition, "id", "the share has no %s; an operator can give it that: tarn share set %s --spec %s=true", extraspec.RevertKey, s.GetId(), extraspec.RevertKey)
 	case s.GetIsSoftDeleted():

@@ -37,7 +37,7 @@ func (tx *txn) createShare(c *raftv1.CreateShare) (*tarnv1.Share, *Error) {
 	if err := tx.checkManaged(replica, host); err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(tx.checkCloneSource(share, host, pool), tx.checkOrigin(share, replica)); err != nil {
+	if err := cmp.Or(tx.checkCloneSource(share, host, pool), tx.startMirror(share, replica), tx.checkOrigin(share, replica)); err != nil {
 		return nil, err
 	}
 	if err := tx.checkMetadataFits(nil, share.GetMetadata()); err != nil {
@@ -272,6 +272,7 @@ func (tx *txn) deleteShare(c *raftv1.DeleteShare) (*tarnv1.Share, *Error) {
 	if err := tx.checkShareDeletable(s, c.GetForce()); err != nil {
 		return nil, err
 	}
+	tx.endMirror(s)
 	for _, r := range tx.s.ReplicasOfShare(s.GetId()) {
 		if r.GetId() != s.GetFencing().GetOwnerReplicaId() {
 			tx.condemn(r, c.GetForce())
@@ -288,6 +289,9 @@ func (tx *txn) checkShareDeletable(s *tarnv1.Share, force bool) *Error {
 		return err
 	}
 	if n := tx.s.countReplicas(s.GetId()); n > 1 && !tx.s.deletesSecondaries(s) {
+		if len(Members(s)) > 1 {
+			return refuse(FailedPrecondition, "id", "share has %d replicas; delete one first, and a second one goes with it", n)
+		}
 		return refuse(FailedPrecondition, "id", "share has %d replicas; delete all but the active one first", n)
 	}
 	if snap, has := first(tx.s.SnapshotsOfShare(s.GetId())); has {

@@ -44,6 +44,9 @@ func (tx *txn) createSnapshot(c *raftv1.CreateSnapshot) (*tarnv1.Snapshot, *Erro
 		return nil, refuseForeign()
 	}
 	tx.putSnapshot(snap)
+	if Mirrored(s) {
+		tx.reviseMirror(s, changeShare(s))
+	}
 	return snap, tx.spreadInstances(snap, c.GetInstanceIds())
 }
 
@@ -71,9 +74,14 @@ func (tx *txn) checkSnapshottable(s *tarnv1.Share, asked *tarnv1.Snapshot) *Erro
 	return tx.checkMetadataFits(nil, asked.GetMetadata())
 }
 
-// spreadInstances gives every replica of the share its instance of a new snapshot.
+// spreadInstances gives every replica of the share its instance of a new snapshot. In a writable share
+// only the complete bricks get one.
 func (tx *txn) spreadInstances(snap *tarnv1.Snapshot, ids map[string]string) *Error {
+	s, _ := tx.s.Share(snap.GetShareId())
 	for _, r := range tx.s.ReplicasOfShare(snap.GetShareId()) {
+		if Mirrored(s) && SlotOf(s, r.GetId()).GetState() != SlotComplete {
+			continue
+		}
 		id := ids[r.GetId()]
 		if id == "" {
 			return refuse(Aborted, "instance_ids", "replica %s was made meanwhile; read the share again and retry", r.GetId())
@@ -173,7 +181,7 @@ func (tx *txn) condemnInstance(snap *tarnv1.Snapshot, i *tarnv1.SnapshotInstance
 	s, _ := tx.s.Share(snap.GetShareId())
 	r, _ := tx.s.Replica(i.GetReplicaId())
 	h, _ := tx.s.Host(r.GetHostId())
-	neverTaken := snap.GetGuid() == 0 && s.GetFencing().GetOwnerReplicaId() != r.GetId()
+	neverTaken := snap.GetGuid() == 0 && s.GetFencing().GetOwnerReplicaId() != r.GetId() && !Mirrored(s)
 	if neverTaken || (force && h.GetState() != tarnv1.HostState_HOST_STATE_UP) {
 		tx.dropInstance(i)
 		return

@@ -29,7 +29,7 @@ const (
 	Version7 = 7
 	// Version8 adds retention policies per replica, and shares, snapshots and reverts that start from
 	// a state in a share's history. It also adds persistent resets, tarn:replicas, forced quotas,
-	// Replica.behind_since, and audit hashes without the texts of refusals.
+	// Replica.behind_since, audit hashes without the texts of refusals, and writable shares.
 	Version8 = 8
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version8
@@ -50,7 +50,7 @@ func VersionOf(cmd *raftv1.Command) uint32 {
 
 // versionOfFields returns the version needed by the fields of cmd that are newer than its verb.
 func versionOfFields(cmd *raftv1.Command) uint32 {
-	if usesHistory(cmd) || usesWantedReplicas(cmd) || cmd.GetPutQuota().GetForce() || cmd.GetSetHostAdminState().GetEndAddresses() ||
+	if usesHistory(cmd) || usesWantedReplicas(cmd) || usesMirror(cmd) || cmd.GetPutQuota().GetForce() || cmd.GetSetHostAdminState().GetEndAddresses() ||
 		cmd.GetResetReplicaState().GetHold() != nil {
 		return Version8
 	}
@@ -98,6 +98,12 @@ func usesHistory(cmd *raftv1.Command) bool {
 	replica := cmd.GetCreateReplica().GetReplica()
 	return cmd.GetCreateShare().GetShare().GetOrigin() != nil || replica.GetKeep() != "" || replica.GetNoHistory() ||
 		cmd.GetCreateSnapshot().GetSnapshot().GetFromHistory() || cmd.GetRevertShare().GetGuid() != 0
+}
+
+// usesMirror reports whether a command creates or changes the mirror of a writable share.
+func usesMirror(cmd *raftv1.Command) bool {
+	return Mirrored(cmd.GetCreateShare().GetShare()) || cmd.GetCreateReplica().GetCompanion() != nil || cmd.GetCreateReplica().GetReplaces() != "" ||
+		slices.ContainsFunc(cmd.GetTransitions().GetShares(), func(t *raftv1.ShareTransition) bool { return t.GetMirror() != nil })
 }
 
 // usesWantedReplicas reports whether a command sets tarn:replicas, which older nodes reject as

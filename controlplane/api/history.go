@@ -61,6 +61,9 @@ func (c *core) askHistory(ctx context.Context, shareID string, at *timestamppb.T
 	if h.share, err = gate.From(ctx).Share(v, shareID); err != nil {
 		return nil, err
 	}
+	if refusal := raftfsm.NotForMirror(h.share, "id", "history"); refusal != nil {
+		return nil, refusal
+	}
 	for _, r := range activeFirst(v, h.share) {
 		if r.GetStatus() != tarnv1.Status_STATUS_DELETING && !raftfsm.Unmanaging(r.GetStatus()) {
 			h.replicas = append(h.replicas, replicaStates{Replica: r})
@@ -187,7 +190,7 @@ func nameSnapshots(v *raftfsm.View, h *tarnv1.ShareHistory) {
 // histories returns each replica's retention policy and the extent of its history, from the last
 // reports.
 func (c *core) histories(v *raftfsm.View, who gate.Caller, share *tarnv1.Share) (all []*tarnv1.ReplicaHistory) {
-	if !who.MayWrite(share.GetProjectId()) {
+	if !who.MayWrite(share.GetProjectId()) || raftfsm.Mirrored(share) {
 		return nil
 	}
 	for _, r := range activeFirst(v, share) {

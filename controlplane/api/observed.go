@@ -17,13 +17,21 @@ func (c *core) observation(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica, 
 	}
 	share, _ := v.Share(r.GetShareId())
 	owner := share.GetFencing().GetOwnerReplicaId()
-	o := c.Soft.Following(r, owner, now)
+	o := c.Soft.Of(share, r, now)
 	deleting := r.GetStatus() == tarnv1.Status_STATUS_DELETING || r.GetStatus() == tarnv1.Status_STATUS_ERROR_DELETING
 	if r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC && r.GetId() != owner && !deleting {
 		return o
 	}
 	type part struct{ host, what string }
 	needed := []part{{r.GetHostId(), "this replica"}}
+	if raftfsm.Mirrored(share) {
+		owner = ""
+	}
+	for _, id := range raftfsm.Members(share) { // nothing heals while a brick is missing
+		if other, _ := v.Replica(id); r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_ACTIVE {
+			needed = append(needed, part{other.GetHostId(), "another replica of the share"})
+		}
+	}
 	if r.GetId() == owner {
 		needed[0].what = "the active replica"
 	}

@@ -52,6 +52,24 @@ func (p *placer) place(req *schedule.Request) (schedule.Placement, error) {
 	return chosen, nil
 }
 
+// placeCompanion chooses the pool for the third replica of a writable share, if cmd has one.
+func (p *placer) placeCompanion(cmd *raftv1.Command, req *schedule.Request) error {
+	third := cmd.GetCreateReplica().GetCompanion()
+	if third == nil {
+		return nil
+	}
+	chosen, err := p.place(req)
+	if err != nil {
+		p.forget() // the second replica was charged to its pool
+		if none, ok := errors.AsType[*schedule.Failure](err); ok {
+			err = none.Brief()
+		}
+		return gate.Refused("share_id", "a writable share has one replica or three, so the second brings a third, and that finds no host: %v", err)
+	}
+	third.HostId, third.Pool = chosen.HostID, chosen.Pool
+	return nil
+}
+
 // forget drops the cached inventory, so that the next placement rebuilds it.
 func (p *placer) forget() {
 	p.mu.Lock()

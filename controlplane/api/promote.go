@@ -30,7 +30,7 @@ func (s *replicas) PromoteReplica(ctx context.Context, req *tarnv1.PromoteReplic
 		if !ok {
 			return nil, gate.NotFound("replica", req.GetId())
 		}
-		if target.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE {
+		if target.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE || raftfsm.Mirrored(share) {
 			return nil, &alreadyDone{target}
 		}
 		if err := errors.Join(s.checkOwnerResponds(v, who, share, target, req), s.checkKey(who, share, target), s.checkTarget(target, req.GetForce()), s.checkConsent(v, share, target, req)); err != nil {

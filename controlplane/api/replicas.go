@@ -54,14 +54,23 @@ func planReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequ
 	if err != nil {
 		return nil, nil, err
 	}
+	verb := &raftv1.CreateReplica{Replica: requestedReplica(req), SnapshotInstanceIds: instanceIDs(v, share.GetId()), Replaces: req.GetReplaces()}
+	if raftfsm.Mirrored(share) {
+		if refusal := v.CheckJoin(share, req.GetReplaces()); refusal != nil {
+			return nil, nil, refusal
+		}
+		if req.GetReplaces() == "" {
+			verb.Companion = &tarnv1.Replica{Id: newID(), ShareId: share.GetId()}
+		}
+		siblings = slices.DeleteFunc(siblings, func(r *tarnv1.Replica) bool {
+			return r.GetId() == req.GetReplaces() || raftfsm.SlotOf(share, r.GetId()) == nil
+		})
+	}
 	onlyHost, err := placeOf(v, "only_host", req.GetOnlyHost(), req.GetFromDataset())
 	if err != nil {
 		return nil, nil, err
 	}
-	cmd := &raftv1.Command{Verb: &raftv1.Command_CreateReplica{CreateReplica: &raftv1.CreateReplica{
-		Replica: requestedReplica(req), SnapshotInstanceIds: instanceIDs(v, share.GetId()),
-	}}}
-	return cmd, &schedule.Request{
+	return &raftv1.Command{Verb: &raftv1.Command_CreateReplica{CreateReplica: verb}}, &schedule.Request{
 		SizeGiB:          max(share.GetSizeGib(), share.GetPendingSizeGib()),
 		ShareProto:       share.GetShareProto(),
 		ExtraSpecs:       share.GetExtraSpecs(),

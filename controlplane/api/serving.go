@@ -29,7 +29,7 @@ func Serving(policy reconcile.Policy, v *raftfsm.View, soft *observe.State, leas
 	heard := sync.OnceValue(func() *observe.Snapshot { return soft.Snapshot(now, leases) })
 	return func(share *tarnv1.Share) *tarnv1.Serving {
 		o := reconcile.Owner{Now: now}
-		if r, ok := v.Replica(share.GetFencing().GetOwnerReplicaId()); ok {
+		if r, ok := v.Replica(servingReplica(share, v, soft, now)); ok {
 			o.Replica, o.Heard, o.LeaseExpired = r, soft.Contact(r), leases.Expired(r.GetHostId(), wait, now)
 			if h, known := v.Host(r.GetHostId()); known && detail {
 				o.Host = h.GetName()
@@ -40,4 +40,15 @@ func Serving(policy reconcile.Policy, v *raftfsm.View, soft *observe.State, leas
 		}
 		return reconcile.Served(share, o)
 	}
+}
+
+// servingReplica returns the id of the replica that decides whether a share is served: its owner, or,
+// for a writable share without a service address, any replica that takes writes.
+func servingReplica(share *tarnv1.Share, v *raftfsm.View, soft *observe.State, now time.Time) string {
+	for _, id := range raftfsm.InSlots(share, raftfsm.SlotComplete) {
+		if r, _ := v.Replica(id); share.GetServiceAddress() == nil && soft.Following(r, "", now).GetWritable() {
+			return id
+		}
+	}
+	return share.GetFencing().GetOwnerReplicaId()
 }

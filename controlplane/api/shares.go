@@ -156,6 +156,9 @@ func newShare(who gate.Caller, req *tarnv1.CreateShareRequest, kind *tarnv1.Shar
 	}
 	maps.Copy(wanted, req.GetExtraSpecs())
 	specs, err := applySpecs(share, wanted, share.GetOwnSpecKeys())
+	if specs.ReplicationType == tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE {
+		share.Mirror = &tarnv1.Mirror{} // the state machine fills it in
+	}
 	return share, specs, err
 }
 
@@ -382,6 +385,9 @@ func (c *core) tryPlaces(ctx context.Context, plan func(*raftfsm.View) (*raftv1.
 			}
 			if lastErr != nil && chosen.HostID == last.HostID && chosen.Pool == last.Pool {
 				return nil, lastErr
+			}
+			if err := c.placer.placeCompanion(cmd, wanted.Beside(chosen)); err != nil {
+				return nil, err
 			}
 			return cmd, setPlacement(cmd, chosen)
 		})

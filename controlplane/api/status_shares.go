@@ -62,6 +62,9 @@ func (t *tally) checkCopies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
 	}
 	copies := slices.DeleteFunc(slices.Clone(replicas), func(r *tarnv1.Replica) bool { return r.GetId() == owner.GetId() || isBeingRemoved(r) })
 	complete := slices.ContainsFunc(copies, func(r *tarnv1.Replica) bool { return r.GetLaunchedAt() != nil })
+	if raftfsm.Mirrored(s) {
+		complete = len(raftfsm.InSlots(s, raftfsm.SlotComplete)) > 1
+	}
 	if !complete {
 		t.out.SharesWithoutCopy++
 	}
@@ -71,6 +74,9 @@ func (t *tally) checkCopies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
 	case len(replicas) < wanted && t.shortfall()(s) != nil:
 		f.kind, f.command = tarnv1.ProblemKind_PROBLEM_KIND_TOO_FEW_REPLICAS, "tarn runbook share without a copy"
 		t.addProblem(f, "share %s has %d of the %d replicas that tarn:replicas asks for: %v", nameAndID(s), len(replicas), wanted, t.shortfall()(s))
+	case len(copies) == 0 && raftfsm.Mirrored(s):
+		f.command = "tarn replica create " + s.GetId() + " --wait"
+		t.addProblem(f, "share %s is unprotected, with a single replica: `%s` makes two more", nameAndID(s), f.command)
 	case len(copies) == 0:
 		f.command = "tarn replica create " + s.GetId() + " --wait"
 		t.addProblem(f, "share %s has no copy, so nothing can take it over: `%s` makes one", nameAndID(s), f.command)
@@ -107,8 +113,8 @@ func (t *tally) checkReplica(s *tarnv1.Share, r *tarnv1.Replica, serving *tarnv1
 		f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_STATUS_RESET, about: aboutReplica(s, r), command: "tarn replica reset-state " + r.GetId() + " available"}
 		t.addProblem(f, "the status of replica %s of share %s was set to %s by hand: `%s` ends that", r.GetId(), quotedName(s), enumWord(status, "STATUS_"), f.command)
 	}
-	if !active && t.leads {
-		t.checkLag(s, r)
+	if (!active || raftfsm.Mirrored(s)) && t.leads {
+		t.checkLag(s, r, report)
 	}
 }
 
@@ -183,8 +189,8 @@ func (t *tally) checkRulesAndSnapshots(s *tarnv1.Share, r *tarnv1.Replica, repor
 	}
 }
 
-func (t *tally) checkLag(s *tarnv1.Share, r *tarnv1.Replica) {
-	seen := t.Soft.Following(r, s.GetFencing().GetOwnerReplicaId(), t.now)
+func (t *tally) checkLag(s *tarnv1.Share, r *tarnv1.Replica, report *tarnv1.ReplicaReport) {
+	seen := t.Soft.Of(s, r, t.now)
 	if seen.GetLag() == nil || r.GetStatus() == tarnv1.Status_STATUS_DELETING {
 		return
 	}
@@ -192,7 +198,12 @@ func (t *tally) checkLag(s *tarnv1.Share, r *tarnv1.Replica) {
 	if lag > t.out.GetWorstLag().AsDuration() {
 		t.out.WorstLag, t.out.WorstLagReplicaId = durationpb.New(lag), r.GetId()
 	}
-	if rpo := assignment.RPO(s); lag > rpo {
+	if lag > 0 && report.GetMirror().GetFull() {
+		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_REPLICA_FAILING, about: aboutReplica(s, r), command: "tarn replica show " + r.GetId(), code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_OUT_OF_SPACE},
+			"replica %s of share %s has no room for writes that the others took: make room in its pool, or extend the share", r.GetId(), quotedName(s))
+	}
+	filling := raftfsm.Mirrored(s) && raftfsm.SlotOf(s, r.GetId()).GetState() != raftfsm.SlotComplete // like a first copy, it promises nothing yet
+	if rpo := assignment.RPO(s); lag > rpo && !filling {
 		t.out.MissedRpo++
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_RPO_MISSED, about: aboutReplica(s, r), since: timestampOrNil(t.now.Add(rpo - lag)), command: "tarn replica show " + r.GetId()},
 			"replica %s of share %s lags %s, its type promises %s", r.GetId(), quotedName(s), lag.Round(time.Millisecond), rpo)

@@ -33,8 +33,8 @@ type facts struct {
 	pool    *tarnv1.AddressPool
 	network *tarnv1.ShareNetwork
 	host    func(id string) (*tarnv1.Host, bool)
-	// holds reports whether a replica has an instance of a snapshot.
-	holds func(replicaID, snapshotID string) bool
+	// instance returns a replica's instance of a snapshot, or nil.
+	instance func(replicaID, snapshotID string) *tarnv1.SnapshotInstance
 }
 
 // RPO returns how far the copies of a share may be behind.
@@ -59,6 +59,8 @@ func role(share *tarnv1.Share, r *tarnv1.Replica) tarnv1.Role {
 	f := share.GetFencing()
 	owner := f.GetOwnerReplicaId() == r.GetId()
 	switch {
+	case raftfsm.SlotOf(share, r.GetId()) != nil:
+		return tarnv1.Role_ROLE_ACTIVE
 	case r.GetStatus() == tarnv1.Status_STATUS_DELETING, r.GetStatus() == tarnv1.Status_STATUS_ERROR_DELETING:
 		return tarnv1.Role_ROLE_DELETING
 	case raftfsm.Unmanaging(r.GetStatus()):
@@ -98,6 +100,9 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 	}
 	// A former owner that never followed its successor may have writes that no other replica has.
 	a.KeepUnsent = a.Role == tarnv1.Role_ROLE_DELETING && fencing.GetOwnerReplicaId() != r.GetId()
+	if raftfsm.Mirrored(f.share) {
+		f.fillMirror(a, r)
+	}
 	if a.Role == tarnv1.Role_ROLE_DELETING || a.Role == tarnv1.Role_ROLE_RELEASING {
 		return a
 	}
@@ -108,7 +113,7 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 	if isBeingCloned(f.share, r) {
 		a.CloneSource = f.clone
 	}
-	if revision := f.share.GetRootRevision(); revision != 0 && a.Role == tarnv1.Role_ROLE_ACTIVE {
+	if revision := f.share.GetRootRevision(); revision != 0 && a.Role == tarnv1.Role_ROLE_ACTIVE && fencing.GetOwnerReplicaId() == r.GetId() {
 		a.Root = extraspec.Root(f.share.GetExtraSpecs())
 		a.Root.Revision = revision
 	}
@@ -156,7 +161,7 @@ func wantedSize(share *tarnv1.Share, r *tarnv1.Replica) int64 {
 
 func (f *facts) wantedSnapshots(r *tarnv1.Replica) (keep, remove []*tarnv1.WantedSnapshot) {
 	for _, s := range f.snapshots {
-		if !f.holds(r.GetId(), s.GetId()) {
+		if f.instance(r.GetId(), s.GetId()) == nil {
 			continue
 		}
 		w := &tarnv1.WantedSnapshot{
@@ -169,6 +174,9 @@ func (f *facts) wantedSnapshots(r *tarnv1.Replica) (keep, remove []*tarnv1.Wante
 			keep = append(keep, w)
 		}
 	}
+	if raftfsm.Mirrored(f.share) {
+		keep = f.ownSnapshots(r, keep)
+	}
 	return keep, remove
 }
 
@@ -177,7 +185,7 @@ func (f *facts) exports(r *tarnv1.Replica, role tarnv1.Role) *tarnv1.Exports {
 		Revision: f.share.GetAccessRevision(), Fsid: r.GetId(), Squash: extraspec.Squash(f.share.GetExtraSpecs()),
 	}
 	e.ShareServer = f.shareServer(r)
-	if role == tarnv1.Role_ROLE_ACTIVE {
+	if role == tarnv1.Role_ROLE_ACTIVE && hasAddress(f.share, r) {
 		e.Service = f.service(r)
 	}
 	if f.share.GetIsSoftDeleted() || e.ShareServer != nil && !f.knowsShareServers(r) {
@@ -226,7 +234,7 @@ func Fsid(share *tarnv1.Share) string {
 // peers returns the replicas that may pull streams from r: the share's other replicas if r is the
 // owner, and in any case the replicas being cloned from one of the share's snapshots.
 func (f *facts) peers(r *tarnv1.Replica) []*tarnv1.Peer {
-	pulling, owner := f.guests, f.share.GetFencing().GetOwnerReplicaId() == r.GetId()
+	pulling, owner := f.guests, f.share.GetFencing().GetOwnerReplicaId() == r.GetId() && !raftfsm.Mirrored(f.share)
 	if owner {
 		pulling = append(slices.Clone(f.replicas), f.guests...)
 	}

@@ -42,8 +42,8 @@ func shareOf(kind tarnv1.ReplicationType, f *tarnv1.Fencing) *facts {
 			{Id: "r1", AccessTo: "10.0.0.0/8", AccessLevel: tarnv1.AccessLevel_ACCESS_LEVEL_RW},
 			{Id: "r2", AccessTo: "11.0.0.1", AccessLevel: tarnv1.AccessLevel_ACCESS_LEVEL_RO, Denied: true},
 		},
-		host:  func(id string) (*tarnv1.Host, bool) { return &tarnv1.Host{Id: id, Address: id + ":1"}, true },
-		holds: func(string, string) bool { return true },
+		host:     func(id string) (*tarnv1.Host, bool) { return &tarnv1.Host{Id: id, Address: id + ":1"}, true },
+		instance: func(string, string) *tarnv1.SnapshotInstance { return &tarnv1.SnapshotInstance{} },
 	}
 	for _, id := range []string{"a", "b", "c"} {
 		out.replicas = append(out.replicas, &tarnv1.Replica{Id: id, ShareId: "s", HostId: "h" + id, Pool: "p", Status: tarnv1.Status_STATUS_AVAILABLE})
@@ -254,7 +254,12 @@ func TestSnapshotsAndProtectedGUIDs(t *testing.T) {
 	f := shareOf(readable, &tarnv1.Fencing{Lineage: []*tarnv1.LineageEntry{{BaseGuid: 0}, {BaseGuid: 4}}, SealedGuid: 4})
 	f.replicas[1].HeadGuid, f.replicas[2].HeadGuid = 8, 6
 	f.snapshots = []*tarnv1.Snapshot{{Id: "new"}, {Id: "kept", Guid: 1}, {Id: "going", Guid: 2, Deleting: true}, {Id: "elsewhere", Guid: 3}}
-	f.holds = func(replica, snapshot string) bool { return snapshot != "elsewhere" || replica == "c" }
+	f.instance = func(replica, snapshot string) *tarnv1.SnapshotInstance {
+		if snapshot == "elsewhere" && replica != "c" {
+			return nil
+		}
+		return &tarnv1.SnapshotInstance{}
+	}
 	a := f.of("b")
 	if got := fmt.Sprint(ids(a.GetSnapshots()), ids(a.GetRemovedSnapshots())); got != "[new kept] [going]" {
 		t.Errorf("wanted and removed are %s", got)

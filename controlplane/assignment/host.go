@@ -86,9 +86,9 @@ func gather(view *raftfsm.View, share *tarnv1.Share) *facts {
 		snapshots: slices.SortedFunc(view.SnapshotsOfShare(share.GetId()), older),
 		rules:     slices.SortedFunc(view.AccessRulesOfShare(share.GetId()), ruleOrder),
 		clone:     cloneSource(view, share),
-		holds: func(replicaID, snapshotID string) bool {
-			_, ok := view.InstanceOn(snapshotID, replicaID)
-			return ok
+		instance: func(replicaID, snapshotID string) *tarnv1.SnapshotInstance {
+			i, _ := view.InstanceOn(snapshotID, replicaID)
+			return i
 		},
 	}
 	if a := share.GetServiceAddress(); a != nil {
@@ -148,7 +148,7 @@ func cloneSource(view *raftfsm.View, share *tarnv1.Share) *tarnv1.CloneSource {
 	var chosen *tarnv1.Replica
 	for _, r := range view.ReplicasOfShare(snap.GetShareId()) {
 		inst, ok := view.InstanceOn(snap.GetId(), r.GetId())
-		if !ok || inst.GetStatus() != tarnv1.Status_STATUS_AVAILABLE {
+		if !ok || inst.GetStatus() != tarnv1.Status_STATUS_AVAILABLE || r.GetReplaced() {
 			continue
 		}
 		if samePool(r, first[0]) {
@@ -177,7 +177,8 @@ func newCloneSource(view *raftfsm.View, snap *tarnv1.Snapshot, r *tarnv1.Replica
 	if source == nil {
 		return &tarnv1.CloneSource{ShareId: snap.GetShareId()}
 	}
-	return &tarnv1.CloneSource{ShareId: snap.GetShareId(), Source: source, Guid: snap.GetGuid(), SamePool: same}
+	own, _ := view.InstanceOn(snap.GetId(), r.GetId())
+	return &tarnv1.CloneSource{ShareId: snap.GetShareId(), Source: source, Guid: cmp.Or(own.GetGuid(), snap.GetGuid()), SamePool: same}
 }
 
 func samePool(a, b *tarnv1.Replica) bool {

@@ -55,5 +55,5 @@ func mayServe(view *raftfsm.View, hostID string, wanted *tarnv1.LeaseShare) bool
 	}
 	f := share.GetFencing()
 	return f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_ACTIVE && !raftfsm.Unsettled(share) &&
-		f.GetOwnerReplicaId() == r.GetId() && f.GetEpoch() == wanted.GetEpoch()
+		hasAddress(share, r) && f.GetEpoch() == wanted.GetEpoch()
 }

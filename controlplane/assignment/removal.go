@@ -13,9 +13,10 @@ func removals(view *raftfsm.View, hostID string) []*tarnv1.Assignment {
 		if _, exists := view.Replica(o.GetReplicaId()); exists {
 			continue
 		}
+		share, _ := view.Share(o.GetShareId())
 		out = append(out, &tarnv1.Assignment{
 			ReplicaId: o.GetReplicaId(), ShareId: o.GetShareId(), Pool: o.GetPool(), Role: tarnv1.Role_ROLE_DELETING,
-			Epoch: o.GetEpoch(), Established: true, KeepUnsent: o.GetKeepUnsent(),
+			Epoch: o.GetEpoch(), Established: true, KeepUnsent: o.GetKeepUnsent(), SetAside: o.GetKeepUnsent() && raftfsm.Mirrored(share),
 		})
 	}
 	return out

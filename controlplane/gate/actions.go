@@ -269,6 +269,7 @@ func fieldActions(msg any) []use {
 	}
 	add(matches(msg, func(m *tarnv1.AllowAccessRequest) bool { return len(m.GetLocks()) > 0 }), "locks", actLock)
 	add(matches(msg, func(m *tarnv1.CreateReplicaRequest) bool { return m.GetKeep() != "" }), "keep", actSetKeep)
+	add(matches(msg, func(m *tarnv1.CreateReplicaRequest) bool { return m.GetReplaces() != "" }), "replaces", actChooseHost)
 	add(publishes(msg), "is_public", actPublish)
 	add(matches(msg, func(m interface{ GetFollowType() bool }) bool { return m.GetFollowType() }), "follow_type", actApplyType)
 	// A soft deletion ends in all three deletions. Check them too, because a policy.yaml that

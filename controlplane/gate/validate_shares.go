@@ -146,6 +146,7 @@ func addReplicaRules(r rules) {
 		c.metadata(m.GetMetadata())
 		c.optionalName("only_host", m.GetOnlyHost())
 		c.keep(m.GetKeep())
+		c.optionalID("replaces", m.GetReplaces())
 		if m.GetFromDataset() != "" {
 			c.dataset("from_dataset", m.GetFromDataset())
 			if m.GetOnlyHost() == "" {

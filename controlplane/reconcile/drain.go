@@ -101,6 +101,9 @@ func (r *round) drainPlan(shareID string) []schedule.DrainStep {
 	if !ok {
 		return nil
 	}
+	if raftfsm.Mirrored(share) {
+		return r.planMirrorDrain(share)
+	}
 	f := share.GetFencing()
 	plan := schedule.DrainShare{
 		ShareID: shareID, Name: share.GetName(), ReplicationType: share.GetReplicationType(),
@@ -227,16 +230,21 @@ func (r *round) addReplica(share *tarnv1.Share, place schedule.Placement, rep *t
 			instances[snap.GetId()] = r.ids()
 		}
 	}
+	c := &raftv1.CreateReplica{Replica: rep, SnapshotInstanceIds: instances}
+	if raftfsm.Mirrored(share) && !r.addToMirror(share, place, c) {
+		return
+	}
 	r.inventory().Apply(schedule.Delta{HostID: place.HostID, Pool: place.Pool, SizeGiB: share.GetSizeGib(), Replicas: 1})
-	r.propose(&raftv1.Command{Verb: &raftv1.Command_CreateReplica{CreateReplica: &raftv1.CreateReplica{
-		Replica: rep, SnapshotInstanceIds: instances,
-	}}})
+	r.propose(&raftv1.Command{Verb: &raftv1.Command_CreateReplica{CreateReplica: c}})
 }
 
 func (r *round) placeFor(leaving string) (schedule.Placement, error) {
 	old, _ := r.view.Replica(leaving)
 	share, _ := r.view.Share(old.GetShareId())
 	place, err := r.placePreferringZone(r.placementRequest(share, leaving), old.GetAvailabilityZone())
+	if err == nil {
+		_, err = r.placeCompanion(share, place)
+	}
 	if err != nil || !r.view.EndsAddress(share, nil, place.Zone) {
 		return place, err
 	}

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"slices"
 	"time"
 
 	raftv1 "tarn/proto/tarn/raft/v1"
@@ -27,7 +28,7 @@ func (r *round) expire(s *shareFacts) {
 		}
 	}
 	for _, rep := range s.replicas {
-		if rep.GetId() != s.owner() && !deleting(rep) && !raftfsm.Unmanaging(rep.GetStatus()) {
+		if rep.GetId() != s.owner() && !deleting(rep) && !s.waitsForMirror() && !raftfsm.Unmanaging(rep.GetStatus()) {
 			r.propose(&raftv1.Command{Verb: &raftv1.Command_DeleteReplica{DeleteReplica: &raftv1.DeleteReplica{
 				Id: rep.GetId(), ExpectedRevision: rep.GetRevision(),
 			}}})
@@ -36,4 +37,10 @@ func (r *round) expire(s *shareFacts) {
 	if len(s.snapshots) == 0 && len(s.replicas) == 1 && !deleting(s.replicas[0]) && !raftfsm.Unmanaging(s.replicas[0].GetStatus()) {
 		r.propose(&raftv1.Command{Verb: &raftv1.Command_DeleteShare{DeleteShare: &raftv1.DeleteShare{Id: s.GetId(), ExpectedRevision: s.GetRevision()}}})
 	}
+}
+
+// waitsForMirror reports whether a writable share cannot lose a replica now: its snapshots have to go
+// first, or a deletion is running.
+func (s *shareFacts) waitsForMirror() bool {
+	return raftfsm.Mirrored(s.Share) && (len(s.snapshots) > 0 || slices.ContainsFunc(s.replicas, deleting))
 }

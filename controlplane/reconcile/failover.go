@@ -47,7 +47,7 @@ type failoverChoice struct {
 
 func (r *round) chooseFailover(s *shareFacts) failoverChoice {
 	maxAge := extraspec.AutoFailover(s.GetExtraSpecs())
-	if maxAge == 0 || !s.mirrors() || s.fenced() || raftfsm.Unsettled(s.Share) {
+	if maxAge == 0 || !s.hasSecondaries() || s.fenced() || raftfsm.Unsettled(s.Share) {
 		return failoverChoice{}
 	}
 	owner, ok := r.view.Replica(s.owner())

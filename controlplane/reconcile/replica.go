@@ -61,6 +61,7 @@ func deleting(rep *tarnv1.Replica) bool {
 
 func (r *round) trackDeletion(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport, t *raftv1.ReplicaTransition) {
 	switch {
+	case s.holdsBack(rep):
 	case report.GetGone():
 		// The share's record is removed with its active replica, so that one has to go last.
 		t.Gone = s.owner() != rep.GetId() || !slices.ContainsFunc(s.replicas, func(o *tarnv1.Replica) bool { return o != rep && deleting(o) })
@@ -71,6 +72,8 @@ func (r *round) trackDeletion(s *shareFacts, rep *tarnv1.Replica, report *tarnv1
 		t.Status = tarnv1.Status_STATUS_ERROR_DELETING
 		t.Error = report.GetError()
 		r.reportFailure(s, resourceOf(s, rep), actionDelete, deleteFailed(report.GetError()))
+	case raftfsm.Mirrored(s.Share):
+		r.finishForcedDeletion(rep)
 	}
 }
 
@@ -123,6 +126,9 @@ func (s *shareFacts) firstLaunch(rep *tarnv1.Replica, report *tarnv1.ReplicaRepo
 // isHealthy reports whether a replica serves as the owner or follows as a secondary, without a fatal
 // error.
 func (s *shareFacts) isHealthy(rep *tarnv1.Replica, report *tarnv1.ReplicaReport) bool {
+	if raftfsm.Mirrored(s.Share) {
+		return !fatal(report) && s.brickWorks(rep, report)
+	}
 	return !fatal(report) && (s.serves(rep, report) || s.follows(rep, report))
 }
 
@@ -170,7 +176,10 @@ func (r *round) updateError(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.R
 // replicaState sets a secondary's replica_state in t from measurements; nothing else makes a replica
 // in_sync.
 func (r *round) replicaState(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport, status tarnv1.Status, t *raftv1.ReplicaTransition) {
-	if !s.mirrors() || s.owner() == rep.GetId() || (s.fenced() && s.fencing.GetTargetReplicaId() == rep.GetId()) {
+	if raftfsm.Mirrored(s.Share) {
+		r.updateBrickState(s, rep, t)
+	}
+	if !s.hasSecondaries() || s.owner() == rep.GetId() || (s.fenced() && s.fencing.GetTargetReplicaId() == rep.GetId()) {
 		return
 	}
 	if want := r.measuredState(s, rep, report, status); want != rep.GetReplicaState() {
@@ -184,9 +193,9 @@ func (r *round) replicaState(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.
 	}
 }
 
-// mirrors reports whether the share has one active replica with secondaries: replication_type readable
+// hasSecondaries reports whether the share has one active replica with secondaries: replication_type readable
 // or dr.
-func (s *shareFacts) mirrors() bool {
+func (s *shareFacts) hasSecondaries() bool {
 	t := s.GetReplicationType()
 	return t == tarnv1.ReplicationType_REPLICATION_TYPE_READABLE || t == tarnv1.ReplicationType_REPLICATION_TYPE_DR
 }

@@ -15,7 +15,7 @@ import (
 // suspended or fenced replica keeps its previous locations.
 func (r *round) updateExports(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport, t *raftv1.ReplicaTransition) {
 	secondary := s.owner() != rep.GetId() && report.GetObservedRole() == tarnv1.Role_ROLE_SECONDARY && report.GetReady()
-	if !secondary && !s.serves(rep, report) {
+	if !secondary && !s.serves(rep, report) && !(raftfsm.Mirrored(s.Share) && report.GetWritable()) {
 		return
 	}
 	if secondary && s.aboutToExport(report) || r.sameExports(rep.GetExportLocations(), report.GetExports()) {
@@ -162,6 +162,8 @@ func (r *round) updateInstances(s *shareFacts, rep *tarnv1.Replica) {
 		said := snapshotReport(report, snap.GetId())
 		if snap.GetDeleting() {
 			r.trackSnapshotRemoval(s, rep, snap, inst, said, t)
+		} else if said != nil && raftfsm.Mirrored(s.Share) {
+			trackOwnSnapshot(inst, said, t)
 		} else if said != nil {
 			r.trackSnapshotPresence(s, rep, snap, inst, said, t)
 		}
@@ -175,7 +177,9 @@ func (r *round) trackSnapshotRemoval(s *shareFacts, rep *tarnv1.Replica, snap *s
 	switch {
 	case said.GetRemoved():
 		t.Removed = true
-	case snap.GetGuid() == 0 && s.owner() != rep.GetId():
+	case rep.GetReplaced():
+		t.Removed = true // It stays in the divergent copy.
+	case snap.GetGuid() == 0 && s.owner() != rep.GetId() && !raftfsm.Mirrored(s.Share):
 		t.Removed = true // Never taken, so it cannot be on a secondary.
 	case snap.GetUnmanaging():
 		r.releaseFailed(s, snap, inst, said, t)

@@ -30,7 +30,7 @@ func reportedEpoch(rep *tarnv1.Replica, report *tarnv1.ReplicaReport) (epochRepo
 	switch {
 	case report == nil || s.epoch > lastEpoch:
 		return s, false
-	case report.GetHeadGuid() != 0:
+	case report.GetHeadGuid() != 0, report.GetMirror() != nil && s.epoch != 0:
 		return s, true
 	case report.GetGone(), missing, report.GetError() == nil && rep.GetLaunchedAt() == nil:
 		s.epoch = 0
@@ -61,6 +61,9 @@ func (r *round) settleRestored(s *shareFacts) {
 			newest = &said
 		}
 	}
+	if raftfsm.Mirrored(s.Share) && newest != nil {
+		heard = s.settleMirror(heard, newest)
+	}
 	known := s.fencing.GetEpoch()
 	if s.fenced() {
 		known++
@@ -76,6 +79,20 @@ func (r *round) settleRestored(s *shareFacts) {
 	if len(heard) > 0 || len(found.GetUnknown()) > 0 || s.news(found) {
 		r.proposeFound(s, found)
 	}
+}
+
+// settleMirror returns those of the heard replicas that may stay in a restored writable share. A brick
+// with an older epoch than another may have been replaced after the backup, and then no brick knows the
+// writes that it lacks; it stays unheard until an operator deletes it. So none counts as heard before
+// all have reported. newest is attributed to the owner, since any brick can have the service address.
+func (s *shareFacts) settleMirror(heard []string, newest *epochReport) []string {
+	newest.replica = s.replica(s.owner())
+	if len(heard) < len(s.fencing.GetUnheardReplicaIds()) {
+		return nil
+	}
+	return slices.DeleteFunc(heard, func(id string) bool {
+		return s.report(id).GetObservedEpoch() < newest.epoch && newest.epoch > s.fencing.GetEpoch() && raftfsm.SlotOf(s.Share, id) != nil
+	})
 }
 
 // newer reports whether a is more likely the last owner than b. The higher epoch wins, then the

@@ -204,6 +204,7 @@ func (r *round) share(share *tarnv1.Share) {
 	r.updateIsolation(s)
 	r.failover(s)
 	r.stepPromotion(s)
+	r.stepMirror(s)
 	r.replenish(s)
 	r.expire(s)
 }

@@ -45,6 +45,8 @@ func Served(share *tarnv1.Share, o Owner) *tarnv1.Serving {
 	switch {
 	case f == nil || o.Replica == nil:
 		return &tarnv1.Serving{State: unknownState, Reason: "the share has no active replica"}
+	case share.GetMirror().GetOwnerLeaving() && share.GetServiceAddress() != nil && o.Now.Sub(share.GetUpdatedAt().AsTime()) < 2*o.Heard.TTL:
+		return &tarnv1.Serving{State: changing, Reason: "its service address moves to another replica"}
 	case deleting(o.Replica) || raftfsm.Unmanaging(o.Replica.GetStatus()):
 		return &tarnv1.Serving{State: changing, Reason: "the share is being removed"}
 	case share.GetIsSoftDeleted():
@@ -149,7 +151,7 @@ func (o Owner) servingByReport(f *tarnv1.Fencing) *tarnv1.Serving {
 		return down(tarnv1.ServingCause_SERVING_CAUSE_NO_LEASE, time.Time{}, o.host()+" has no lease, and does not say why")
 	}
 	r := seen.Report
-	if r.GetWritable() && r.GetObservedEpoch() == f.GetEpoch() {
+	if r.GetWritable() && (r.GetObservedEpoch() == f.GetEpoch() || r.GetMirror() != nil) {
 		return &tarnv1.Serving{State: served}
 	}
 	since := o.ownedSince(f)
@@ -161,7 +163,7 @@ func (o Owner) servingByReport(f *tarnv1.Fencing) *tarnv1.Serving {
 		return &tarnv1.Serving{State: changing, Reason: o.host() + " is about to serve it"}
 	case r.GetError() != nil:
 		return down(tarnv1.ServingCause_SERVING_CAUSE_ERROR, since, o.errorText(r.GetError()))
-	case o.LeaseExpired:
+	case o.LeaseExpired && r.GetMirror() == nil:
 		return down(tarnv1.ServingCause_SERVING_CAUSE_NO_LEASE, since, o.host()+" has no lease")
 	case r.GetMountpoint() == "":
 		return down(tarnv1.ServingCause_SERVING_CAUSE_NOT_MOUNTED, since, "its dataset is not mounted")

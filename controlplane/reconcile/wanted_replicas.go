@@ -24,6 +24,9 @@ func (r *round) replenish(s *shareFacts) {
 // lacksReplicas reports whether an available share has fewer replicas than tarn:replicas asks for. A
 // replica that is being deleted still counts, since it occupies its pool and its quota.
 func (r *round) lacksReplicas(s *shareFacts) bool {
+	if raftfsm.Mirrored(s.Share) && len(s.replicas) > 1 {
+		return false // replicas come in pairs, so wait until both deleted ones are gone
+	}
 	return len(s.replicas) < raftfsm.WantedReplicas(s.Share) && !s.GetIsSoftDeleted() && MayBeWritten(s.Share) &&
 		r.view.ShareStatus(s.Share) == tarnv1.Status_STATUS_AVAILABLE
 }
@@ -36,6 +39,10 @@ func (r *round) placeWanted(s *shareFacts) (schedule.Placement, error) {
 		return schedule.Placement{}, fmt.Errorf("the project has no room for one: %w", err)
 	}
 	place, err := schedule.Place(r.placementRequest(s.Share, ""), r.inventory())
+	if err == nil && raftfsm.Mirrored(s.Share) {
+		_, err = r.placeCompanion(s.Share, place)
+		return place, err
+	}
 	if err != nil || slices.ContainsFunc(s.replicas, func(rep *tarnv1.Replica) bool { return rep.GetAvailabilityZone() == place.Zone }) {
 		return schedule.Placement{}, errNoZone
 	}

@@ -168,7 +168,15 @@ func (s *search) onePerPool(e *poolEntry) string {
 	if s.onPool(e.host.GetId(), e.pool.GetName()) {
 		return "the share already has a replica on this pool"
 	}
+	if s.sharesHost(e) {
+		return "the share already has a replica on this host, and a writable share needs three hosts"
+	}
 	return ""
+}
+
+// sharesHost reports whether a writable share has a replica on the pool's host.
+func (s *search) sharesHost(e *poolEntry) bool {
+	return s.ReplicationType == tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE && s.hostReplicas(e.host.GetId()) > 0
 }
 
 func (s *search) capabilities(e *poolEntry) string {

@@ -117,7 +117,7 @@ func (s *search) classFits(c *class) bool {
 func (s *search) bestOfClass(c *class) candidate {
 	var best candidate
 	c.pools.Ascend(func(e *poolEntry) bool {
-		if e.fit < s.SizeGiB || s.onPool(e.host.GetId(), e.pool.GetName()) {
+		if e.fit < s.SizeGiB || s.onPool(e.host.GetId(), e.pool.GetName()) || s.sharesHost(e) {
 			return true
 		}
 		if found := s.candidate(e); found.better(best) {

@@ -1,6 +1,8 @@
 package schedule
 
 import (
+	"slices"
+
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -75,6 +77,14 @@ func PoolName(host, backend, pool string) string {
 		return host + "#" + pool
 	}
 	return host + "@" + backend + "#" + pool
+}
+
+// Beside returns the request for a further replica of the share, in any zone, after r was placed at p.
+func (r *Request) Beside(p Placement) *Request {
+	next := *r
+	next.AvailabilityZone, next.OnlyHost = "", ""
+	next.Existing = append(slices.Clone(r.Existing), Existing{HostID: p.HostID, Pool: p.Pool, Zone: p.Zone})
+	return &next
 }
 
 // copiesExistingData reports whether the new replica copies a replica or snapshot on some pool.

@@ -120,10 +120,12 @@ func parse(specs map[string]string) (Specs, []*tarnv1.FieldViolation) {
 	if out.Encryption && out.CreateShareFromSnapshotSupport {
 		violate(EncryptionKey, "excludes "+FromSnapshotKey+": a clone cannot have a key of its own")
 	}
-	if out.AutoFailover > 0 && !mirrored(out.ReplicationType) {
+	if out.AutoFailover > 0 && !hasSecondaries(out.ReplicationType) {
 		violate(AutoFailoverKey, "needs "+ReplicationTypeKey+" readable or dr: there is nothing else to fail over to")
 	}
-	if n := specs[ReplicasKey]; n != "" && !mirrored(out.ReplicationType) {
+	if out.ReplicationType == tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE {
+		out.checkWritable(specs, violate)
+	} else if specs[ReplicasKey] != "" && !hasSecondaries(out.ReplicationType) {
 		violate(ReplicasKey, "needs "+ReplicationTypeKey+" readable or dr")
 	}
 	if out.AutoFailover > 0 && ServesInIsolation(specs, false) {
@@ -140,7 +142,29 @@ func tarnKeys(readers map[string]func(string) error) []string {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(readers)), func(key string) bool { return !strings.HasPrefix(key, tarnScope) })
 }
 
-func mirrored(t tarnv1.ReplicationType) bool {
+// checkWritable calls violate for each spec that asks for a feature that writable shares lack.
+func (s *Specs) checkWritable(specs map[string]string, violate func(key, rule string)) {
+	for _, f := range []struct {
+		key, name string
+		asked     bool
+	}{
+		{ServersKey, "a share network", s.DriverHandlesShareServers},
+		{RevertKey, "revert", s.RevertToSnapshotSupport},
+		{EncryptionKey, "encryption", s.Encryption},
+		{KeepKey, "history", len(s.Keep.Rules) > 0},
+		{LockGraceKey, "a grace period for locks", specs[LockGraceKey] != ""},
+		{OnIsolationKey, "a service address without a lease", ServesInIsolation(specs, false)},
+	} {
+		if f.asked {
+			violate(f.key, f.name+" is not available for writable shares; it needs "+ReplicationTypeKey+" readable or dr")
+		}
+	}
+	if n := specs[ReplicasKey]; n != "" && n != "1" && n != "3" {
+		violate(ReplicasKey, "must be 1 or 3 for a writable share")
+	}
+}
+
+func hasSecondaries(t tarnv1.ReplicationType) bool {
 	return t == tarnv1.ReplicationType_REPLICATION_TYPE_READABLE || t == tarnv1.ReplicationType_REPLICATION_TYPE_DR
 }
 

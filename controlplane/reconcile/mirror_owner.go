@@ -1,0 +1,83 @@
+package reconcile
+
+import (
+	"fmt"
+	"time"
+
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// The owner of a writable share is the replica with the service address. It changes in two steps, so
+// that the address is never on two hosts: the first ends the owner's lease, and the second follows a
+// proof that the address is gone.
+
+// quorumPatience is how long an owner may lack a quorum before it loses the service address. A move
+// costs the clients their locks, so it should not follow the restart of a brick.
+const quorumPatience = 5 * time.Second
+
+// nextOwnerStep returns the step that moves the service address of a writable share, if one is due.
+func (r *round) nextOwnerStep(s *shareFacts) (raftv1.MirrorStep, string) {
+	heir := r.heir(s)
+	switch {
+	case !s.GetMirror().GetOwnerLeaving():
+		if heir != nil && heir.GetId() != s.owner() && s.report(heir.GetId()).GetWritable() && r.ownerFails(s) {
+			return raftv1.MirrorStep_MIRROR_STEP_DISMISS_OWNER, ""
+		}
+	case r.addressIsFree(s) && heir != nil:
+		return raftv1.MirrorStep_MIRROR_STEP_PASS_OWNER, heir.GetId()
+	}
+	return noStep, ""
+}
+
+// heir returns the complete replica that suits best as the next owner; nil if no brick runs.
+func (r *round) heir(s *shareFacts) (best *tarnv1.Replica) {
+	most := -1
+	for _, id := range raftfsm.InSlots(s.Share, raftfsm.SlotComplete) {
+		rep, report, merit := s.replica(id), r.brick(s, id), 0
+		for _, good := range []bool{ // the most important first
+			report.GetWritable(), id != s.owner(), r.view.ReplicaUnreachable(s.Share, rep) == "",
+			rep.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE, !draining(r.hostForDrain(rep.GetHostId())),
+		} {
+			if merit <<= 1; good {
+				merit++
+			}
+		}
+		if report != nil && merit > most {
+			best, most = rep, merit
+		}
+	}
+	return best
+}
+
+// ownerFails reports whether the owner has not served for long enough to be replaced. An owner that
+// has a quorum and still fails gets more time after each move, since the next one may fail as well.
+func (r *round) ownerFails(s *shareFacts) bool {
+	host := s.replica(s.owner()).GetHostId()
+	if _, silent := r.hostSilence(host); silent {
+		return r.obs.LeaseExpired(host, r.policy.Wait(r.view))
+	}
+	idle := r.idleFor(s, s.owner())
+	if s.report(s.owner()).GetMirror().GetHasQuorum() {
+		return idle > 2*r.obs.TTL && !r.inDrainPause(s.fencing)
+	}
+	return idle > quorumPatience
+}
+
+// addressIsFree reports whether the dismissed owner certainly does not have the service address. The
+// kernel removes an address at the end of its lease, so that needs no fence class.
+func (r *round) addressIsFree(s *shareFacts) bool {
+	report, wait := s.report(s.owner()), r.policy.Wait(r.view)
+	switch {
+	case s.GetServiceAddress() == nil && len(s.GetFormerAddresses()) == 0:
+		return true
+	case report.GetGone(), report.GetMirror().GetRevision() == s.GetMirror().GetRevision():
+		return true
+	case r.obs.LeaseExpired(s.replica(s.owner()).GetHostId(), wait):
+		return true
+	}
+	dismissal := &tarnv1.Fencing{OpId: fmt.Sprint(s.GetId(), "/", s.fencing.GetEpoch())}
+	r.fenced = append(r.fenced, dismissal)
+	return r.obs.ShareLeaseExpired(dismissal, wait)
+}
