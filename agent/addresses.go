@@ -74,7 +74,7 @@ func (a *Agent) renewAddresses(ctx context.Context) error {
 func (l *hostLease) ends() map[string]time.Duration {
 	ends := map[string]time.Duration{}
 	for _, as := range l.workers.assignments() {
-		if end, held := l.end(as.GetReplicaId()); held && replicate.HasEndpoint(as.GetExports()) {
+		if end, held := l.end(as.GetReplicaId()); held && replicate.HasEndpoint(as.GetExports()) && as.GetMirror() == nil {
 			ends[as.GetReplicaId()] = end
 		}
 	}

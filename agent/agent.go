@@ -26,6 +26,7 @@ type Agent struct {
 	lease   *hostLease   // the rights to write, and the dead-man that enforces their end
 	exports Exporter     // serves shares to clients
 	nfs     *nfsServer   // probes whether the NFS server responds
+	mirrors *mirrors     // the engine and the relay of writable shares
 
 	control  *controlLink      // calls to the control plane
 	renewer  *identity.Renewer // renews the host's certificate; nil with an in-process control plane
@@ -105,8 +106,11 @@ func (a *Agent) assemble(cfg Config, peers *peers, held *heldSettings, counters 
 	if a.exports, err = newExporter(cfg, a.lease); err != nil {
 		return err
 	}
+	if a.mirrors, err = newMirrors(cfg, a.storage, peers); err != nil {
+		return err
+	}
 	a.nfs = newNFSServer(cfg, a.workers, news)
-	if a.pools, err = newHostPools(cfg, a.storage, a.exports, a.workers, counters, news, held.again); err != nil {
+	if a.pools, err = newHostPools(cfg, a.storage, a.mirrors.stopping(a.exports), a.workers, counters, news, held.again); err != nil {
 		return err
 	}
 	a.pools.orphans.Leased = a.lease.covers
@@ -124,10 +128,10 @@ func (a *Agent) assemble(cfg Config, peers *peers, held *heldSettings, counters 
 		cfg: cfg, control: a.control, lease: a.lease, pools: a.pools, peers: peers, ring: a.ring, inquiries: inquiries, reports: reports, live: a.liveness,
 		clients: &a.nfs.clients,
 	}
-	a.workers.factory, err = newWorkerFactory(cfg, a.storage, a.exports, a.lease, a.pools, a.streams, a.nfs, reports, counters)
+	a.workers.factory, err = newWorkerFactory(cfg, a.storage, a.exports, a.mirrors, a.lease, a.pools, a.streams, a.nfs, reports, counters)
 	host := &registration{
 		cfg: cfg, control: a.control, storage: a.storage, lease: a.lease, pools: a.pools, peers: peers, ring: a.ring, held: held,
-		able: counters.StorageCapability, exports: exportFeatures(cfg.Export.Server), server: a.exports,
+		able: counters.StorageCapability, exports: exportFeatures(cfg.Export.Server), server: a.exports, mirrors: a.mirrors,
 	}
 	a.follower = &follower{
 		control: a.control, host: host, held: held, lease: a.lease, reports: reports, workers: a.workers, purges: a.pools.purges, live: a.liveness, log: cfg.Logger,

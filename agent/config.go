@@ -59,6 +59,7 @@ type Config struct {
 	Encryption EncryptionConfig `toml:"encryption"`
 	Interfaces []Interface      `toml:"interface"`
 	Helper     HelperConfig     `toml:"helper"`
+	Writable   WritableConfig   `toml:"writable"`
 
 	// The remaining fields are set by the calling program, not in the file. All are optional.
 
@@ -229,6 +230,7 @@ func (c Config) Defaults() Config {
 	c.Lease.Renew = cmp.Or(c.Lease.Renew, 2*time.Second)
 	c.Lease.Margin = cmp.Or(c.Lease.Margin, 4*time.Second)
 	c.Fence = c.Fence.defaults()
+	c.Writable = c.Writable.defaults()
 	c.ReportInterval = cmp.Or(c.ReportInterval, min(c.Lease.Duration/2, maxReportInterval))
 	c.Stream.StallTimeout = cmp.Or(c.Stream.StallTimeout, 10*time.Minute)
 	c.Stream.ReceiveTimeout = cmp.Or(c.Stream.ReceiveTimeout, 10*time.Minute)

@@ -49,6 +49,7 @@ func (c Config) Validate() []error {
 		"report_interval is %s, 100ms to 1m are allowed", c.ReportInterval)
 	c.Stream.validate(v)
 	c.Export.validate(v)
+	c.Writable.validate(v)
 	c.Gossip.Validate(v)
 	c.validateHelper(v)
 	c.Lease.validate(v)

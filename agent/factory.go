@@ -19,6 +19,7 @@ type workerFactory struct {
 	common   replicate.Config // configuration shared by all workers
 	storage  *hostStorage
 	pools    *hostPools
+	mirrors  *mirrors
 	surveys  map[string]*retention.Survey // by pool
 	lease    *hostLease
 	nfs      *nfsServer
@@ -29,8 +30,8 @@ type workerFactory struct {
 }
 
 // newWorkerFactory builds the workers' common configuration from the agent's other components.
-func newWorkerFactory(cfg Config, storage *hostStorage, exports Exporter, l *hostLease, p *hostPools, s *streams, nfs *nfsServer, r *reports, counters *metrics.Agent) (f *workerFactory, err error) {
-	f = &workerFactory{storage: storage, pools: p, surveys: map[string]*retention.Survey{}, lease: l, nfs: nfs, reports: r, counters: counters}
+func newWorkerFactory(cfg Config, storage *hostStorage, exports Exporter, m *mirrors, l *hostLease, p *hostPools, s *streams, nfs *nfsServer, r *reports, counters *metrics.Agent) (f *workerFactory, err error) {
+	f = &workerFactory{storage: storage, mirrors: m, pools: p, surveys: map[string]*retention.Survey{}, lease: l, nfs: nfs, reports: r, counters: counters}
 	f.slots, f.deletions = make(slots, endpointsAtOnce), make(slots, deletionsAtOnce)
 	for _, pool := range cfg.Pools {
 		f.surveys[pool.Name] = retention.NewSurvey(storage, cfg.root(pool.Name))
@@ -47,7 +48,7 @@ func newWorkerFactory(cfg Config, storage *hostStorage, exports Exporter, l *hos
 }
 
 // make implements factory.
-func (f *workerFactory) make(as *tarnv1.Assignment) (*replicate.Worker, error) {
+func (f *workerFactory) make(as *tarnv1.Assignment) (driver, error) {
 	cadence := f.pools.cadences[as.GetPool()]
 	if cadence == nil {
 		return nil, fmt.Errorf("host has no pool %q", as.GetPool())
@@ -66,7 +67,11 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (*replicate.Worker, error) {
 	c.Cadence, c.Survey, c.Lease = cadence, f.surveys[as.GetPool()], ownLease{f.lease.Keeper, as.GetReplicaId()}
 	c.Exports = leasedExports{c.Exports, f.slots, f.lease, &f.nfs.clients, as.GetShareId(), as.GetReplicaId()}
 	c.Lacks, c.Can, c.Crowded = replicate.LacksOf(*able), able.StreamFlags(), f.pools.rooms[as.GetPool()].Crowded
-	return replicate.NewWorker(c)
+	if as.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE && as.GetRole() != tarnv1.Role_ROLE_DELETING {
+		return f.mirrors.newReplica(as, c, f.lease)
+	}
+	worker, err := replicate.NewWorker(c)
+	return plainDriver{worker}, err
 }
 
 func (f *workerFactory) pause(ctx context.Context, replicaID string) error {
@@ -89,7 +94,7 @@ func (l ownLease) Changed() <-chan struct{} { return l.Keeper.Changed(l.replicaI
 // publish queues a worker's report for the control plane. If the report shows that the replica can no
 // longer be written, it also releases the replica from the dead-man.
 func (f *workerFactory) publish(r *tarnv1.ReplicaReport) {
-	if as := f.lease.workers.assignment(r.GetReplicaId()); as != nil && replicate.Harmless(r) {
+	if as := f.lease.workers.assignment(r.GetReplicaId()); as != nil && (replicate.Harmless(r) || droppedAddress(as, r)) {
 		f.lease.markSettled(as)
 	}
 	f.reports.publish(f.nfs.addFailure(r))

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"tarn/agent/endpoint"
+	"tarn/agent/gluster"
 	"tarn/agent/lease"
 	"tarn/zfs"
 	"tarn/zfs/dirzfs"
@@ -26,13 +27,18 @@ const (
 // directory, the command's last argument.
 func RunDeadman(dir string, log *slog.Logger) error {
 	clients := endpoint.NewSeverer(dir)
-	return lease.DeadmanMain(dir, func(t lease.Target) error { return fence(clients, t) }, log)
+	return lease.DeadmanMain(dir, func(t lease.Target) error { return fence(dir, clients, t) }, log)
 }
 
 // fence makes a dataset inaccessible: it cuts off NFS clients, and then fences the file system. It
 // relies only on files on disk and on the kernel, not on the agent. The second step runs even if the
 // first fails.
-func fence(clients *endpoint.Severer, t lease.Target) error {
+func fence(dir string, clients *endpoint.Severer, t lease.Target) error {
+	if t.Engine == targetAddress {
+		ctx, cancel := context.WithTimeout(context.Background(), severTimeout)
+		defer cancel()
+		return gluster.Sever(ctx, dir, t.Dataset)
+	}
 	severed := sever(clients, t.Dataset)
 	switch t.Engine {
 	case "":

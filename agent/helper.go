@@ -16,6 +16,7 @@ import (
 	"tarn/agent/endpoint"
 	"tarn/agent/export"
 	"tarn/agent/lease"
+	"tarn/agent/mirror"
 	"tarn/agent/privsep"
 	"tarn/agent/replicate"
 	"tarn/internal/account"
@@ -76,6 +77,14 @@ func RunHelper(ctx context.Context, cfg Config, o HelperOptions) error {
 			return err
 		}
 		group.Go(func() error { return exporter.Run(ctx) })
+	}
+	if !o.DeadmanOnly && cfg.Writable.Engine != "" {
+		engine, err := openEngine(cfg, cfg.Helper.DataDir, mirror.DialAgent(cfg.DataDir), log)
+		if err != nil {
+			return err
+		}
+		serve.Mirror = engine
+		group.Go(func() error { return engine.Run(ctx) })
 	}
 	listener, err := privsep.Listen(ctx, socket, uid)
 	if err != nil {
@@ -162,8 +171,8 @@ func RunDeadmanWithin(dir string, within []string, log *slog.Logger) error {
 	clients := endpoint.NewSeverer(dir)
 	return lease.DeadmanMain(dir, func(t lease.Target) error {
 		for _, root := range within {
-			if t.Engine == StorageZFS && (t.Dataset == root || strings.HasPrefix(t.Dataset, root+"/")) {
-				return fence(clients, t)
+			if (t.Engine == StorageZFS || t.Engine == targetAddress) && (t.Dataset == root || strings.HasPrefix(t.Dataset, root+"/")) {
+				return fence(dir, clients, t)
 			}
 		}
 		return fmt.Errorf("dataset %s is not below %s: it is not this agent's", path.Clean(t.Dataset), strings.Join(within, ", "))

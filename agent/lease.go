@@ -91,7 +91,7 @@ func (l *hostLease) endStandingIfRejected(ctx context.Context, err error) {
 // covers reports whether the host currently holds the right to write the dataset.
 func (l *hostLease) covers(dataset string) bool {
 	r, ok := l.Right(path.Base(dataset))
-	return ok && r.Target.Dataset == dataset && l.Held(r.ShareID, r.ReplicaID, r.Epoch)
+	return ok && r.Target.Dataset == dataset && r.Target.Engine != targetAddress && l.Held(r.ShareID, r.ReplicaID, r.Epoch)
 }
 
 // openDeadman prepares the dead-man. It returns a nil guard if none is configured.
@@ -118,7 +118,9 @@ func (l *hostLease) openDeadman(news signal) (guard lease.Guard, err error) {
 func (l *hostLease) fenced(target lease.Target, err error) {
 	l.count("deadman", err)
 	l.cfg.Logger.Warn("dead-man acted at the end of a lease", "dataset", target.Dataset, "err", err)
-	l.workers.recheck(target.Dataset)
+	if target.Engine != targetAddress {
+		l.workers.recheck(target.Dataset)
+	}
 }
 
 // count records a fencing action and its outcome in the metrics.
@@ -133,7 +135,8 @@ func (l *hostLease) follow(assignments []*tarnv1.Assignment) { l.Want(l.wanted(a
 func (l *hostLease) wanted(assignments []*tarnv1.Assignment) []lease.Share {
 	shares := make([]lease.Share, 0, len(assignments))
 	for _, as := range assignments {
-		if _, here := l.cfg.pool(as.GetPool()); here && as.GetRole() == tarnv1.Role_ROLE_ACTIVE {
+		needs := as.GetRole() == tarnv1.Role_ROLE_ACTIVE && (as.GetMirror() == nil || as.GetExports().GetService() != nil)
+		if _, here := l.cfg.pool(as.GetPool()); here && needs {
 			shares = append(shares, lease.Share{ShareID: as.GetShareId(), ReplicaID: as.GetReplicaId(), Epoch: as.GetEpoch(), Target: l.target(as)})
 		}
 	}
@@ -146,7 +149,9 @@ func (l *hostLease) markSettled(as *tarnv1.Assignment) { l.Settled(l.target(as))
 // target returns the dataset that the dead-man must fence when the assignment's right to write ends.
 func (l *hostLease) target(as *tarnv1.Assignment) lease.Target {
 	t := lease.Target{Engine: l.cfg.Storage, Dataset: l.cfg.dataset(as)}
-	if pool, _ := l.cfg.pool(as.GetPool()); l.cfg.Storage == StorageDir {
+	if as.GetMirror() != nil {
+		t.Engine = targetAddress
+	} else if pool, _ := l.cfg.pool(as.GetPool()); l.cfg.Storage == StorageDir {
 		t.Engine, t.PoolDir = "", filepath.Clean(pool.Path)
 	}
 	return t

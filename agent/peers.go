@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"net/http"
 
+	"tarn/agent/mirror"
 	"tarn/agent/stream"
 	"tarn/controlplane/client"
 	"tarn/controlplane/identity"
@@ -23,11 +24,17 @@ type peers struct {
 	control  *controlLink
 	callers  *identity.Admission // limits incoming connections from other agents
 	client   *stream.Client      // pulls streams from other agents
+	relay    *mirror.Relay       // connects the bricks of writable shares
 	log      *slog.Logger
 }
 
 func newPeers(cfg Config, material *identity.Material, revoked *identity.Revocations, control *controlLink) (p *peers, err error) {
-	p = &peers{Revocations: revoked, material: material, control: control, callers: identity.NewAdmission(identity.Limits{}), log: cfg.Logger}
+	var limits identity.Limits
+	if cfg.Writable.Engine != "" {
+		limits.PerIdentity = 4096 // a host has up to three connections for each writable share
+	}
+	p = &peers{Revocations: revoked, material: material, control: control, callers: identity.NewAdmission(limits), log: cfg.Logger}
+	p.relay = &mirror.Relay{PeerID: p.hostID, TLS: func(id string) *tls.Config { return unlessRevoked(peerTLSConfig(material)(id), revoked) }}
 	p.callers.Refuse = revoked.Check
 	p.client, err = stream.NewClient(stream.ClientConfig{
 		TLS: peerTLSConfig(material), Refuse: revoked.Check, StallTimeout: cfg.Stream.StallTimeout, PlainNetworks: cfg.Stream.networks(), MaxRate: int64(cfg.Stream.RateLimit),
@@ -49,6 +56,7 @@ func (p *peers) revoke(said *tarnv1.Revocations) {
 	for _, id := range fresh {
 		cut := p.callers.Drop(id) + p.control.dialer.Drop(id)
 		p.client.Sever(id)
+		p.relay.Sever(id)
 		p.log.Warn("an identity was revoked and is refused from now on", "id", id, "connections", cut)
 	}
 }

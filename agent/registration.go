@@ -24,18 +24,20 @@ const gib = float64(1 << 30)
 
 // registration registers the host, its pools and its capabilities with the control plane.
 type registration struct {
-	cfg     Config
-	control *controlLink
-	storage *hostStorage
-	lease   *hostLease
-	pools   *hostPools
-	peers   *peers
-	ring    *ringPart
-	held    *heldSettings
-	able    *prometheus.GaugeVec // metric of the storage's capabilities
-	exports map[string]string    // capabilities of the NFS server at startup
-	server  Exporter
-	network map[string]string // network capabilities last registered
+	cfg      Config
+	control  *controlLink
+	storage  *hostStorage
+	lease    *hostLease
+	pools    *hostPools
+	peers    *peers
+	ring     *ringPart
+	held     *heldSettings
+	able     *prometheus.GaugeVec // metric of the storage's capabilities
+	exports  map[string]string    // capabilities of the NFS server at startup
+	server   Exporter
+	network  map[string]string // network capabilities last registered
+	mirrors  *mirrors
+	mirrored string // the value of writableFeature that was last registered
 }
 
 // describe returns the host record to register.
@@ -48,11 +50,17 @@ func (r *registration) describe(ctx context.Context) *tarnv1.Host {
 	}
 	r.network = r.networkFeatures(ctx)
 	maps.Copy(host.Capabilities, r.network)
+	r.mirrored = r.mirrors.feature(ctx)
+	host.Capabilities[writableFeature] = r.mirrored
 	if r.held.waits != nil {
 		host.HeldSettings = append(host.HeldSettings, r.held.waits)
 	}
 	for _, p := range r.cfg.Pools {
-		host.Pools = append(host.Pools, describePool(p, pools.Find(status, p.Name)))
+		pool := describePool(p, pools.Find(status, p.Name))
+		if r.mirrored == "true" && p.ReplicationDomain != "" {
+			pool.ReplicationTypes = append(pool.ReplicationTypes, tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE)
+		}
+		host.Pools = append(host.Pools, pool)
 	}
 	return host
 }
@@ -165,7 +173,7 @@ func (r *registration) Run(ctx context.Context) error {
 			return nil
 		case <-ticker.C:
 			now := exportFeatures(r.cfg.Export.Server)
-			if maps.Equal(now, known) && maps.Equal(r.networkFeatures(ctx), r.network) {
+			if maps.Equal(now, known) && maps.Equal(r.networkFeatures(ctx), r.network) && r.mirrors.feature(ctx) == r.mirrored {
 				continue
 			}
 			known = now

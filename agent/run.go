@@ -81,6 +81,7 @@ func (a *Agent) services(ctx context.Context, group *errgroup.Group) {
 	}
 	group.Go(func() error { return admin.Run(ctx) })
 	group.Go(func() error { return a.exports.Run(ctx) })
+	group.Go(func() error { return a.mirrors.Run(ctx) })
 	if a.renewer != nil {
 		group.Go(func() error { return a.renewer.Run(ctx) })
 	}

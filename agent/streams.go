@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"time"
 
+	"tarn/agent/mirror"
 	"tarn/agent/stream"
 	"tarn/metrics"
 )
@@ -66,8 +67,11 @@ func (s *streams) serve(ctx context.Context) error {
 			return fmt.Errorf("open stream listener: %w", err)
 		}
 	}
+	routes := http.NewServeMux()
+	routes.Handle("/", untilExpiry(s.server))
+	routes.Handle("GET "+mirror.Path, s.peers.relay)
 	server := &http.Server{
-		Handler:           untilExpiry(s.server),
+		Handler:           routes,
 		TLSConfig:         s.peers.callers.Config(s.peers.material.ServerConfig("http/1.1")),
 		ReadHeaderTimeout: 10 * time.Second,
 		IdleTimeout:       11 * time.Minute, // longer than receivers keep idle connections

@@ -22,12 +22,28 @@ import (
 
 // factory creates workers, and is notified of their failures and their end.
 type factory interface {
-	// make builds the worker of an assignment; it starts nothing.
-	make(*tarnv1.Assignment) (*replicate.Worker, error)
+	// make builds the driver of an assignment; it starts nothing.
+	make(*tarnv1.Assignment) (driver, error)
 	refused(*tarnv1.Assignment, error) // make has failed
 	failed()                           // a worker has stopped unexpectedly
 	left(*tarnv1.Assignment)           // the assignment was removed, and its worker has stopped
 }
+
+// driver runs a replica: its worker alone, or a mirror.Replica around the worker.
+type driver interface {
+	Run(context.Context) error
+	Assign(*tarnv1.Assignment)
+	Report() *tarnv1.ReplicaReport
+	Worker() *replicate.Worker
+}
+
+// plainDriver drives a replica by its worker alone.
+type plainDriver struct{ *worker }
+
+type worker = replicate.Worker
+
+// Worker implements driver.
+func (d plainDriver) Worker() *replicate.Worker { return d.worker }
 
 // workers keeps one replicate.Worker running per assigned replica. Safe for concurrent use, except
 // that only one goroutine may call apply.
@@ -56,7 +72,7 @@ func newWorkers(cfg Config) *workers {
 type unit struct {
 	mu         sync.Mutex
 	assignment *tarnv1.Assignment
-	worker     *replicate.Worker // nil between restarts
+	driver     driver // nil between restarts
 	restart    context.CancelFunc
 
 	stop context.CancelFunc
@@ -155,7 +171,7 @@ func (w *workers) isLeaving(replicaID, pool string) bool {
 // when recheck asks for it. A panic is not recovered, and ends the agent.
 func (w *workers) live(ctx context.Context, u *unit) {
 	for failures := 0; ctx.Err() == nil; {
-		worker, err := w.factory.make(u.current())
+		driver, err := w.factory.make(u.current())
 		if err != nil {
 			w.factory.refused(u.current(), err)
 			w.log.Error("assignment cannot be followed", "replica", u.current().GetReplicaId(), "err", err)
@@ -166,8 +182,8 @@ func (w *workers) live(ctx context.Context, u *unit) {
 			continue
 		}
 		restarted, cancel := context.WithCancel(ctx)
-		u.enter(worker, cancel)
-		err = worker.Run(restarted)
+		u.enter(driver, cancel)
+		err = driver.Run(restarted)
 		u.leave()
 		asked := restarted.Err() != nil
 		cancel()
@@ -188,8 +204,8 @@ func (u *unit) assign(a *tarnv1.Assignment) {
 	defer u.mu.Unlock()
 	same := u.assignment == a || proto.Equal(u.assignment, a)
 	u.assignment = a // even if equal: later changes reuse this pointer, which saves the deep comparison
-	if !same && u.worker != nil {
-		u.worker.Assign(u.assignment)
+	if !same && u.driver != nil {
+		u.driver.Assign(u.assignment)
 	}
 }
 
@@ -199,17 +215,17 @@ func (u *unit) current() *tarnv1.Assignment {
 	return u.assignment
 }
 
-func (u *unit) enter(worker *replicate.Worker, restart context.CancelFunc) {
+func (u *unit) enter(d driver, restart context.CancelFunc) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.worker, u.restart = worker, restart
-	worker.Assign(u.assignment)
+	u.driver, u.restart = d, restart
+	d.Assign(u.assignment)
 }
 
 func (u *unit) leave() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.worker, u.restart = nil, func() {}
+	u.driver, u.restart = nil, func() {}
 }
 
 // recheck restarts the workers of the named dataset and of its descendants, which discards their
@@ -217,7 +233,7 @@ func (u *unit) leave() {
 func (w *workers) recheck(name string) {
 	for _, u := range w.all() {
 		u.mu.Lock()
-		if u.worker != nil && strings.HasPrefix(u.worker.Dataset()+"/", name+"/") {
+		if u.driver != nil && strings.HasPrefix(u.driver.Worker().Dataset()+"/", name+"/") {
 			u.restart()
 		}
 		u.mu.Unlock()
@@ -258,11 +274,10 @@ func (w *workers) authorize(peerHostID, shareID, replicaID string) (stream.Grant
 // report returns the current report of a replica's worker. It returns nil if no worker runs, or if the
 // worker has not inspected the replica yet.
 func (w *workers) report(replicaID string) *tarnv1.ReplicaReport {
-	worker := w.worker(replicaID)
-	if worker == nil {
-		return nil
+	if _, d := w.findDriver(replicaID); d != nil {
+		return d.Report()
 	}
-	return worker.Report()
+	return nil
 }
 
 // worker returns the running worker of a replica, or nil.
@@ -278,6 +293,14 @@ func (w *workers) assignment(replicaID string) *tarnv1.Assignment {
 }
 
 func (w *workers) find(replicaID string) (*tarnv1.Assignment, *replicate.Worker) {
+	as, d := w.findDriver(replicaID)
+	if d == nil {
+		return as, nil
+	}
+	return as, d.Worker()
+}
+
+func (w *workers) findDriver(replicaID string) (*tarnv1.Assignment, driver) {
 	w.mu.Lock()
 	u := w.units[replicaID]
 	w.mu.Unlock()
@@ -286,7 +309,7 @@ func (w *workers) find(replicaID string) (*tarnv1.Assignment, *replicate.Worker)
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.assignment, u.worker
+	return u.assignment, u.driver
 }
 
 // assignments returns the current assignments of all replicas.
@@ -320,9 +343,9 @@ func (w *workers) exporting() bool {
 }
 
 // exportedByHost reports whether the host's main NFS server exports the replica. A replica in a share
-// network is exported by its share server instead.
+// network is exported by its share server instead, and that of a writable share by its engine.
 func (w *workers) exportedByHost(r *tarnv1.ReplicaReport) bool {
-	return len(r.GetExports()) > 0 && w.assignment(r.GetReplicaId()).GetExports().GetShareServer() == nil
+	return len(r.GetExports()) > 0 && r.GetMirror() == nil && w.assignment(r.GetReplicaId()).GetExports().GetShareServer() == nil
 }
 
 // Datasets implements pools.Replicas.

@@ -9,14 +9,13 @@ import (
 	"testing/synctest"
 
 	"tarn/agent/assigned"
-	"tarn/agent/replicate"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // fakeFactory makes no worker.
 type fakeFactory struct{ made, over func(*tarnv1.Assignment) }
 
-func (f fakeFactory) make(a *tarnv1.Assignment) (*replicate.Worker, error) {
+func (f fakeFactory) make(a *tarnv1.Assignment) (driver, error) {
 	f.made(a)
 	return nil, errors.New("no worker")
 }

@@ -47,11 +47,12 @@ var arrows = map[string][]string{
 	"raftfsm/fsmtest":       {"raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
 	"internal":              {}, // what every package may use: it knows nothing of tarn
 	"internal/extraspec":    {"proto/tarn/v1"},
-	"agent": {"agent/assigned", "agent/cadence", "agent/endpoint", "agent/export", "controlplane/gossip", "agent/keys", "agent/lease", "agent/pools", "agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "controlplane/client",
+	"agent": {"agent/assigned", "agent/cadence", "agent/endpoint", "agent/export", "agent/gluster", "agent/mirror", "controlplane/gossip", "agent/keys", "agent/lease", "agent/pools", "agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "controlplane/client",
 		"controlplane/identity", "metrics", "zfs", "zfs/dirzfs", "proto/tarn/v1"},
 	"agent/assigned":              {"proto/tarn/v1"},
 	"agent/export":                {"agent/export", "agent/export/nfs3", "agent/netns", "proto/tarn/v1"},
 	"agent/endpoint":              {"agent/export", "agent/netns", "proto/tarn/v1"},
+	"agent/mirror":                {"agent/replicate", "proto/tarn/v1"},
 	"agent/netns":                 {},
 	"agent/gluster":               {"agent/endpoint", "agent/export", "agent/mirror", "agent/netns", "proto/tarn/v1"},
 	"agent/export/nfs3":           {},
@@ -60,7 +61,7 @@ var arrows = map[string][]string{
 	"agent/keys":                  {}, // names of files, for the storage to read: nobody is to see their content
 	"agent/lease":                 {"proto/tarn/v1"},
 	"agent/pools":                 {"agent/replicate", "agent/retention", "zfs", "proto/tarn/v1"},
-	"agent/privsep":               {"agent/endpoint", "agent/export", "zfs", "proto/tarn/v1"}, // the helper serves exports and starts zfs; nothing decides there
+	"agent/privsep":               {"agent/endpoint", "agent/export", "agent/mirror", "zfs", "proto/tarn/v1"}, // the helper serves exports and starts zfs; nothing decides there
 	"agent/cadence":               {"agent/catalog", "agent/naming", "agent/stream", "zfs"},
 	"agent/catalog":               {"zfs"},
 	"agent/properties":            {"zfs"},

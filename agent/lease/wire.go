@@ -13,7 +13,8 @@ import (
 
 // Target identifies a dataset that the dead-man may have to fence.
 type Target struct {
-	// Engine names the dataset's storage engine. "" means the engine of plain directories.
+	// Engine names the dataset's storage engine. "" means the engine of plain directories, and
+	// "address" that only the replica's service address is to be fenced.
 	Engine string `json:"engine,omitempty"`
 	// PoolDir is the pool's directory on this host, absolute; "" for engines that find
 	// a pool by its name.

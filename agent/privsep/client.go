@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"strings"
 	"sync"
 	"time"
 
@@ -73,7 +74,7 @@ func (a answer) err(verb, object string) error {
 	switch {
 	case a.Refused != "":
 		return &zfs.Error{Op: verb, Object: object, Class: zfs.ErrPermission, Text: a.Refused, Next: "the helper's configuration says what it may do"}
-	case a.Failed != "" && a.Class == "" && verb == verbApply: // an export error, so not a zfs.Error
+	case a.Failed != "" && a.Class == "" && (verb == verbApply || strings.HasPrefix(verb, "mirror-")): // no error of the storage
 		return errors.New(a.Failed)
 	case a.Failed != "":
 		class, ok := classes[a.Class]

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"tarn/agent/export"
+	"tarn/agent/mirror"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -34,6 +35,8 @@ type Config struct {
 	Exporter Exporter
 	// Addresses manages the addresses of Exporter's endpoints. It may be nil.
 	Addresses Addresses
+	// Mirror is the engine of writable shares. If it is nil, its verbs are refused.
+	Mirror mirror.Engine
 	// Deadman is the dead-man's command line. If it is nil, no dead-man is started.
 	Deadman []string
 	// DeadmanOnly refuses every verb but the one that starts a dead-man.
@@ -186,6 +189,8 @@ func (s *Server) handle(ctx context.Context, conn *net.UnixConn, asked call, fil
 		return s.tool(ctx, conn, asked, files)
 	case verbDeadman:
 		return true, s.deadman(ctx, conn, asked, files)
+	case verbMirrorCheck, verbMirrorApply, verbMirrorRemove, verbMirrorConnect:
+		return s.mirror(ctx, conn, asked)
 	}
 	a, changes, err := s.service(ctx, asked)
 	if err == nil {

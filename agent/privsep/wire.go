@@ -36,6 +36,11 @@ const (
 	verbExported = "exported" // no args
 	verbRenew    = "renew"    // no args; with Ends
 	verbFeatures = "features" // no args
+
+	verbMirrorCheck   = "mirror-check"   // no args
+	verbMirrorApply   = "mirror-apply"   // args: mountpoint; with Assignment
+	verbMirrorRemove  = "mirror-remove"  // args: mountpoint
+	verbMirrorConnect = "mirror-connect" // args: mountpoint; the answer has one file
 )
 
 // classes are the errors that keep their identity across the socket, by their name on the wire.
@@ -60,6 +65,8 @@ type call struct {
 	Kill    bool   `json:"kill,omitempty"`
 	// Ends holds the end of each lease, by replica id.
 	Ends map[string]time.Duration `json:"ends,omitempty"`
+	// Assignment is an encoded tarn.v1.Assignment.
+	Assignment []byte `json:"assignment,omitempty"`
 }
 
 // answer is the helper's response to a call.
@@ -81,6 +88,8 @@ type answer struct {
 	Exported  json.RawMessage   `json:"exported,omitempty"`
 	Endpoints []endpoint.Status `json:"endpoints,omitempty"`
 	Features  map[string]string `json:"features,omitempty"`
+	// Report is an encoded tarn.v1.ReplicaReport.
+	Report []byte `json:"report,omitempty"`
 }
 
 const (

@@ -57,7 +57,7 @@ func (w *Worker) putAside(ctx context.Context) error {
 	w.view.clock.reset()
 	w.mu.Unlock()
 	w.log.Warn("diverged data put aside", "dataset", name, "epoch", w.s.writtenEpoch(f.marks))
-	if !w.s.reverting() { // a revert is intentional, so it does not count as divergence
+	if !w.s.reverting() && !w.s.a.GetSetAside() { // these are intentional, so they do not count as divergence
 		w.hooks.Diverged(w.cfg.ShareID)
 	}
 	return nil

@@ -17,6 +17,7 @@ func (w *Worker) create(ctx context.Context) error {
 	if size := w.s.a.GetSizeGib(); size > 0 && !w.s.a.GetNoQuota() {
 		props[zfs.PropRefQuota] = strconv.FormatInt(size*gib, 10)
 	}
+	maps.Copy(props, w.cfg.Initial)
 	secret, err := w.prepareEncryption()
 	if err != nil {
 		return err

@@ -24,6 +24,9 @@ func (w *Worker) tracked() (t cadence.Tracked, ok bool) {
 		Every: a.GetCadence().AsDuration(), Peers: peerHosts(a), Notify: w.poke,
 		Resyncs: peerResyncs(a), Catalog: &w.catalog, History: a.GetKeep() != nil, Renewals: w.renewals,
 	}
+	if a.GetMirror() != nil {
+		t.Peers = nil // they only fetch a user's snapshot, so the brick needs no others
+	}
 	for _, s := range a.GetSnapshots() {
 		if s.GetGuid() == 0 && s.GetManagedFrom() == "" {
 			t.Wanted = append(t.Wanted, naming.UserPrefix+s.GetSnapshotId())

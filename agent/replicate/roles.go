@@ -2,6 +2,7 @@ package replicate
 
 import (
 	"errors"
+	"strings"
 
 	"tarn/agent/naming"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -101,7 +102,7 @@ func createRules(s *state) []rule {
 	want := zfs.GUID(src.GetGuid())
 	complete := s.f.arrived != 0
 	return append(missingRules(s), []rule{
-		must(s.a.GetEstablished() || s.a.GetEpoch() > 1, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING, errMissing)),
+		must(s.a.GetEstablished() || s.a.GetEpoch() > 1 && s.a.GetMirror() == nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING, errMissing)),
 		must(s.a.GetEncrypted() && src != nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED, errKeyedClone)),
 		must(s.a.GetEncrypted() && !s.hasKeyDir, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_UNSUPPORTED, errNoKeys)),
 		must(src != nil && src.GetSource() == nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoOrigin)),
@@ -257,6 +258,8 @@ func deleteRules(s *state) []rule {
 		must(f.ds == nil && s.exposed(), do(doUnexport)),
 		must(mine && s.reachable(), do(doUnexport)),
 		must(mine && f.ds.Mounted, do(doUnmount)),
+		must(mine && s.a.GetSetAside() && !strings.HasPrefix(f.versions.Newest().Name, naming.DivergentPrefix), do(doSealHead)),
+		must(mine && s.a.GetSetAside(), do(doPutAside)),
 		must(mine && s.unsent(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DIVERGED, errUnsent)),
 		must(mine && s.token(), do(doAbort)),
 		must(mine && f.versions.Newest().GUID != 0, do(doDropSnapshots)),

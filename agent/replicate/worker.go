@@ -65,6 +65,8 @@ type Config struct {
 	// KeepRecent and AwayBudget are Recent and Away of retention.Config; optional.
 	KeepRecent int
 	AwayBudget time.Duration
+	// Initial holds further properties of a dataset that is created empty; optional.
+	Initial map[string]string
 	// Lacks lists the features that Engine does not have; optional.
 	Lacks Lacks
 	// Pause calls Worker.Pause of another replica on this host, and returns nil for an unknown ID.

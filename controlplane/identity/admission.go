@@ -239,6 +239,9 @@ type admittedConn struct {
 	owner       string
 }
 
+// NetConn returns the underlying connection, for socket options.
+func (c *admittedConn) NetConn() net.Conn { return c.Conn }
+
 func (c *admittedConn) claim(id string, exempt bool) error {
 	a := c.admission
 	a.mu.Lock()
