@@ -76,6 +76,9 @@ func (c *Cluster) agentConfig(cfg map[string]any, n Node) map[string]any {
 	}
 	cfg["pool"] = pools
 	cfg["lease"] = c.leaseClocks()
+	if c.layout.Writable {
+		cfg["writable"] = writableConfig(n)
+	}
 	if n.NFS != 0 {
 		// NFS clients here are unprivileged local users, who connect from high ports: hence any_port.
 		server := "embedded"

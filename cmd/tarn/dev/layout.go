@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+
 	"tarn/internal/durable"
 
 	"github.com/google/uuid"
@@ -48,6 +49,8 @@ type Options struct {
 	Port    int    // first of four ports; 0 picks free ones from 7400 on
 	// NFS3 makes the agents use their embedded NFSv3 server even if NFS-Ganesha is installed.
 	NFS3 bool
+	// Writable lets the agents serve shares of the replication type writable. It needs root.
+	Writable bool
 	// Network is the first three octets of all addresses, default "127.0.0". For any other network,
 	// the hook passed to Enter has to provide the addresses.
 	Network string
@@ -114,18 +117,22 @@ type layout struct {
 	Engine string `json:"engine,omitempty"`
 	Zones  int    `json:"zones"`
 	// Pace is Options.Pace. Older files have 0, which means 1.
-	Pace  int    `json:"pace,omitempty"`
-	Nodes []Node `json:"nodes"`
+	Pace     int    `json:"pace,omitempty"`
+	Writable bool   `json:"writable,omitempty"`
+	Nodes    []Node `json:"nodes"`
 	// claim reserves the port range against other clusters that are created before these nodes listen.
 	claim net.Listener
 }
 
 func newLayout(o Options) (*layout, error) {
 	engine, err := engineFor(o.Storage)
+	if err == nil && o.Writable {
+		err = checkWritable(machine(), engine)
+	}
 	if err != nil {
 		return nil, err
 	}
-	l := &layout{Cluster: "dev", Storage: o.Storage, Engine: engine, Zones: o.Zones, Pace: o.Pace}
+	l := &layout{Cluster: "dev", Storage: o.Storage, Engine: engine, Zones: o.Zones, Pace: o.Pace, Writable: o.Writable}
 	id := uuid.NewString()[:8]
 	for i := range o.Servers {
 		l.Nodes = append(l.Nodes, Node{

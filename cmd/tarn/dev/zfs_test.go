@@ -44,6 +44,14 @@ func TestEngineIsWhatTheMachineHas(t *testing.T) {
 	}
 }
 
+func TestWritableIsRefusedByName(t *testing.T) {
+	for says, err := range map[string]error{"needs root": checkWritable(probe{}, ""), "zfs-fuse": checkWritable(probe{root: true}, ZFSFuse)} {
+		if err == nil || !strings.Contains(err.Error(), says) {
+			t.Errorf("%v, want %q", err, says)
+		}
+	}
+}
+
 // newZFSCluster has real pools; its agents are processes that only wait.
 func newZFSCluster(t *testing.T) *Cluster {
 	t.Helper()

@@ -137,6 +137,7 @@ type devUp struct {
 	Zones     int    `help:"Number of availability zones." default:"2"`
 	Storage   string `help:"Storage engine: dir, or zfs for file-backed pools on this machine's ZFS (needs root)." default:"dir"`
 	Port      int    `help:"First of the four ports that each node uses on its own address; 0 picks free ports." default:"0"`
+	Writable  bool   `help:"Also serve shares of the replication type writable (experimental; needs root, GlusterFS and NFS-Ganesha)."`
 	Ephemeral bool   `help:"Use a temporary directory and remove it at the end."`
 }
 
@@ -172,13 +173,20 @@ func (c *devUp) cluster(a *App, d *DevCmd) (*dev.Cluster, error) {
 		}
 	}
 	if dev.Exists(dir) {
+		cluster, err := dev.Open(dir, binary)
+		if err == nil && c.Writable && !cluster.Writable() {
+			return nil, command.Fail(command.ExitRefused, "the cluster in %s was made without --writable", dir).Next("give --ephemeral, or another --state")
+		}
 		fmt.Fprintf(a.Stderr, "continuing the cluster in %s as it was made\n", dir)
-		return dev.Open(dir, binary)
+		return cluster, err
 	}
 	cluster, err := dev.Create(dir, binary, dev.Options{
-		Servers: c.Servers, Agents: c.Agents, Zones: c.Zones, Storage: c.Storage, Port: c.Port,
+		Servers: c.Servers, Agents: c.Agents, Zones: c.Zones, Storage: c.Storage, Port: c.Port, Writable: c.Writable,
 	})
 	if err != nil {
+		if c.Ephemeral {
+			err = errors.Join(err, os.RemoveAll(dir))
+		}
 		return nil, command.Usage("%w", err)
 	}
 	return cluster, nil
@@ -208,6 +216,13 @@ func printWelcome(a *App, cluster *dev.Cluster, took time.Duration) {
 		files = "  tarn replica show web/active        # its host and mountpoint\n" +
 			"  tarn dev exec agent1 zfs list       # or df, or a shell: there the shares are mounted\n"
 	}
+	writable := ""
+	if cluster.Writable() {
+		writable = "for a share that is written on three hosts at once (experimental):\n" +
+			"  tarn share-type create mirror --replication-type writable\n" +
+			"  tarn share create docs --type mirror --size 1 --wait\n" +
+			"  tarn replica create docs --wait     # adds the second replica and the third\n\n"
+	}
 	fmt.Fprint(a.Stdout, "then, in another terminal:\n"+
 		"  tarn status\n"+
 		"  tarn share-type create gold --replication-type readable --rpo 10s -e tarn:keep=1h:all,24h:1h\n"+
@@ -218,6 +233,7 @@ func printWelcome(a *App, cluster *dev.Cluster, took time.Duration) {
 		files+
 		"  tarn replica promote web/az2 --wait\n"+
 		"  tarn dev status | kill NODE | start NODE | stop NODE | cont NODE\n\n"+
+		writable+
 		"Ctrl-C stops the cluster; `tarn dev` with the same state continues it.\n")
 }
 
