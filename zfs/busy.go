@@ -19,8 +19,16 @@ func (h *Host) isFuse() bool { return !h.build.bookmarks }
 // longer than settleTime, which says nothing about the dataset.
 const leastTries = 10
 
+// teardownTime bounds the wait for zfs-fuse to tear down a filesystem that has just been unmounted.
+// That waits for a transaction group, which on a busy pool takes much longer than settleTime.
+const teardownTime = 30 * time.Second
+
 // runRetryingBusy runs a zfs command. On zfs-fuse it retries while the dataset is busy.
 func (h *Host) runRetryingBusy(ctx context.Context, object string, args ...string) error {
+	return h.runRetryingFor(ctx, settleTime, object, args...)
+}
+
+func (h *Host) runRetryingFor(ctx context.Context, patience time.Duration, object string, args ...string) error {
 	try := func() error {
 		_, err := h.run(ctx, args[0], object, args...)
 		return err
@@ -28,16 +36,16 @@ func (h *Host) runRetryingBusy(ctx context.Context, object string, args ...strin
 	if !h.isFuse() {
 		return try()
 	}
-	return untilSettled(ctx, try)
+	return untilSettled(ctx, patience, try)
 }
 
-// untilSettled calls try until it no longer fails with a busy error. It stops once settleTime has
+// untilSettled calls try until it no longer fails with a busy error. It stops once patience has
 // passed and leastTries attempts were made.
-func untilSettled(ctx context.Context, try func() error) error {
+func untilSettled(ctx context.Context, patience time.Duration, try func() error) error {
 	begun, wait := time.Now(), 5*time.Millisecond
 	for tries := 1; ; tries++ {
 		err := try()
-		if !isStillBusy(err) || tries >= leastTries && time.Since(begun) > settleTime || pause(ctx, wait) != nil {
+		if !isStillBusy(err) || tries >= leastTries && time.Since(begun) > patience || pause(ctx, wait) != nil {
 			return err
 		}
 		wait = min(2*wait, 100*time.Millisecond)

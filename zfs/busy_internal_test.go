@@ -17,7 +17,7 @@ func TestBusyMachineIsNoBusyDataset(t *testing.T) {
 	}{{2 * settleTime, 3, nil}, {0, 20, nil}, {0, 1000, ErrBusy}, {2 * settleTime, 1000, ErrBusy}} {
 		synctest.Test(t, func(t *testing.T) {
 			tries := 0
-			err := untilSettled(t.Context(), func() error {
+			err := untilSettled(t.Context(), settleTime, func() error {
 				time.Sleep(c.takes)
 				if tries++; tries < c.free {
 					return busy

@@ -195,7 +195,11 @@ func (h *Host) destroyUnmounted(ctx context.Context, name string) error {
 	if unmounted != nil && !errors.Is(unmounted, ErrNotMounted) {
 		return unmounted
 	}
-	err := h.runRetryingBusy(ctx, name, "destroy", name)
+	patience := settleTime
+	if unmounted == nil {
+		patience = teardownTime
+	}
+	err := h.runRetryingFor(ctx, patience, name, "destroy", name)
 	if err != nil && unmounted == nil && !errors.Is(err, ErrNotExist) {
 		err = errors.Join(err, h.Mount(ctx, name))
 	}
