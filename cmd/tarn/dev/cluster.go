@@ -230,7 +230,6 @@ func ignoreDone(err error) error {
 func (c *Cluster) TerminateAll(ctx context.Context) error {
 	for _, step := range []func() error{
 		func() error { return c.each(Agent, func(n Node) error { return c.Terminate(ctx, n.Name) }) },
-		func() error { return c.each(Agent, func(n Node) error { return c.stopEngine(ctx, n) }) },
 		func() error { return c.each(Agent, func(n Node) error { return c.stopStorage(ctx, n) }) },
 		func() error { return c.each(Control, func(n Node) error { return c.Terminate(ctx, n.Name) }) },
 	} {

@@ -110,12 +110,38 @@ func (c *Cluster) stopStorage(ctx context.Context, agent Node) error {
 	if err := p.signal(syscall.SIGCONT); ignoreDone(err) != nil {
 		return err
 	}
-	if err := endAll(ctx, stopPatience, func() ([]process, error) { return namespacePeers(p.PID) }); err != nil {
+	if err := c.emptyNamespace(ctx, p.PID); err != nil {
 		return fmt.Errorf("end what is left on %s: %w", agent.Name, err)
 	}
 	// Terminate the daemon even if a pool is too busy to export: pools survive that like a crash.
 	errs := c.exportPools(ctx, agent)
 	return errors.Join(errs, c.terminateProcess(ctx, storage.Name))
+}
+
+// emptyNamespace terminates every process in a daemon's mount namespace except the daemon.
+func (c *Cluster) emptyNamespace(ctx context.Context, daemon int) error {
+	tick := time.Tick(pollEvery)
+	begun := time.Now()
+	for {
+		left, err := namespacePeers(daemon)
+		if err != nil || len(left) == 0 {
+			return err
+		}
+		sig := syscall.SIGTERM
+		if time.Since(begun) > stopPatience {
+			sig = syscall.SIGKILL
+		}
+		for _, p := range left {
+			if err := errors.Join(ignoreDone(p.signal(sig)), ignoreDone(p.signal(syscall.SIGCONT))); err != nil {
+				return err
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-tick:
+		}
+	}
 }
 
 // namespacePeers returns the other processes in the mount namespace of pid. It returns none if that is
@@ -129,10 +155,25 @@ func namespacePeers(pid int) ([]process, error) {
 	if err != nil || own == ns {
 		return nil, err
 	}
-	return findProcesses(func(id int) bool {
-		other, err := mountNamespace(id)
-		return id != pid && err == nil && other == ns
-	})
+	entries, err := os.ReadDir("/proc")
+	if err != nil {
+		return nil, err
+	}
+	var all []process
+	for _, e := range entries {
+		id, err := strconv.Atoi(e.Name())
+		if err != nil || id == pid {
+			continue
+		}
+		p := process{PID: id}
+		if p.Started, _, err = procState(id); err != nil {
+			continue // it has exited meanwhile
+		}
+		if other, err := mountNamespace(id); err == nil && other == ns && p.state() != "" {
+			all = append(all, p)
+		}
+	}
+	return all, nil
 }
 
 func mountNamespace(pid int) (string, error) { return os.Readlink(fmt.Sprintf("/proc/%d/ns/mnt", pid)) }

@@ -1,7 +1,6 @@
 package dev
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -12,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-	"time"
 )
 
 // process identifies the process of a started node. The start time distinguishes it from a later
@@ -108,47 +106,4 @@ func (c *Cluster) spawn(n Node) error {
 // ignored: node states are read from /proc, for children and other processes alike.
 func (c *Cluster) reap(cmd *exec.Cmd) {
 	c.children.Go(func() { _ = cmd.Wait() })
-}
-
-// findProcesses returns the live processes of this machine for which match is true.
-func findProcesses(match func(pid int) bool) (all []process, err error) {
-	entries, err := os.ReadDir("/proc")
-	for _, e := range entries {
-		id, err := strconv.Atoi(e.Name())
-		if err != nil {
-			continue
-		}
-		p := process{PID: id}
-		if p.Started, _, err = procState(id); err == nil && match(id) && p.state() != "" {
-			all = append(all, p)
-		}
-	}
-	return all, err
-}
-
-// endAll signals the processes that find returns until there are none: with SIGTERM, and after
-// patience with SIGKILL.
-func endAll(ctx context.Context, patience time.Duration, find func() ([]process, error)) error {
-	tick := time.Tick(pollEvery)
-	begun := time.Now()
-	for {
-		left, err := find()
-		if err != nil || len(left) == 0 {
-			return err
-		}
-		sig := syscall.SIGTERM
-		if time.Since(begun) >= patience {
-			sig = syscall.SIGKILL
-		}
-		for _, p := range left {
-			if err := errors.Join(ignoreDone(p.signal(sig)), ignoreDone(p.signal(syscall.SIGCONT))); err != nil {
-				return err
-			}
-		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick:
-		}
-	}
 }
