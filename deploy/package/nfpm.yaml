@@ -18,6 +18,8 @@ overrides:
     suggests:
       - zfsutils-linux
       - nfs-kernel-server | nfs-ganesha-vfs
+      - glusterfs-server
+      - nfs-ganesha-gluster
       - prometheus
   rpm:
     depends:

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"tarn/agent"
 )
 
 // Finding is the result of one check.
@@ -58,10 +60,14 @@ func (s Server) Check(ctx context.Context) []Finding {
 	if len(s.Pools) > 0 {
 		all = append(append(all, CheckPools(ctx, s.Pools)...), nfsInstalled(s.NFS))
 	}
+	if s.Writable {
+		all = append(all, CheckWritable(ctx, agent.Config{Storage: agent.StorageZFS})...)
+	}
 	if len(s.Join) > 0 {
 		all = append(all, CheckNodes(ctx, s.Join)...)
 	}
-	for port, needed := range map[string]bool{"7400": s.Node, "7410": len(s.Pools) > 0, "2049": len(s.Pools) > 0 && s.NFS == "ganesha"} {
+	takes2049 := len(s.Pools) > 0 && s.NFS == "ganesha" && !(s.Writable && IdleGanesha(ctx, agent.ExportConfig{})) // setup stops an idle one
+	for port, needed := range map[string]bool{"7400": s.Node, "7410": len(s.Pools) > 0, "2049": takes2049} {
 		if needed && !Exists(BegunFile) && dial(ctx, "localhost:"+port) == nil {
 			all = append(all, Wrong("port", "stop what `ss -ltnp sport = "+port+"` names", "%s is in use", port))
 		}
@@ -185,6 +191,8 @@ func nfsInstalled(server string) Finding {
 		return Wrong("nfs", "apt install nfs-kernel-server", "no NFS server is installed")
 	case server == "ganesha" && (tool("ganesha.nfsd") == "" || tool("dbus-daemon") == ""):
 		return Wrong("nfs", "apt install nfs-ganesha nfs-ganesha-vfs dbus", "NFS-Ganesha is not installed")
+	case server == "ganesha" && lacksVFS():
+		return Wrong("nfs", "apt install nfs-ganesha-vfs", "NFS-Ganesha lacks its module for local file systems")
 	}
 	return Fine("nfs", "server: %s", server)
 }

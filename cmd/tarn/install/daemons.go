@@ -60,6 +60,9 @@ func CheckStorage(ctx context.Context, cfg agent.Config) (all []Finding) {
 	if len(cfg.Interfaces) > 0 {
 		all = append(all, checkEndpoints(ctx, cfg.Export.Server)...)
 	}
+	if cfg.Writable.Engine != "" {
+		all = append(all, checkWritableHost(ctx, cfg)...)
+	}
 	return append(all, checkNFS(ctx, cfg.Export), checkFence(cfg.Fence))
 }
 

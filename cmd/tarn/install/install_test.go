@@ -59,13 +59,13 @@ func TestSetKeyLeavesTheRest(t *testing.T) {
 
 func TestConfigurationsAreValid(t *testing.T) {
 	for _, nfs := range []string{"kernel", "ganesha", "none"} {
-		s := Server{Name: "s1", Zone: "z", Address: "2001:db8::1", NFS: nfs, Node: true}
+		s := Server{Name: "s1", Zone: "z", Address: "2001:db8::1", NFS: nfs, Node: true, Writable: nfs == "none"}
 		if _, err := controlplane.LoadConfig(written(t, s.NodeConfig())); err != nil {
 			t.Error(err)
 		}
 		text, err := s.AgentConfig(t.Context())
 		cfg, invalid := agent.LoadConfig(written(t, text+"[[pool]]\nname = \"tank\"\n"))
-		if err != nil || invalid != nil || cfg.Defaults().Export.Server != nfs {
+		if err != nil || invalid != nil || cfg.Defaults().Export.Server != nfs || s.Writable != (cfg.Writable.Engine != "") {
 			t.Errorf("%v, %v:\n%s", err, invalid, text)
 		}
 	}

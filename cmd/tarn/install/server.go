@@ -28,6 +28,8 @@ type Server struct {
 	Join []string
 	// Node is true if the machine runs a control-plane node.
 	Node bool
+	// Writable is true if the machine serves writable shares.
+	Writable bool
 }
 
 // NodeAddress returns the address of the machine's control-plane node.
@@ -74,6 +76,9 @@ func (s Server) AgentConfig(ctx context.Context) (string, error) {
 		text += table
 	}
 	text += map[string]string{"kernel": "\n[export]\nserver = \"kernel\"\n", "ganesha": "\n[export]\nserver = \"ganesha\"\nlisten = \"" + s.nfsAddress() + "\"\n"}[s.NFS]
+	if s.Writable {
+		text += WritableTable(s.Address)
+	}
 	return text + leaseTable + "\n[helper]\nsocket = \"/run/tarn/helper.sock\"\ndeadman_socket = \"/run/tarn-deadman/deadman.sock\"\nadopt = true\n", nil
 }
 

@@ -33,6 +33,7 @@ type SetupCmd struct {
 	Interface     string   `xor:"mode" help:"On a server that is already set up: allow service addresses on this network interface." placeholder:"NAME"`
 	Tag           []string `help:"With --interface: the name of an address pool, or a subnet's tag; repeatable."`
 	ShareNetworks bool     `help:"With --interface: also allow share servers, on any VLAN."`
+	Writable      bool     `help:"Also serve shares of the replication type writable (experimental; needs GlusterFS and NFS-Ganesha). Works on a server that is already set up, too."`
 	DryRun        bool     `help:"Check the machine and print the steps, and change nothing."`
 }
 
@@ -44,6 +45,9 @@ type step struct {
 
 // Run selects the mode from the flags and from the machine's state, and carries it out.
 func (c *SetupCmd) Run(ctx context.Context, a *App) error {
+	if c.Writable && (c.Invite || c.Leave || c.Witness || c.Rejoin != "" || c.Interface != "" || len(c.Tag) > 0 || c.ShareNetworks) {
+		return command.Usage("--writable goes with --pool and --join, or alone").Next("run `tarn setup --writable` on each storage host, as a separate command")
+	}
 	if c.Invite || c.Returning != "" || c.Lost != "" {
 		if c.DryRun || !c.Invite {
 			return command.Usage("--invite has no dry run, and --returning and --lost need it")
@@ -64,6 +68,8 @@ func (c *SetupCmd) Run(ctx context.Context, a *App) error {
 		return c.install(ctx, a, invitation)
 	case c.Rejoin != "":
 		return c.rejoin(ctx, a, invitation)
+	case c.Writable:
+		return c.addWritable(ctx, a)
 	case c.Address != "" && len(c.Pool) == 0 && c.Join == "":
 		return c.move(ctx, a)
 	}
@@ -107,7 +113,7 @@ func (c *SetupCmd) server(ctx context.Context, i install.Invitation) (install.Se
 	host, _, _ = strings.Cut(host, ".")
 	s := install.Server{
 		Name: cmp.Or(i.Returning, c.Name, host), Pools: slices.Compact(slices.Sorted(slices.Values(c.Pool))), Join: i.Addresses, Node: i.Host == "" || i.Node != "",
-		Address: cmp.Or(c.Address, install.FindAddress(ctx, i.Addresses)), NFS: cmp.Or(c.NFS, install.FindNFS()),
+		Address: cmp.Or(c.Address, install.FindAddress(ctx, i.Addresses)), NFS: cmp.Or(c.NFS, install.FindNFS()), Writable: c.Writable,
 	}
 	switch s.Zone = cmp.Or(c.Zone, s.Name); {
 	case len(c.Pool) == 0 && !c.Witness:
@@ -128,13 +134,8 @@ func (c *SetupCmd) install(ctx context.Context, a *App, i install.Invitation) er
 	if err != nil {
 		return err
 	}
-	found := s.Check(ctx)
-	wrong := len(problemsOf(found)) > 0
-	if wrong || c.DryRun { // otherwise the doctor prints the findings at the end
-		writeFindings(a.Stderr, found)
-	}
-	if wrong {
-		return command.Fail(command.ExitRefused, "nothing was changed").Next("mend the problems above, and repeat the command")
+	if err := c.refuseOnProblems(a, s.Check(ctx)); err != nil {
+		return err
 	}
 	steps, err := (&installation{App: a, server: s, invitation: i, cluster: c.Cluster}).steps(ctx)
 	if err != nil {
@@ -144,6 +145,18 @@ func (c *SetupCmd) install(ctx context.Context, a *App, i install.Invitation) er
 		return err
 	}
 	return a.printInvitation(ctx, "")
+}
+
+// refuseOnProblems returns an error if the checks before a change have found a problem.
+func (c *SetupCmd) refuseOnProblems(a *App, found []install.Finding) error {
+	wrong := len(problemsOf(found)) > 0
+	if wrong || c.DryRun { // otherwise the doctor prints the findings at the end
+		writeFindings(a.Stderr, found)
+	}
+	if wrong {
+		return command.Fail(command.ExitRefused, "nothing was changed").Next("mend the problems above, and repeat the command")
+	}
+	return nil
 }
 
 // runStepsAndDoctor runs the steps and then, unless this is a dry run, the doctor.

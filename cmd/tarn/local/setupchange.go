@@ -157,6 +157,10 @@ func isMember(ctx context.Context, ca *identity.CA, cfg controlplane.Config, nod
 	return removeStaleNode(ctx, api, certificateID(cfg.PKIDir), cfg.Advertise)
 }
 
+func errWitness() error {
+	return command.Fail(command.ExitRefused, "this machine is a witness").Next("`tarn setup --leave` and `apt purge tarn`, then let it join with --pool")
+}
+
 // newPools returns the steps that add the pools of --pool which the agent does not use yet.
 func (c *SetupCmd) newPools(ctx context.Context, a *App) (steps []step, err error) {
 	d, err := readDaemons()
@@ -164,7 +168,7 @@ func (c *SetupCmd) newPools(ctx context.Context, a *App) (steps []step, err erro
 		return nil, err
 	}
 	if d.agent == nil {
-		return nil, command.Fail(command.ExitRefused, "this machine is a witness").Next("`tarn setup --leave` and `apt purge tarn`, then let it join with --pool")
+		return nil, errWitness()
 	}
 	for _, pool := range slices.Compact(slices.Sorted(slices.Values(c.Pool))) {
 		if slices.ContainsFunc(d.agent.Pools, func(p agent.PoolConfig) bool { return p.Name == pool }) {

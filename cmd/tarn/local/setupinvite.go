@@ -69,9 +69,12 @@ func (a *App) printInvitation(ctx context.Context, returning string) error {
 	if err != nil {
 		return err
 	}
-	pool := "POOL"
+	storage := "POOL"
 	if own, err := agent.LoadConfig(install.AgentFile); err == nil {
-		pool = own.Pools[0].Name
+		storage = own.Pools[0].Name
+		if own.Writable.Engine != "" {
+			storage += " --writable"
+		}
 	}
 	const secret = "within an hour; keep the token secret"
 	switch {
@@ -80,7 +83,7 @@ func (a *App) printInvitation(ctx context.Context, returning string) error {
 	case i.Node != "" && len(i.Addresses) == 2:
 		a.PrintResult(i.Text(), "\nFor automatic failover, on any third machine, %s. A server takes --pool in place of --witness:\n  tarn setup --join %s --witness", secret, i.Text())
 	default:
-		a.PrintResult(i.Text(), "\nOn the next server, %s:\n  tarn setup --join %s --pool %s", secret, i.Text(), pool)
+		a.PrintResult(i.Text(), "\nOn the next server, %s:\n  tarn setup --join %s --pool %s", secret, i.Text(), storage)
 	}
 	return nil
 }

@@ -32,7 +32,10 @@ func (c *SetupCmd) leave(ctx context.Context, a *App) error {
 		{"tell the cluster, if it answers", func(ctx context.Context) error { a.leaveCluster(ctx, d); return nil }},
 		{"stop and disable tarn's units", install.StopAll},
 		{"give the datasets back", func(ctx context.Context) error {
-			return withDeparture(ctx, pools, func(d *agent.Departure) error { return d.Run(ctx) })
+			return withDeparture(ctx, pools, func(d *agent.Departure) error {
+				defer printBricks(a.Stdout, d)
+				return d.Run(ctx)
+			})
 		}},
 		{"rename the configuration to *.left; `apt purge tarn` removes the rest", retireConfig},
 	})
@@ -66,6 +69,7 @@ func (c *SetupCmd) agreeToLeave(ctx context.Context, a *App, pools []string) err
 	err := withDeparture(ctx, pools, func(d *agent.Departure) error {
 		printDeparture(a.Stdout, d)
 		open, err := d.OpenBy(ctx)
+		open = slices.DeleteFunc(open, func(by string) bool { return strings.Contains(by, "(glusterfsd) in ") }) // bricks stop with the agent
 		if len(open) > 0 {
 			return command.Fail(command.ExitRefused, "nothing was changed: files are open, by %s", command.Printable(strings.Join(open, ", "))).Next("stop these programs, and repeat the command")
 		}

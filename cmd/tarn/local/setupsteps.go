@@ -49,6 +49,9 @@ func (n *installation) steps(ctx context.Context) ([]step, error) {
 		if err != nil {
 			return nil, err
 		}
+		if s.Writable {
+			all = append(all, engineSteps(ctx, agent.ExportConfig{})...)
+		}
 		all = append(all, step{"prepare the NFS server: " + s.NFS, s.PrepareNFS}, writeStep(install.AgentFile, text),
 			step{"look for replicas of an earlier installation", recallReplicas}, n.startAgent())
 	}
