@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
@@ -37,6 +35,7 @@ type client struct {
 
 	// These are for heads only.
 	applied int             // the quorum that is known to be in force; 0 during a change
+	eager   bool            // eager locks may be in use
 	rules   *tarnv1.Exports // in force
 	serving bool
 }
@@ -55,6 +54,16 @@ func (c *client) connected(slot int) bool { return c.links[slot] != nil && c.lin
 func (r *replica) hasAllComplete(has func(slot int) bool) bool {
 	for i := range slots {
 		if r.state(i) == complete && !has(i) {
+			return false
+		}
+	}
+	return true
+}
+
+// hasAll reports whether a client is connected in each slot that is not empty.
+func (r *replica) hasAll(c *client) bool {
+	for i := range slots {
+		if r.state(i) != empty && !c.connected(i) {
 			return false
 		}
 	}
@@ -103,36 +112,47 @@ func (r *replica) release(p part, c *client) {
 	r.update(func() { delete(r.clients, p) })
 }
 
-// carry connects a client to the brick of a slot for as long as that is allowed. If the loss of the
-// connection leaves the client without its quorum, carry kills the client before it returns.
+// carry connects a client to the brick of a slot for as long as that is allowed.
 func (r *replica) carry(c *client, slot int, conn net.Conn) {
 	l := r.admit(c, slot)
-	var copying sync.WaitGroup
-	if l != nil {
-		ctx, cancel := r.while(c.ctx, func() bool { return r.allows(c, slot, l.replica) })
-		slow := time.AfterFunc(patience, cancel)
-		if brick, err := r.dial(ctx, l.replica); err == nil {
-			defer copying.Wait()
-			defer conn.Close()
-			defer brick.Close()
-			splice(&copying, conn, brick, cancel, func() {
-				slow.Stop()
-				r.update(func() { l.up, c.starting[slot] = true, false })
-			})
-			<-ctx.Done()
-		}
-		slow.Stop()
-		cancel()
+	if l == nil {
+		r.lose(c, slot, nil)
+		return
 	}
+	ctx, cancel := r.while(c.ctx, func() bool { return r.allows(c, slot, l.replica) })
+	defer cancel()
+	slow := time.AfterFunc(patience, cancel)
+	defer slow.Stop()
+	var copying sync.WaitGroup
+	if brick, err := r.dial(ctx, l.replica); err == nil {
+		splice(&copying, conn, brick, cancel, func() {
+			slow.Stop()
+			r.update(func() { l.up, c.starting[slot] = ctx.Err() == nil, false })
+		})
+		<-ctx.Done()
+		_ = brick.Close() // the client has to repeat unanswered calls
+	}
+	r.lose(c, slot, l)
+	_ = conn.Close()
+	copying.Wait()
+}
+
+// lose prepares a client for the end of a link, or for a refusal. It kills a head that would be left without
+// its quorum, and waits until any other head has stopped using eager locks.
+func (r *replica) lose(c *client, slot int, l *link) {
 	var fatal bool
 	r.update(func() {
-		if c.starting[slot] = false; c.links[slot] == l {
-			c.links[slot] = nil
+		if c.starting[slot] = false; l != nil {
+			l.up = false
 		}
 		fatal = r.usable(r.expected(c)) < c.quorum
 	})
 	if fatal {
 		c.end(errQuorum)
+	}
+	if l != nil {
+		r.await(c.ctx, func() bool { return !c.eager || r.hasAll(c) })
+		r.update(func() { c.links[slot] = nil })
 	}
 }
 
@@ -149,44 +169,6 @@ func (r *replica) admit(c *client, slot int) (l *link) {
 		return l != nil || c.starting[slot] && !(r.reached(slot) && r.admits(slot, r.expected(c)))
 	})
 	return l
-}
-
-// splice copies between a client and a brick, and closes neither. It calls accepted once the brick has
-// accepted the client, and failed when a direction ends.
-func splice(copying *sync.WaitGroup, client, brick net.Conn, failed, accepted func()) {
-	var login atomic.Int64 // the id of the call that ends the handshake
-	login.Store(-1)
-	copying.Go(func() {
-		defer failed()
-		for login.Load() < 0 {
-			record, err := readRecord(client)
-			if c := decodeCall(record); c.program == handshakeProgram && c.procedure == procSetVolume {
-				login.Store(int64(c.xid))
-			}
-			if err != nil || writeRecord(brick, record) != nil {
-				return
-			}
-		}
-		pour(brick, client)
-	})
-	copying.Go(func() {
-		defer failed()
-		for done := false; !done; {
-			record, err := readRecord(brick)
-			xid, isReply, succeeded := decodeReply(record)
-			done = isReply && int64(xid) == login.Load()
-			if err != nil || done && !succeeded || writeRecord(client, record) != nil {
-				return
-			}
-		}
-		accepted()
-		pour(client, brick)
-	})
-}
-
-// pour copies until an error. It hides the connections' own methods for that, whose buffers are small.
-func pour(to io.Writer, from io.Reader) {
-	_, _ = io.CopyBuffer(struct{ io.Writer }{to}, struct{ io.Reader }{from}, make([]byte, 128<<10))
 }
 
 // dial connects to the brick of a replica.

@@ -57,7 +57,7 @@ func (r *replica) startHead(p part, c *client, v export.Volume) error {
 	r.update(func() {
 		c.quorum, c.applied, rules = r.quorum(), r.quorum(), r.want.GetExports()
 		c.rules = rules
-		volfile = r.headVolfile(c, c.quorum, r.readFrom())
+		volfile = r.headVolfile(c, headOptions{quorum: c.quorum, readFrom: r.readFrom()})
 	})
 	source := newResponder(r.share, volfile)
 	if c.accept(listener, source.serve); err != nil {
@@ -92,26 +92,27 @@ func (r *replica) followRules(c *client, v export.Volume) error {
 	return nil
 }
 
-// followMirror passes each change of the quorum, and of the brick to read from, on to a head. A higher
-// quorum waits until the head has the connections for it.
+// followMirror passes each change of its options on to a head. A higher quorum waits until the head has the
+// connections for it.
 func (r *replica) followMirror(c *client, source *responder) error {
-	var quorum, readFrom int
-	for r.await(c.ctx, func() bool { return r.quorum() != quorum || r.readFrom() != readFrom }) {
+	var options headOptions
+	wanted := func() headOptions { return headOptions{r.quorum(), r.readFrom(), r.hasAll(c)} }
+	for r.await(c.ctx, func() bool { return wanted() != options }) {
 		if !r.awaitFor(c.ctx, patience, func() bool {
-			if quorum, readFrom = r.quorum(), r.readFrom(); r.usable(c.connected) < quorum {
+			if options = wanted(); r.usable(c.connected) < options.quorum {
 				return false
 			}
-			if quorum != c.applied {
-				c.quorum, c.applied = max(c.quorum, quorum), 0
+			if c.eager = c.eager || options.eager; options.quorum != c.applied {
+				c.quorum, c.applied = max(c.quorum, options.quorum), 0
 			}
 			return true
 		}) {
 			return errQuorum
 		}
-		if err := source.replace(c.ctx, r.headVolfile(c, quorum, readFrom)); err != nil {
+		if err := source.replace(c.ctx, r.headVolfile(c, options)); err != nil {
 			return err
 		}
-		r.update(func() { c.quorum, c.applied = quorum, quorum })
+		r.update(func() { c.quorum, c.applied, c.eager = options.quorum, options.quorum, options.eager })
 	}
 	return nil
 }

@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"tarn/agent/netns"
 )
 
@@ -111,6 +113,10 @@ func (t *task) start(unshare uintptr, env []string, command ...string) (int, err
 	})
 	if err := <-started; err != nil {
 		return 0, fmt.Errorf("start %s: %w", command[0], err)
+	}
+	var files unix.Rlimit // a brick that may not raise its hard limit keeps the soft one, usually 1,024
+	if unix.Getrlimit(unix.RLIMIT_NOFILE, &files) == nil {
+		_ = unix.Prlimit(cmd.Process.Pid, unix.RLIMIT_NOFILE, &unix.Rlimit{Cur: files.Max, Max: files.Max}, nil) // at worst it stays
 	}
 	t.processes = append(t.processes, cmd.Process)
 	return cmd.Process.Pid, os.WriteFile(t.path+"-"+command[0]+".pid", []byte(strconv.Itoa(cmd.Process.Pid)), 0o600)

@@ -68,7 +68,7 @@ func (s *responder) answer(conn net.Conn, c call) error {
 	defer s.mu.Unlock()
 	_, name := c.arguments.word(), c.arguments.opaque()
 	isFetch := c.program == handshakeProgram && c.procedure == procGetSpec
-	if isFetch && subtle.ConstantTimeCompare([]byte(name), []byte(s.name)) == 1 {
+	if isFetch && subtle.ConstantTimeCompare(name, []byte(s.name)) == 1 {
 		s.conn = conn
 		_ = conn.SetDeadline(time.Time{}) // on a closed connection the write fails, too
 	}

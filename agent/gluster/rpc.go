@@ -16,6 +16,9 @@ const (
 	callbackProgram = 52743234
 	procFetchSpec   = 1
 
+	fileProgram = 1298437
+	procOpen    = 11
+
 	dumpProgram = 123451501
 	procPing    = 2
 )
@@ -80,17 +83,17 @@ func (d *decoder) word() uint32 {
 	return binary.BigEndian.Uint32(w[:])
 }
 
-func (d *decoder) opaque() string {
+func (d *decoder) opaque() []byte {
 	size := uint64(d.word())
 	data := d.take(size)
 	d.take(-size & 3)
-	return string(data)
+	return data
 }
 
 // call is a decoded RPC call. A record that is no call has program 0.
 type call struct {
 	xid, program, procedure uint32
-	arguments               decoder
+	credentials, arguments  decoder
 }
 
 func decodeCall(d decoder) (c call) {
@@ -98,7 +101,8 @@ func decodeCall(d decoder) (c call) {
 		return c
 	}
 	_, c.program, _, c.procedure = d.word(), d.word(), d.word(), d.word()
-	_, _, _, _ = d.word(), d.opaque(), d.word(), d.opaque() // credentials and verifier
+	_, c.credentials = d.word(), d.opaque()
+	_, _ = d.word(), d.opaque() // verifier
 	c.arguments = d
 	return c
 }

@@ -64,15 +64,16 @@ func (r *replica) dropAddress(in netns.Namespace) {
 
 // holdAddress keeps the service address up while there is a lease for it, until ctx ends.
 func (r *replica) holdAddress(ctx context.Context, host *endpoint.Host, service *tarnv1.Endpoint, serving func() bool) error {
+	var end time.Duration
 	for up := false; ctx.Err() == nil; {
-		want := &tarnv1.Exports{Service: service}
-		var end time.Duration
+		want, before := &tarnv1.Exports{Service: service}, end
 		r.locked(func() { end, want.FormerClients = r.leaseEnd, r.want.GetExports().GetFormerClients() })
 		want.LeaseEnd = max(int64(end), 1) // to package endpoint, 0 means no end
 		all, _ := host.Renew(ctx, map[string]time.Duration{service.GetId(): time.Duration(want.LeaseEnd)})
 		leased := end > r.config.Clock()
 		var err error
-		if up = up && leased && (len(all) == 0 || !all[0].Broken); !up && (leased || !r.holds(serving)) {
+		// Only Apply starts the head, takes the address or shortens its life.
+		if up = up && leased && (len(all) == 0 || !all[0].Broken); !r.holds(serving) || leased && !up || end < before {
 			_, _, err = host.Apply(ctx, r.mountpoint, want, false)
 			if up = err == nil; !r.holds(serving) {
 				return err

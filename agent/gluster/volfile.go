@@ -87,13 +87,22 @@ func selfHeal(on bool) []string {
 	return []string{fmt.Sprint("data-self-heal ", on), fmt.Sprint("metadata-self-heal ", on), fmt.Sprint("entry-self-heal ", on)}
 }
 
-// headVolfile returns the volfile of a head that prefers to read from one slot.
+// headOptions are the options that change while a head runs.
+type headOptions struct {
+	quorum   int
+	readFrom int // the slot that is preferred for reads
+	// eager lets a head keep a file's lock between writes. It then acknowledges writes that an absent brick
+	// misses long before it records them, so this is only for a head that has all bricks.
+	eager bool
+}
+
+// headVolfile returns the volfile of a head.
 //
 // A head remembers for each file which bricks are up to date, and checks that again only at a lookup, when
 // a connection changes, or when a brick tells it that another one has missed a write. md-cache is there
 // only to ask the bricks for those messages.
-func (r *replica) headVolfile(c *client, quorum, readFrom int) string {
-	v := r.mirrorVolfile(c.socket, quorum, append(selfHeal(false), fmt.Sprint("read-subvolume-index ", readFrom))...)
+func (r *replica) headVolfile(c *client, o headOptions) string {
+	v := r.mirrorVolfile(c.socket, o.quorum, append(selfHeal(false), fmt.Sprint("read-subvolume-index ", o.readFrom), fmt.Sprint("eager-lock ", o.eager))...)
 	v.stack("utime", "features/utime", "noatime on")
 	v.stack("md-cache", "performance/md-cache", "md-cache-timeout 0", "cache-invalidation on")
 	return v.finish(r.share)
