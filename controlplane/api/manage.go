@@ -54,6 +54,9 @@ func planManaged(v *raftfsm.View, who gate.Caller, req *tarnv1.ManageShareReques
 	if err != nil {
 		return nil, nil, err
 	}
+	if refusal := raftfsm.NotForMirror(share, "share_type", "manage"); refusal != nil {
+		return nil, nil, refusal
+	}
 	if specs.DriverHandlesShareServers {
 		return nil, nil, gate.Refused("share_type", "a dataset cannot be taken into a share network; choose a type with %s=false", extraspec.ServersKey)
 	}

@@ -56,6 +56,9 @@ func planReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequ
 	}
 	verb := &raftv1.CreateReplica{Replica: requestedReplica(req), SnapshotInstanceIds: instanceIDs(v, share.GetId()), Replaces: req.GetReplaces()}
 	if raftfsm.Mirrored(share) {
+		if req.GetFromDataset() != "" {
+			return nil, nil, raftfsm.NotForMirror(share, "from_dataset", "manage")
+		}
 		if refusal := v.CheckJoin(share, req.GetReplaces()); refusal != nil {
 			return nil, nil, refusal
 		}

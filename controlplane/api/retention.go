@@ -60,6 +60,9 @@ func (s *shares) GetShareRetention(ctx context.Context, req *tarnv1.GetShareRete
 	if err != nil {
 		return nil, err
 	}
+	if refusal := raftfsm.NotForMirror(share, "id", "history"); refusal != nil {
+		return nil, refusal
+	}
 	tried, err := gate.KeepOf(req.GetKeep())
 	if err != nil {
 		return nil, err
