@@ -12,7 +12,9 @@ import (
 )
 
 const (
-	writableFile = "/etc/systemd/system/tarn-helper.service.d/writable.conf"
+	// writableFile sorts before ganesha.conf. A list of capabilities after that file would replace the full
+	// set that it grants.
+	writableFile = "/etc/systemd/system/tarn-helper.service.d/10-writable.conf"
 	// writableDropIn grants the additional rights that the engine's programs need.
 	writableDropIn = `# GlusterFS and NFS-Ganesha are children of the helper. Written by tarn setup --writable.
 [Service]
