@@ -69,8 +69,9 @@ func null(conn io.ReadWriter, version uint32) error {
 	if _, err := conn.Write(call); err != nil {
 		return err
 	}
-	answer := make([]byte, 12) // record length, XID, message type
-	if _, err := io.ReadFull(conn, answer); err != nil {
+	// Unread bytes would reset the connection, which NFS-Ganesha logs.
+	answer := make([]byte, 128)
+	if _, err := io.ReadAtLeast(conn, answer, 12); err != nil { // record length, XID, message type
 		return err
 	}
 	if binary.BigEndian.Uint32(answer[4:]) != xid || binary.BigEndian.Uint32(answer[8:]) != 1 {
