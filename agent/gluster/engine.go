@@ -113,7 +113,13 @@ func (e *Engine) Run(ctx context.Context) error {
 	return nil
 }
 
+// forget removes a replica whose run has returned. The next sweep ends any remains.
 func (e *Engine) forget(r *replica) {
+	if r.leftover != nil {
+		e.sweeping.Lock()
+		e.swept = false
+		e.sweeping.Unlock()
+	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if r.removed {

@@ -54,7 +54,9 @@ func TestGrowReplaceAndShrinkUnderAWriter(t *testing.T) {
 	c.change(2, a.as(complete), b.as(leaving), next.as(leaving))
 	c.change(1, a.as(complete), b.as(leaving), next.as(leaving))
 	c.change(1, a.as(complete))
-	a.create("alone", "alone")
+	long := strings.Repeat("0123456789", 50_000)
+	c.must(a.client().write(c.ctx, a.create("long", ""), 0, long))
+	a.stores("long", long)
 	a.stores("log", stop())
 	if a.pid("own-ganesha.nfsd") != head {
 		t.Error("the head was restarted")
