@@ -53,8 +53,9 @@ func newArena(t *testing.T, o dev.Options) *arena {
 	return newArenaOn(t, o, dataDisk)
 }
 
-// newArenaOn does so with disks of another size for what hosts keep for themselves.
-func newArenaOn(t *testing.T, o dev.Options, disk int) *arena {
+// newArenaOn does so with disks of another size for what hosts keep for themselves. It calls
+// prepare before the nodes start.
+func newArenaOn(t *testing.T, o dev.Options, disk int, prepare ...func(*arena)) *arena {
 	t.Helper()
 	needsHosts(t)
 	o.Network, o.Storage, o.NFS3 = network, suite.storage, true
@@ -71,6 +72,9 @@ func newArenaOn(t *testing.T, o dev.Options, disk int) *arena {
 	a.routeServices()
 	a.giveDisks(disk)
 	a.Enter(a.enter)
+	for _, f := range prepare {
+		f(a)
+	}
 	t.Cleanup(a.end)
 	if err := a.StartAll(); err != nil {
 		t.Fatal(err)

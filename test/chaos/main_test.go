@@ -30,6 +30,7 @@ type settings struct {
 	schedules int
 	api       time.Duration
 	storage   string
+	writable  time.Duration
 }
 
 // suite is written once, before any test runs.
@@ -51,6 +52,7 @@ func TestMain(m *testing.M) {
 	flag.IntVar(&suite.schedules, "schedules", 1<<30, "how many schedules to run at the most")
 	flag.DurationVar(&suite.api, "api", time.Minute, "how long 64 clients use the API while leaders are killed; the full run is 5m")
 	flag.StringVar(&suite.storage, "storage", "dir", "dir, or zfs: real pools, where a copy set aside is counted and not read")
+	flag.DurationVar(&suite.writable, "writable", 0, "how long a writable share gets more faults after one of each kind; also measures its pauses")
 	flag.Parse()
 	code, err := stage(m)
 	if err != nil {
@@ -134,6 +136,8 @@ func firstProcess() (int, error) {
 		func() error { return unix.Mount("tmpfs", os.Getenv("TARN_CHAOS_DIR"), "tmpfs", 0, "mode=0755") },
 		func() error { return os.MkdirAll(endpoint.Root, 0o700) },
 		func() error { return unix.Mount("tmpfs", endpoint.Root, "tmpfs", 0, "") },
+		func() error { return os.MkdirAll(engineRoot, 0o700) },
+		func() error { return unix.Mount("tmpfs", engineRoot, "tmpfs", 0, "") },
 	} {
 		if err := step(); err != nil {
 			return 0, fmt.Errorf("prepare namespaces: %w", err)

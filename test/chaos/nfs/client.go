@@ -49,6 +49,8 @@ type Tree struct {
 	in   *bufio.Reader
 	xid  uint32
 	root []byte
+
+	version uint32 // of the RPC programs
 }
 
 // Mount connects to address, which must serve both the MOUNT and the NFS protocol, and obtains the
@@ -59,7 +61,7 @@ func Mount(ctx context.Context, address, path string) (*Tree, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := &Tree{conn: conn, in: bufio.NewReader(conn)}
+	t := &Tree{conn: conn, in: bufio.NewReader(conn), version: 3}
 	reply, err := t.call(ctx, programMount, procMount, new(writer).text(path))
 	if err == nil {
 		t.root, err = reply.bytes()
@@ -146,7 +148,7 @@ func (t *Tree) call(ctx context.Context, program, procedure uint32, args *writer
 	}
 	t.xid++
 	var w writer
-	w.u32(t.xid).u32(0).u32(2).u32(program).u32(3).u32(procedure)
+	w.u32(t.xid).u32(0).u32(2).u32(program).u32(t.version).u32(procedure)
 	w.u32(1).bytes(new(writer).u32(0).text("test").u32(0).u32(0).u32(0).b) // AUTH_SYS, root
 	w.u32(0).u32(0)
 	body := append(w.b, args.b...)

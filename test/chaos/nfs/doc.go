@@ -1,8 +1,8 @@
-// Package nfs is a minimal NFS version 3 client (RFC 1813, RFC 5531) that writes and reads small
-// files, for tests that must know exactly which writes were confirmed.
+// Package nfs has minimal NFS clients that write and read small files, for tests that must know exactly
+// which writes were confirmed. Tree speaks version 3 (RFC 1813, RFC 5531), and Hard version 4.1.
 //
-// It neither caches nor retries. If a write returns nil, the server has confirmed that it is on stable
-// storage. After an error it is unknown whether the write happened.
+// Neither caches, and only Hard retries. If a write returns nil, the server has confirmed that it is on
+// stable storage. After an error it is unknown whether the write happened.
 //
-// It imports the standard library only.
+// It imports nothing of tarn.
 package nfs

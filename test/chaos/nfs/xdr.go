@@ -22,6 +22,8 @@ func (w *writer) bytes(v []byte) *writer {
 	return w
 }
 
+func (w *writer) raw(v []byte) *writer { w.b = append(w.b, v...); return w }
+
 func (w *writer) text(v string) *writer { return w.bytes([]byte(v)) }
 
 // reader decodes XDR. After the first error, all reads return zero values.
