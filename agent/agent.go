@@ -110,10 +110,10 @@ func (a *Agent) assemble(cfg Config, peers *peers, held *heldSettings, counters 
 		return err
 	}
 	a.nfs = newNFSServer(cfg, a.workers, news)
-	if a.pools, err = newHostPools(cfg, a.storage, a.mirrors.stopping(a.exports), a.workers, counters, news, held.again); err != nil {
+	if a.pools, err = newHostPools(cfg, a.storage, a.exports, a.workers, counters, news, held.again); err != nil {
 		return err
 	}
-	a.pools.orphans.Leased = a.lease.covers
+	a.pools.orphans.Leased, a.pools.orphans.Exports = a.lease.covers, a.mirrors.stopping(a.exports)
 	if a.streams, err = newStreams(cfg, peers, a.storage, a.pools, a.workers, a.liveness, counters); err != nil {
 		return err
 	}

@@ -67,7 +67,10 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (driver, error) {
 	c.Cadence, c.Survey, c.Lease = cadence, f.surveys[as.GetPool()], ownLease{f.lease.Keeper, as.GetReplicaId()}
 	c.Exports = leasedExports{c.Exports, f.slots, f.lease, &f.nfs.clients, as.GetShareId(), as.GetReplicaId()}
 	c.Lacks, c.Can, c.Crowded = replicate.LacksOf(*able), able.StreamFlags(), f.pools.rooms[as.GetPool()].Crowded
-	if as.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE && as.GetRole() != tarnv1.Role_ROLE_DELETING {
+	switch {
+	case as.GetRole() == tarnv1.Role_ROLE_DELETING:
+		c.Exports = f.mirrors.stopping(c.Exports)
+	case as.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE:
 		return f.mirrors.newReplica(as, c, f.lease)
 	}
 	worker, err := replicate.NewWorker(c)

@@ -141,7 +141,7 @@ func (m *mirrors) newReplica(as *tarnv1.Assignment, dataset replicate.Config, l 
 
 // stopping returns exports, extended so that Remove also stops the brick at a mountpoint. An earlier
 // agent may have left it running in the helper.
-func (m *mirrors) stopping(exports Exporter) Exporter {
+func (m *mirrors) stopping(exports replicate.Exporter) replicate.Exporter {
 	if m.engine == nil {
 		return exports
 	}
@@ -149,7 +149,7 @@ func (m *mirrors) stopping(exports Exporter) Exporter {
 }
 
 type stoppingExports struct {
-	Exporter
+	replicate.Exporter
 	engine mirror.Engine
 }
 

@@ -69,7 +69,8 @@ func moveSlots(m *tarnv1.Mirror, from, to tarnv1.SlotState) (moved bool) {
 		if slot.GetState() != from {
 			continue
 		}
-		if moved, slot.State = true, to; to == SlotEmpty {
+		moved, slot.State, slot.Partial = true, to, slot.GetPartial() && to != SlotComplete
+		if to == SlotEmpty {
 			slot.Reset()
 		}
 	}

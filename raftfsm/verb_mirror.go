@@ -98,7 +98,7 @@ func (s *state) CheckJoin(share *tarnv1.Share, replaces string) *Error {
 	case len(complete) == 0 || len(InSlots(share, SlotLeaving)) > 0:
 		return refuse(FailedPrecondition, "share_id", "replicas of the share are being deleted; wait until they are gone")
 	case Unsettled(share):
-		return refuse(FailedPrecondition, "share_id", "the state was restored from a backup, and the share's replicas are not settled: `tarn share show` says what to do")
+		return refuseUnsettled("share_id")
 	case replaces == "" && len(Members(share)) > 1:
 		return refuse(FailedPrecondition, "share_id", "a writable share has one replica or three, never a fourth; to move one: tarn replica create %s --replaces REPLICA", share.GetId())
 	case replaces == "":
@@ -113,25 +113,31 @@ func (s *state) CheckJoin(share *tarnv1.Share, replaces string) *Error {
 	return s.checkReplaceable(share, replaces)
 }
 
-// checkReplaceable refuses to replace a working replica while another one may have to heal from it.
-// A replica that is lost is replaced in any case, since nothing heals while a brick is missing.
+// checkReplaceable refuses to replace a complete brick while another one may have to heal from it, or
+// needs it for a quorum. A brick that is lost is replaced in any case: nothing heals without it.
 func (s *state) checkReplaceable(share *tarnv1.Share, id string) *Error {
-	old, _ := s.Replica(id)
-	if !s.isWorking(old) {
+	if old, _ := s.Replica(id); s.isLost(old) || SlotOf(share, id).GetPartial() {
 		return nil
 	}
 	for _, other := range InSlots(share, SlotComplete) {
-		if r, _ := s.Replica(other); !s.isWorking(r) {
+		if r, _ := s.Replica(other); other != id && !s.isWorking(r) {
 			return refuse(FailedPrecondition, "replaces", "replica %s is not active and may have to heal from it; wait for that one, or replace it first", other)
 		}
 	}
 	return s.CheckSnapshotsStay(share, id)
 }
 
-// isWorking reports whether a replica is active, and on a host that is up.
-func (s *state) isWorking(r *tarnv1.Replica) bool {
+// isLost reports whether a replica is in error, or its host or pool is down.
+func (s *state) isLost(r *tarnv1.Replica) bool {
 	h, _ := s.Host(r.GetHostId())
-	return r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE && h.GetState() == tarnv1.HostState_HOST_STATE_UP
+	p, ok := poolOf(h, r.GetPool())
+	return !ok || !slices.Contains([]string{"", "ONLINE", "DEGRADED"}, p.GetHealth()) ||
+		h.GetState() != tarnv1.HostState_HOST_STATE_UP || r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ERROR
+}
+
+// isWorking reports whether a replica is active, and not lost.
+func (s *state) isWorking(r *tarnv1.Replica) bool {
+	return r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE && !s.isLost(r)
 }
 
 // CheckSnapshotsStay refuses to remove replicas that have the only instances of a snapshot. A replica
@@ -197,7 +203,7 @@ func (tx *txn) fillSlot(next *tarnv1.Share, asked *tarnv1.Replica, companion boo
 	tx.putReplica(r)
 	slots := next.GetMirror().GetSlots()
 	slot := slots[slices.IndexFunc(slots, func(s *tarnv1.MirrorSlot) bool { return s.GetState() == SlotEmpty })]
-	slot.ReplicaId, slot.State = r.GetId(), SlotMarking
+	slot.ReplicaId, slot.State, slot.Partial = r.GetId(), SlotMarking, true
 	return nil
 }
 
@@ -217,102 +223,4 @@ func (tx *txn) checkBrick(s *tarnv1.Share, asked *tarnv1.Replica, h *tarnv1.Host
 		}
 	}
 	return nil
-}
-
-// dismiss marks a replica of a writable share for deletion, and applies edit to it.
-func (tx *txn) dismiss(r *tarnv1.Replica, edit func(*tarnv1.Replica)) *tarnv1.Replica {
-	next := tx.changeReplica(r)
-	next.Status, next.ManualReset = tarnv1.Status_STATUS_DELETING, nil
-	next.ReplicaState = tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC
-	edit(next)
-	tx.putReplica(next)
-	return next
-}
-
-// leaveMirror deletes a replica of a writable share, and a second one with it, so that one remains.
-// Force does not wait for silent hosts; their data are then kept aside.
-func (tx *txn) leaveMirror(s *tarnv1.Share, r *tarnv1.Replica, force bool) (*tarnv1.Replica, *Error) {
-	state := SlotOf(s, r.GetId()).GetState()
-	if state == SlotEmpty && r.GetId() != s.GetFencing().GetOwnerReplicaId() {
-		return tx.condemn(r, force), nil
-	}
-	going := append(InSlots(s, SlotLeaving), r.GetId())
-	if state != SlotEmpty && state != SlotLeaving {
-		stays, err := tx.s.Survivor(s, r, force)
-		if err != nil {
-			return nil, err
-		}
-		going = slices.DeleteFunc(Members(s), func(id string) bool { return id == stays.GetId() })
-		next := withLeaving(s, going)
-		next.Fencing.Epoch = highestEpoch(next.GetFencing())
-		settle(next.GetFencing()) // after a restore, the operator has now chosen the members
-		tx.saveMembers(s, next)
-	}
-	for _, id := range going {
-		other, _ := tx.s.Replica(id)
-		tx.dismiss(other, func(r *tarnv1.Replica) { r.ForceDelete = r.GetForceDelete() || force })
-	}
-	r, _ = tx.s.Replica(r.GetId())
-	return r, nil
-}
-
-// withLeaving returns a clone of s in which the given replicas leave their slots. A brick that has
-// never run has nothing to hand over, and loses its slot at once.
-func withLeaving(s *tarnv1.Share, going []string) *tarnv1.Share {
-	next := changeShare(s)
-	for _, id := range going {
-		if slot := SlotOf(next, id); slot.GetState() == SlotMarking {
-			slot.Reset()
-		} else {
-			slot.State = SlotLeaving
-		}
-	}
-	return next
-}
-
-// Survivor returns the replica of a writable share that remains if r is deleted: the oldest other one
-// that was asked for. With force a working companion is preferred to one that does not work.
-func (s *state) Survivor(share *tarnv1.Share, r *tarnv1.Replica, force bool) (*tarnv1.Replica, *Error) {
-	others := slices.DeleteFunc(s.ReplicasOfShare(share.GetId()), func(o *tarnv1.Replica) bool {
-		return o.GetId() == r.GetId() || SlotOf(share, o.GetId()).GetState() != SlotComplete
-	})
-	rank := func(o *tarnv1.Replica) int {
-		n := 0
-		if o.GetCompanion() {
-			n++
-		}
-		if force && !s.isWorking(o) {
-			n += 2
-		}
-		return n
-	}
-	if len(others) == 0 {
-		return nil, refuse(FailedPrecondition, "id", "this is the last active replica; wait until the others are active, or delete the share")
-	}
-	stays := slices.MinFunc(others, func(a, b *tarnv1.Replica) int {
-		return cmp.Or(cmp.Compare(rank(a), rank(b)), compareTime(a.GetCreatedAt(), b.GetCreatedAt()))
-	})
-	switch {
-	case force:
-		return stays, nil
-	case Unsettled(share):
-		return nil, refuse(FailedPrecondition, "id", "the state was restored from a backup, and the share's replicas are not settled: `tarn share show` says what to do")
-	case !s.isWorking(stays):
-		return nil, refuse(FailedPrecondition, "id", "only replica %s would remain, and it is not active or its host is down; wait for it, or delete that one instead", stays.GetId())
-	}
-	return stays, s.CheckSnapshotsStay(share, slices.DeleteFunc(Members(share), func(id string) bool { return id == stays.GetId() })...)
-}
-
-// endMirror empties the slots of a writable share that is being deleted, so that its bricks stop.
-func (tx *txn) endMirror(s *tarnv1.Share) {
-	if Mirrored(s) {
-		next := changeShare(s)
-		next.Mirror.Slots, next.Mirror.OwnerLeaving = nil, false
-		tx.saveShare(s, next)
-	}
-}
-
-// mirrorNeeds reports whether a writable share cannot do without the record of a replica yet.
-func mirrorNeeds(s *tarnv1.Share, replicaID string) bool {
-	return SlotOf(s, replicaID) != nil || len(Members(s)) > 0 && s.GetFencing().GetOwnerReplicaId() == replicaID
 }

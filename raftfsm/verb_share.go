@@ -288,7 +288,7 @@ func (tx *txn) checkShareDeletable(s *tarnv1.Share, force bool) *Error {
 	if err := checkUnlocked(tx.s.LocksOfShare(s.GetId())); err != nil {
 		return err
 	}
-	if n := tx.s.countReplicas(s.GetId()); n > 1 && !tx.s.deletesSecondaries(s) {
+	if n := tx.s.countReplicas(s.GetId()); n > 1 && !tx.s.deletesSecondaries(s) && !(force && Mirrored(s)) {
 		if len(Members(s)) > 1 {
 			return refuse(FailedPrecondition, "id", "share has %d replicas; delete one first, and a second one goes with it", n)
 		}

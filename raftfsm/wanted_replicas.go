@@ -37,9 +37,14 @@ func (s *state) deletesSecondaries(share *tarnv1.Share) bool {
 	return WantedReplicas(share) > 0 && staying <= WantedReplicas(share)
 }
 
-// CheckReplicaQuota returns the refusal that one more replica of the share would get; nil for none.
+// CheckReplicaQuota returns the refusal that one more replica of the share would get, together with its
+// companion if it brings one; nil for none.
 func (v *View) CheckReplicaQuota(s *tarnv1.Share) error {
-	if err := begin(v.state).checkQuota(s, replicaUse(s, 1)); err != nil {
+	more := int64(1)
+	if len(Members(s)) == 1 {
+		more = 2
+	}
+	if err := begin(v.state).checkQuota(s, replicaUse(s, more)); err != nil {
 		return err
 	}
 	return nil

@@ -27,10 +27,10 @@ type inbound struct {
 
 // admits reports whether the assignment lets a caller use the brick. A leaving host that has not heard
 // of its deletion is refused: with the other leaving brick it could take writes that the remaining one
-// never gets.
+// never gets. A suspended brick admits no caller, so that it does not heal with one that was replaced.
 func admits(a *tarnv1.Assignment, c caller) bool {
 	i, state := Slot(a.GetMirror(), c.replicaID)
-	if i < 0 || a.GetRole() != tarnv1.Role_ROLE_ACTIVE || a.GetMirror().GetSlots()[i].GetHostId() != c.hostID {
+	if i < 0 || a.GetSuspended() || a.GetRole() != tarnv1.Role_ROLE_ACTIVE || a.GetMirror().GetSlots()[i].GetHostId() != c.hostID {
 		return false
 	}
 	return state == tarnv1.SlotState_SLOT_STATE_COMPLETE || state == tarnv1.SlotState_SLOT_STATE_FILLING ||

@@ -21,6 +21,7 @@ func (r *round) stepMirror(s *shareFacts) {
 	if len(raftfsm.Members(s.Share)) == 0 || raftfsm.Unsettled(s.Share) {
 		return
 	}
+	r.forgetEndedDrain(s)
 	for _, next := range []func(*shareFacts) (raftv1.MirrorStep, string){r.nextOwnerStep, r.nextSnapshotStep, r.nextSlotStep} {
 		if step, id := next(s); step != noStep {
 			r.batch.Shares = append(r.batch.Shares, &raftv1.ShareTransition{Id: s.GetId(), Mirror: &raftv1.MirrorChange{
@@ -78,10 +79,19 @@ func (all reports) blame(id string) bool {
 	return false
 }
 
-// vouchFor reports whether a replica has every acknowledged write: it reports as one of a quorum, and
-// none of these blames it.
+// vouchFor reports whether a replica has every acknowledged write: it reports as one of a quorum, and no
+// brick blames it. A partial brick does not count, so while there is one, all others have to report.
 func (all reports) vouchFor(s *shareFacts, id string) bool {
-	return all[id] != nil && len(all) >= int(s.GetMirror().GetQuorum()) && !all.blame(id)
+	whole, heard := 0, 0
+	for _, slot := range s.GetMirror().GetSlots() {
+		if slot.GetState() == raftfsm.SlotEmpty || slot.GetPartial() {
+			continue
+		}
+		if whole++; all[slot.GetReplicaId()] != nil {
+			heard++
+		}
+	}
+	return all[id] != nil && heard >= min(whole, int(s.GetMirror().GetQuorum())) && !all.blame(id)
 }
 
 // nextSlotStep returns the step that brings new bricks in, or takes leaving ones out.
@@ -96,7 +106,7 @@ func (r *round) nextSlotStep(s *shareFacts) (raftv1.MirrorStep, string) {
 			return raftv1.MirrorStep_MIRROR_STEP_FILL, ""
 		}
 	case len(filling) == 0:
-		return s.nextLeavingStep(seen), ""
+		return r.nextLeavingStep(s, seen), ""
 	case !seen.include(filling) || slices.ContainsFunc(filling, seen.blame):
 	case quorum == 1:
 		return raftv1.MirrorStep_MIRROR_STEP_RAISE_QUORUM, ""
@@ -109,13 +119,14 @@ func (r *round) nextSlotStep(s *shareFacts) (raftv1.MirrorStep, string) {
 // nextLeavingStep lowers the quorum, and then releases the leaving bricks, when the remaining brick is
 // known to have every write. Force goes on without that knowledge if a brick is missing, because
 // nothing heals then; the leaving bricks are kept aside in that case.
-func (s *shareFacts) nextLeavingStep(seen reports) raftv1.MirrorStep {
+func (r *round) nextLeavingStep(s *shareFacts, seen reports) raftv1.MirrorStep {
 	leaving := raftfsm.InSlots(s.Share, raftfsm.SlotLeaving)
 	if len(leaving) == 0 {
 		return noStep
 	}
 	stays := raftfsm.InSlots(s.Share, raftfsm.SlotComplete)[0]
-	forced := s.replica(leaving[0]).GetForceDelete() && len(seen) < raftfsm.MirrorSlots
+	running := slices.DeleteFunc(raftfsm.Members(s.Share), func(id string) bool { return r.brick(s, id) == nil })
+	forced := s.replica(leaving[0]).GetForceDelete() && len(running) < raftfsm.MirrorSlots && seen.include(running)
 	switch {
 	case !forced && !seen.vouchFor(s, stays):
 		return noStep

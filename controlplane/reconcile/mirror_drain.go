@@ -92,3 +92,16 @@ func (r *round) addToMirror(share *tarnv1.Share, place schedule.Placement, c *ra
 	c.Replaces = replacedSlot(share, c.GetReplica().GetMetadata()[schedule.ReplacesKey])
 	return err == nil
 }
+
+// forgetEndedDrain removes the metadata by which a replica succeeds one whose drain was cancelled. A
+// later drain would otherwise take all three replicas for a single one that is moving.
+func (r *round) forgetEndedDrain(s *shareFacts) {
+	for _, rep := range s.replicas {
+		old := s.replica(rep.GetMetadata()[schedule.ReplacesKey])
+		if old != nil && !deleting(old) && r.hostForDrain(old.GetHostId()).GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED {
+			r.propose(&raftv1.Command{Verb: &raftv1.Command_UpdateReplicaMetadata{UpdateReplicaMetadata: &raftv1.UpdateReplicaMetadata{
+				Id: rep.GetId(), UnsetMetadata: []string{schedule.ReplacesKey},
+			}}})
+		}
+	}
+}

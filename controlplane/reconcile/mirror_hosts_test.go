@@ -115,18 +115,20 @@ func (w *mirrorWorld) runs(b *simBrick) bool {
 
 // links returns the bricks, by slot, that the processes of b reach.
 func (w *mirrorWorld) links(b *simBrick) map[int]*simBrick {
-	all, whole := map[int]*simBrick{}, true
+	all, complete, whole := map[int]*simBrick{}, true, true
 	for i, slot := range b.a.GetMirror().GetSlots() {
 		peer := w.bricks[slot.GetReplicaId()]
 		if slot.GetState() > raftfsm.SlotMarking && w.runs(b) && w.runs(peer) && !w.cut[[2]string{min(b.host, peer.host), max(b.host, peer.host)}] {
-			if _, known := peer.slot(b.a.GetReplicaId()); known > raftfsm.SlotMarking && (known != raftfsm.SlotLeaving || b.state() == known) {
+			if _, known := peer.slot(b.a.GetReplicaId()); known > raftfsm.SlotMarking && (peer == b || !peer.a.GetSuspended()) && (known != raftfsm.SlotLeaving || b.state() == known) {
 				all[i] = peer
 			}
 		}
-		whole = whole && (slot.GetState() != raftfsm.SlotComplete || all[i] != nil)
+		complete = complete && (slot.GetState() != raftfsm.SlotComplete || all[i] != nil)
+		whole = whole && (slot.GetState() == raftfsm.SlotEmpty || slot.GetPartial() || all[i] != nil)
 	}
 	maps.DeleteFunc(all, func(i int, _ *simBrick) bool {
-		return !whole && b.a.GetMirror().GetSlots()[i].GetState() != raftfsm.SlotComplete
+		slot := b.a.GetMirror().GetSlots()[i]
+		return !complete && slot.GetState() != raftfsm.SlotComplete || !whole && slot.GetPartial()
 	})
 	return all
 }

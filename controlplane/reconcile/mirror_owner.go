@@ -2,7 +2,6 @@ package reconcile
 
 import (
 	"fmt"
-	"time"
 
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -12,10 +11,6 @@ import (
 // The owner of a writable share is the replica with the service address. It changes in two steps, so
 // that the address is never on two hosts: the first ends the owner's lease, and the second follows a
 // proof that the address is gone.
-
-// quorumPatience is how long an owner may lack a quorum before it loses the service address. A move
-// costs the clients their locks, so it should not follow the restart of a brick.
-const quorumPatience = 5 * time.Second
 
 // nextOwnerStep returns the step that moves the service address of a writable share, if one is due.
 func (r *round) nextOwnerStep(s *shareFacts) (raftv1.MirrorStep, string) {
@@ -51,8 +46,9 @@ func (r *round) heir(s *shareFacts) (best *tarnv1.Replica) {
 	return best
 }
 
-// ownerFails reports whether the owner has not served for long enough to be replaced. An owner that
-// has a quorum and still fails gets more time after each move, since the next one may fail as well.
+// ownerFails reports whether the owner has not served for long enough to be replaced. A move costs the
+// clients their locks, so it should not follow the restart of a brick. An owner that has a quorum and
+// still fails gets more time after each move, since the next one may fail as well.
 func (r *round) ownerFails(s *shareFacts) bool {
 	host := s.replica(s.owner()).GetHostId()
 	if _, silent := r.hostSilence(host); silent {
@@ -62,7 +58,7 @@ func (r *round) ownerFails(s *shareFacts) bool {
 	if s.report(s.owner()).GetMirror().GetHasQuorum() {
 		return idle > 2*r.obs.TTL && !r.inDrainPause(s.fencing)
 	}
-	return idle > quorumPatience
+	return idle > r.obs.ReportInterval
 }
 
 // addressIsFree reports whether the dismissed owner certainly does not have the service address. The

@@ -8,6 +8,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"tarn/controlplane/observe"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
@@ -129,7 +130,7 @@ func TestAddressLeavesADeadHostWhenItsLeaseEnds(t *testing.T) {
 func TestAddressLeavesAHostWithoutQuorum(t *testing.T) {
 	w := three(t)
 	w.cut[[2]string{"a", "b"}], w.cut[[2]string{"a", "c"}] = true, true
-	w.runWith(quorumPatience+3*time.Second, w.write)
+	w.runWith(observe.DefaultReportInterval+3*time.Second, w.write)
 	if owner := w.bricks[w.share().GetFencing().GetOwnerReplicaId()]; owner.host == "a" || !w.hasAddress(owner) {
 		t.Errorf("the owner is on %s: %v", owner.host, w.share().GetMirror())
 	}
@@ -140,13 +141,88 @@ func TestForceLeavesTheLastHostAndKeepsTheOthersAside(t *testing.T) {
 	w := three(t)
 	w.dead["a"], w.dead["b"] = true, true
 	w.run(time.Minute)
-	w.must(&raftv1.Command{Verb: &raftv1.Command_DeleteReplica{DeleteReplica: &raftv1.DeleteReplica{Id: "first", Force: true}}})
+	w.must(forcedDeletion(w.replicaOn("s", "a")))
 	w.run(30 * time.Second)
 	if got := hostsOf(w.fsm.View().ReplicasOfShare("s")); got != "c" || !w.hasAddress(w.bricks[w.replicaOn("s", "c").GetId()]) {
 		t.Fatalf("replicas are on %q: %v", got, w.share().GetMirror())
 	}
 	if w.calm(); len(w.aside) != 2 {
 		t.Errorf("%d bricks are kept aside", len(w.aside))
+	}
+}
+
+func forcedDeletion(r *tarnv1.Replica) *raftv1.Command {
+	cmd := deleteOf(r)
+	cmd.GetDeleteReplica().Force = true
+	return cmd
+}
+
+// behind returns three replicas, of which the one on host has just come back and lacks many writes.
+func behind(t *testing.T, host string) *mirrorWorld {
+	w := three(t)
+	w.dead[host] = true
+	w.runWith(time.Minute, w.write)
+	w.dead[host] = false
+	return w
+}
+
+func TestNewBrickDoesNotVouchForAnOldOne(t *testing.T) {
+	w := behind(t, "a")
+	w.dead["c"] = true
+	w.run(time.Minute)
+	if err := w.replace(w.replicaOn("s", "c"), "d"); err != nil {
+		t.Fatal(err)
+	}
+	w.run(2 * time.Second)
+	w.dead["b"] = true // the only brick that knows what a lacks
+	w.run(time.Minute)
+	refusedWith(t, w.command(deleteOf(w.replicaOn("s", "b"))), "not active")
+	w.calm()
+}
+
+func TestForceWaitsForAHealThatCanEnd(t *testing.T) {
+	w := three(t)
+	w.cut[[2]string{"a", "b"}], w.cut[[2]string{"a", "c"}] = true, true
+	for range 50 {
+		w.write()
+	}
+	clear(w.cut)
+	w.must(forcedDeletion(w.replicaOn("s", "b")))
+	w.act("a") // it reports the new revision before the others
+	w.leader()
+	w.calm()
+}
+
+func TestSurvivorThatDiesIsDeletedByForce(t *testing.T) {
+	w := three(t)
+	w.must(deleteOf(w.replicaOn("s", "c")))
+	w.dead["a"] = true
+	w.run(time.Minute)
+	w.must(forcedDeletion(w.replicaOn("s", "a")))
+	w.run(30 * time.Second)
+	if left := w.fsm.View().ReplicasOfShare("s"); hostsOf(left) != "b" || !w.hasAddress(w.bricks[left[0].GetId()]) {
+		t.Errorf("replicas are on %q: %v", hostsOf(left), w.share().GetMirror())
+	}
+	w.calm()
+}
+
+func TestForcePrefersAReplicaThatIsBehindToALostOne(t *testing.T) {
+	w := behind(t, "c")
+	w.dead["a"], w.dead["b"] = true, true
+	w.run(time.Minute)
+	if stays, err := w.fsm.View().Survivor(w.share(), w.replicaOn("s", "b"), true); err != nil || stays.GetHostId() != "c" {
+		t.Errorf("%v would remain: %v", stays, err)
+	}
+}
+
+func TestDrainLeavesTheLastQuorumAlone(t *testing.T) {
+	w := behind(t, "c")
+	w.dead["a"] = true
+	w.run(time.Minute)
+	w.drain("c")
+	w.runWith(time.Minute, w.write)
+	if !w.serves(w.bricks[w.replicaOn("s", "b").GetId()]) {
+		t.Errorf("the share is not served: %v", w.share().GetMirror())
 	}
 }
 
@@ -219,11 +295,16 @@ func TestRestoredMirror(t *testing.T) {
 		w.restore(saved)
 		w.dead["c"], w.dead["d"] = false, true
 		w.run(10 * time.Minute)
+		w.deaf["a"], w.deaf["b"] = true, true // a new leader hears the old brick alone
+		w.lead()
+		w.run(10 * time.Minute)
+		clear(w.deaf)
+		w.run(time.Second)
 		stale := w.replicaOn("s", "c")
 		if !raftfsm.Unsettled(w.share()) {
 			t.Fatal("the share is served with a brick that no other knows to be behind")
 		}
-		w.must(&raftv1.Command{Verb: &raftv1.Command_DeleteReplica{DeleteReplica: &raftv1.DeleteReplica{Id: stale.GetId(), Force: true}}})
+		w.must(forcedDeletion(stale))
 		w.run(time.Minute)
 		if left := w.fsm.View().ReplicasOfShare("s"); len(left) != 1 || !w.serves(w.bricks[left[0].GetId()]) {
 			t.Errorf("%d replicas are left: %v", len(left), w.share())

@@ -90,8 +90,9 @@ func (s *shareFacts) settleMirror(heard []string, newest *epochReport) []string 
 	if len(heard) < len(s.fencing.GetUnheardReplicaIds()) {
 		return nil
 	}
+	epoch := max(newest.epoch, s.fencing.GetNewerEpoch())
 	return slices.DeleteFunc(heard, func(id string) bool {
-		return s.report(id).GetObservedEpoch() < newest.epoch && newest.epoch > s.fencing.GetEpoch() && raftfsm.SlotOf(s.Share, id) != nil
+		return s.report(id).GetObservedEpoch() < epoch && epoch > s.fencing.GetEpoch() && raftfsm.SlotOf(s.Share, id) != nil
 	})
 }
 

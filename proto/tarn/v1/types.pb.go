@@ -2285,8 +2285,11 @@ type MirrorSlot struct {
 	ReplicaId string                 `protobuf:"bytes,1,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
 	State     SlotState              `protobuf:"varint,2,opt,name=state,proto3,enum=tarn.v1.SlotState" json:"state,omitempty"`
 	// In assignments only: the replica's host, and host:port of its stream listener.
-	HostId        string `protobuf:"bytes,3,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
-	Address       string `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
+	HostId  string `protobuf:"bytes,3,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
+	Address string `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
+	// The brick has never been COMPLETE. It does not know which writes the other bricks lack, and so is
+	// used only together with all bricks that have been.
+	Partial       bool `protobuf:"varint,5,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2347,6 +2350,13 @@ func (x *MirrorSlot) GetAddress() string {
 		return x.Address
 	}
 	return ""
+}
+
+func (x *MirrorSlot) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
 }
 
 // ShareOrigin is the state that a share was cloned from.
@@ -8555,14 +8565,15 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\brevision\x18\x03 \x01(\x04R\brevision\x12\x1f\n" +
 	"\vsnapshot_id\x18\x04 \x01(\tR\n" +
 	"snapshotId\x12#\n" +
-	"\rowner_leaving\x18\x05 \x01(\bR\fownerLeaving\"\x88\x01\n" +
+	"\rowner_leaving\x18\x05 \x01(\bR\fownerLeaving\"\xa2\x01\n" +
 	"\n" +
 	"MirrorSlot\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12(\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x12.tarn.v1.SlotStateR\x05state\x12\x17\n" +
 	"\ahost_id\x18\x03 \x01(\tR\x06hostId\x12\x18\n" +
-	"\aaddress\x18\x04 \x01(\tR\aaddress\"s\n" +
+	"\aaddress\x18\x04 \x01(\tR\aaddress\x12\x18\n" +
+	"\apartial\x18\x05 \x01(\bR\apartial\"s\n" +
 	"\vShareOrigin\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\x06R\x04guid\x125\n" +
