@@ -15,10 +15,11 @@ const (
 	// writableFile sorts before ganesha.conf. A list of capabilities after that file would replace the full
 	// set that it grants.
 	writableFile = "/etc/systemd/system/tarn-helper.service.d/10-writable.conf"
-	// writableDropIn grants the additional rights that the engine's programs need.
+	// writableDropIn grants the additional rights that the engine's programs need. A brick creates the
+	// clients' devices and setuid files, and the short FUSE mount has a namespace of its own.
 	writableDropIn = `# GlusterFS and NFS-Ganesha are children of the helper. Written by tarn setup --writable.
 [Service]
-CapabilityBoundingSet=CAP_SETUID CAP_SETGID CAP_FSETID CAP_MKNOD CAP_NET_BIND_SERVICE
+CapabilityBoundingSet=CAP_SETUID CAP_SETGID CAP_FSETID CAP_MKNOD
 IPAddressAllow=any
 RestrictNamespaces=mnt
 RestrictSUIDSGID=no
