@@ -9,7 +9,6 @@ import (
 	"net/netip"
 	"os"
 	"strconv"
-	"strings"
 	"time"
 
 	"tarn/agent/netns"
@@ -78,8 +77,6 @@ func (v Volume) Start(ctx context.Context, want *tarnv1.Exports, spawn func(env 
 	layout := ganeshaLayout{v.Dir}
 	r := newGaneshaRunner(layout, GaneshaConfig{Host: v.Host, Listen: v.Listen, Namespace: v.Namespace, name: serverName(v.Host + "-" + v.ID)}, nil)
 	r.config += "MDCACHE {\n\tDir_Chunk = 0;\n}\n" // cached names would hide changes through other servers
-	// Without this, version 6 needs CAP_SYS_RESOURCE, which containers lack. Version 4 ignores it.
-	r.config = strings.Replace(r.config, "NFS_CORE_PARAM {\n", "NFS_CORE_PARAM {\n\tAllow_Set_Io_Flusher_Fail = true;\n", 1)
 	text := ganeshaText(export, ganeshaClients(export, v.AnyPort))
 	if err := errors.Join(os.RemoveAll(v.Dir), r.write(), os.WriteFile(v.place().file(v.Path), []byte(text), 0o600)); err != nil {
 		return err

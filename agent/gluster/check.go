@@ -30,10 +30,12 @@ func Check(ctx context.Context) error {
 	if len(debian)+len(others) == 0 {
 		return errors.New("needs NFS-Ganesha's library libfsalgluster.so: " + install)
 	}
-	if err := checkVersion(ctx, "GlusterFS", 10, 11, "glusterfsd", "--version"); err != nil {
+	if err := checkVersion(ctx, "GlusterFS 10 or 11", 10, 11, "glusterfsd", "--version"); err != nil {
 		return err
 	}
-	if err := checkVersion(ctx, "NFS-Ganesha", 4, 6, "ganesha.nfsd", "-v"); err != nil {
+	// From 5.9 to at least 6.5, handle_release of the GLUSTER library uses a handle that it has just cleared.
+	// So the server crashes when a file is deleted, or looked up twice.
+	if err := checkVersion(ctx, "NFS-Ganesha 4 (later versions crash on GlusterFS)", 4, 4, "ganesha.nfsd", "-v"); err != nil {
 		return err
 	}
 	if os.Geteuid() != 0 {
@@ -60,7 +62,7 @@ type programFile struct {
 var versionPattern = regexp.MustCompile(`(?:glusterfs |Release = V?)((\d+)[.\w-]*)`)
 
 // checkVersion returns an error unless the major version of a program is between first and last.
-func checkVersion(ctx context.Context, name string, first, last int, program, flag string) error {
+func checkVersion(ctx context.Context, wanted string, first, last int, program, flag string) error {
 	path, _ := exec.LookPath(program) // Stat fails, too
 	info, err := os.Stat(path)
 	if err != nil {
@@ -80,7 +82,7 @@ func checkVersion(ctx context.Context, name string, first, last int, program, fl
 		return fmt.Errorf("`%s %s` prints no version: %s", program, flag, install)
 	}
 	if major, _ := strconv.Atoi(string(found[2])); major < first || major > last {
-		return fmt.Errorf("needs %s %d to %d, not %s: on Debian 12 or 13, %s", name, first, last, found[1], install)
+		return fmt.Errorf("needs %s, not %s: on Debian 12, %s", wanted, found[1], install)
 	}
 	return nil
 }

@@ -57,6 +57,8 @@ func TestGrowReplaceAndShrinkUnderAWriter(t *testing.T) {
 	long := strings.Repeat("0123456789", 50_000)
 	c.must(a.client().write(c.ctx, a.create("long", ""), 0, long))
 	a.stores("long", long)
+	_, err := a.client().call(c.ctx, putHandle(a.lookup("")), appendOpaque(words(28), "long")) // REMOVE
+	c.must(err)
 	a.stores("log", stop())
 	if a.pid("own-ganesha.nfsd") != head {
 		t.Error("the head was restarted")

@@ -13,6 +13,7 @@ import (
 	"runtime"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -28,6 +29,7 @@ type task struct {
 	cancel  context.CancelCauseFunc
 	release func() bool
 	running sync.WaitGroup
+	crash   atomic.Pointer[error] // a crashing process may close its sockets, and so end the task, before it exits
 
 	path string // the beginning of the paths of its sockets and PID files
 	log  string
@@ -63,9 +65,13 @@ func (t *task) end(cause error) {
 	t.cancel(cause)
 }
 
-// wait blocks until the task ends, and returns the reason.
+// wait blocks until the task has ended, and returns the reason.
 func (t *task) wait() error {
 	<-t.ctx.Done()
+	t.running.Wait()
+	if crash := t.crash.Load(); crash != nil {
+		return *crash
+	}
 	return context.Cause(t.ctx)
 }
 
@@ -107,7 +113,10 @@ func (t *task) start(unshare uintptr, env []string, command ...string) (int, err
 			}
 			started <- nil
 			_ = cmd.Wait() // ProcessState has the result
-			t.end(fmt.Errorf("%s has ended (%s): see %s", command[0], cmd.ProcessState, t.log))
+			ended := fmt.Errorf("%s has ended (%s): see %s", command[0], cmd.ProcessState, t.log)
+			if t.end(ended); cmd.ProcessState.Sys().(syscall.WaitStatus).Signal() != syscall.SIGKILL {
+				t.crash.CompareAndSwap(nil, &ended)
+			}
 			return nil
 		})
 	})

@@ -25,6 +25,9 @@ func (r *replica) runServiceHead(ctx context.Context) (err error) {
 	defer func() {
 		if c != nil {
 			r.release(partService, c)
+			if crash := c.crash.Load(); crash != nil {
+				err = *crash
+			}
 		}
 		failed := removeEndpoints(context.WithoutCancel(ctx), r.dir)
 		r.update(func() { r.service, r.addressUp = nil, false })
@@ -39,10 +42,10 @@ func (r *replica) runServiceHead(ctx context.Context) (err error) {
 		Dir: r.dir, Interfaces: r.config.Interfaces, Clock: r.config.Clock, Logger: r.log,
 		Open: func(p endpoint.Place) (endpoint.Server, error) {
 			if c != nil {
-				return nil, c.wait()
+				return nil, context.Cause(c.ctx)
 			}
 			c = r.newHead(life, partService, p.Namespace, func() { r.dropAddress(p.Namespace) })
-			context.AfterFunc(c.ctx, func() { end(c.wait()) })
+			context.AfterFunc(c.ctx, func() { end(context.Cause(c.ctx)) })
 			listen := netip.AddrPortFrom(netip.PrefixFrom(p.Address, 0).Masked().Addr(), 2049)
 			return stubServer{head: c.task}, r.startHead(partService, c, export.Volume{Host: p.Address.String(), Listen: listen, Path: service.GetPath()})
 		},
