@@ -24,12 +24,10 @@ func (r *replica) brick() string       { return r.mountpoint + "/brick" }
 func (r *replica) indices() string     { return r.brick() + "/.glusterfs/indices" }
 func (r *replica) brickSocket() string { return r.dir + "/brick" }
 
-// rootFile records the share's id and the applied revision of Assignment.root.
-func (r *replica) rootFile() string { return r.mountpoint + "/root-revision" }
-
 // runBrick prepares the brick's directory, and runs the brick while its slot is in use.
 func (r *replica) runBrick(ctx context.Context) error {
-	err := r.prepare(r.holds(func() bool { return r.want.GetEstablished() }))
+	established := r.holds(func() bool { return r.want.GetEstablished() })
+	err := r.prepare(established)
 	rooted := r.readRootRevision()
 	r.update(func() { r.ready, r.rooted = err == nil, rooted })
 	if err != nil {
@@ -41,8 +39,10 @@ func (r *replica) runBrick(ctx context.Context) error {
 		r.await(ctx, inUse)
 		return nil
 	}
-	if err := r.setRoot(func() error { return nil }); err != nil {
-		return err
+	if !established { // no other brick exists yet
+		if err := r.setRoot(func(change func(string) error) error { return change(r.brick()) }); err != nil {
+			return err
+		}
 	}
 	ctx, cancel := r.while(ctx, inUse)
 	defer cancel()
@@ -63,30 +63,21 @@ func (r *replica) runBrick(ctx context.Context) error {
 		return t.wait()
 	}
 	r.setFailure(partBrick, nil)
-	t.end(r.followBrick(t.ctx, source))
+	t.end(r.followBarrier(t.ctx, source))
 	return t.wait()
 }
 
-// followBrick passes each change of the barrier and of the root directory on to the running brick.
-func (r *replica) followBrick(ctx context.Context, source *responder) error {
+// followBarrier passes each change of the barrier on to the running brick.
+func (r *replica) followBarrier(ctx context.Context, source *responder) error {
 	var snapshot string
-	for r.await(ctx, func() bool {
-		snapshot = r.want.GetMirror().GetSnapshotId()
-		return snapshot != r.barrier || r.rootPending()
-	}) {
-		if snapshot != r.barrier {
-			if r.barrier != "" { // each snapshot gets a barrier with a timeout of its own
-				snapshot = ""
-			}
-			if err := source.replace(ctx, r.brickVolfile(snapshot != "")); err != nil {
-				return err
-			}
-			r.update(func() { r.barrier = snapshot })
-		} else if err := r.setRoot(func() error { // the brick reads the permissions only when a client looks the root up
-			return r.withMount(ctx, partBrick, func(string) error { return nil })
-		}); err != nil {
+	for r.await(ctx, func() bool { snapshot = r.want.GetMirror().GetSnapshotId(); return snapshot != r.barrier }) {
+		if r.barrier != "" { // each snapshot gets a barrier with a timeout of its own
+			snapshot = ""
+		}
+		if err := source.replace(ctx, r.brickVolfile(snapshot != "")); err != nil {
 			return err
 		}
+		r.update(func() { r.barrier = snapshot })
 	}
 	return nil
 }
@@ -173,34 +164,4 @@ func (r *replica) initialise(id uuid.UUID) error {
 		return err
 	}
 	return errors.Join(unix.Lsetxattr(r.brick(), volumeIDAttribute, id[:], 0), durable.SyncDir(r.brick()), durable.SyncDir(r.mountpoint))
-}
-
-// rootPending reports whether Assignment.root has yet to be applied. Other bricks get it by healing.
-func (r *replica) rootPending() bool {
-	revision := r.want.GetRoot().GetRevision()
-	return revision != 0 && revision != r.rooted && r.state(r.slot) == complete
-}
-
-func (r *replica) readRootRevision() (revision uint64) {
-	text, _ := os.ReadFile(r.rootFile())                      // without the file, none was applied
-	_, _ = fmt.Sscanf(string(text), r.share+" %d", &revision) // nor if it is that of a clone's origin
-	return revision
-}
-
-// setRoot applies Assignment.root, once per revision; afterwards clients may change the root directory.
-// It calls refresh before it records the revision.
-func (r *replica) setRoot(refresh func() error) error {
-	var root *tarnv1.RootDirectory
-	if !r.holds(func() bool { root = r.want.GetRoot(); return r.rootPending() }) {
-		return nil
-	}
-	err := errors.Join(os.Lchown(r.brick(), int(root.GetUid()), int(root.GetGid())), unix.Chmod(r.brick(), root.GetMode()), durable.SyncDir(r.brick()), refresh())
-	if err == nil {
-		err = durable.Replace(r.rootFile(), fmt.Appendf(nil, "%s %d\n", r.share, root.GetRevision()))
-	}
-	if err != nil {
-		return fmt.Errorf("set the owner and mode of %s: %w", r.brick(), err)
-	}
-	r.update(func() { r.rooted = root.GetRevision() })
-	return nil
 }

@@ -87,6 +87,7 @@ type host struct {
 	stop            func()
 
 	established bool
+	notOwner    bool // only the owner is told the root directory
 	service     *tarnv1.Endpoint
 	leaseEnd    time.Duration
 	report      *tarnv1.ReplicaReport
@@ -209,6 +210,9 @@ func (c *cluster) until(what string, condition func() bool) {
 		for _, h := range c.members() {
 			a := proto.CloneOf(c.want)
 			a.ReplicaId, a.Established, a.Exports.Service, a.Exports.LeaseEnd = h.id, h.established, h.service, int64(h.leaseEnd)
+			if h.notOwner {
+				a.Root = nil
+			}
 			report, err := h.engine.Apply(ctx, h.mount, a)
 			c.must(err)
 			h.report, h.established = report, h.established || report.GetReady()

@@ -36,7 +36,9 @@ func (r *replica) mark(ctx context.Context, m *tarnv1.Mirror) error {
 	if !r.awaitFor(ctx, patience, func() bool { return r.reached(r.slot) }) {
 		return errors.New("a new replica cannot be recorded while the brick does not run")
 	}
-	err := r.withMount(ctx, partAudit, func(root string) (err error) {
+	var volfile string // of the local brick alone, so that the state of the others does not matter
+	r.locked(func() { volfile = r.localVolfile(r.slot) })
+	err := r.withMount(ctx, partAudit, volfile, func(root string) (err error) {
 		for _, i := range unmarked {
 			err = errors.Join(err, unix.Setxattr(root, "trusted.add-brick", []byte(slotName(r.share, i)), 0))
 		}
@@ -59,15 +61,13 @@ func (r *replica) isMarked(slot int) bool {
 	return err == nil && indexed == nil && !slices.Contains(counters[:], 0)
 }
 
-// withMount calls use with the root of a FUSE mount of the local brick alone, so the state of other bricks
-// does not matter. The mount is in a namespace of its own, and so ends with its process.
-func (r *replica) withMount(ctx context.Context, p part, use func(root string) error) error {
+// withMount calls use with the root of a FUSE mount of a volfile. The mount is in a namespace of its own,
+// and so ends with its process.
+func (r *replica) withMount(ctx context.Context, p part, volfile string, use func(root string) error) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*patience)
 	defer cancel()
 	t := r.newTask(ctx, p, netns.Host, nil)
 	defer t.close()
-	var volfile string
-	r.locked(func() { volfile = r.localVolfile(r.slot) })
 	dir := t.path + "-mount"
 	if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(dir+".vol", []byte(volfile), 0o600)); err != nil {
 		return err

@@ -311,3 +311,15 @@ func TestUnusableDatasets(t *testing.T) {
 		}
 	}
 }
+
+func TestRootOfThreeBricks(t *testing.T) {
+	c, a, b, z := three(t)
+	c.want.Root = &tarnv1.RootDirectory{Revision: 7, Uid: 2000, Gid: 2000, Mode: 0o750}
+	b.notOwner, z.notOwner = true, true
+	c.until("a new owner", func() bool { return a.report.AppliedRootRevision == 7 })
+	for _, h := range []*host{a, b, z} {
+		if info, err := os.Stat(h.mount + "/brick"); err != nil || info.Mode().Perm() != 0o750 || info.Sys().(*syscall.Stat_t).Uid != 2000 {
+			t.Errorf("the root of %s is %v, %v", h.mount, info, err)
+		}
+	}
+}

@@ -32,6 +32,7 @@ const (
 	partBrick part = iota
 	partAudit
 	partPort
+	partRoot
 	partOwn
 	partService
 	partHealer
@@ -40,7 +41,7 @@ const (
 
 // String returns the name of the part's files.
 func (p part) String() string {
-	return [parts]string{"brick", "audit", "port", "own", "service", "healer"}[p]
+	return [parts]string{"brick", "audit", "port", "root", "own", "service", "healer"}[p]
 }
 
 // replica runs the programs of one replica. Its parts wait for conditions on the fields below mu.
@@ -121,6 +122,9 @@ func (r *replica) run(ctx context.Context) {
 	others.Go(func() { r.keep(rest, partAudit, func() bool { return r.ready }, r.audit) })
 	others.Go(func() {
 		r.keep(rest, partPort, func() bool { return r.state(r.slot) == complete && r.port == 0 }, r.takePort)
+	})
+	others.Go(func() {
+		r.keep(rest, partRoot, func() bool { return r.rootPending() && r.ready && r.hasQuorum() && !r.want.GetSuspended() }, r.changeRoot)
 	})
 	others.Go(func() { r.keep(rest, partHealer, r.needsHealer, r.runHealer) })
 	others.Go(func() { r.trimLogs(rest) })

@@ -107,14 +107,14 @@ func (r *replica) fault() *tarnv1.ReplicaError {
 	switch {
 	case idle && failed != partBrick && !r.hasQuorum():
 		return retrying(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_UNREACHABLE, r.lastServed, fmt.Sprintf(
-			"this host reaches %d of the %d replicas that it needs to serve clients: check the other hosts with `tarn host list`", r.usable(r.reached), r.quorum()))
+			"the replica reaches %d of the %d bricks that it needs to serve clients: check the other hosts with `tarn host list`", r.usable(r.reached), r.quorum()))
 	case failed == partPort || failed == partOwn || failed == partService:
 		return retrying(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_EXPORT_FAILED, r.failures[failed].since, r.failures[failed].err.Error())
 	case failed >= 0:
 		return retrying(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, r.failures[failed].since, r.failures[failed].err.Error())
 	case idle && r.want.GetExports().GetService() != nil && !r.leased():
 		return retrying(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_EXPORT_FAILED, r.lastServed,
-			"the service address is down, because this host has no lease for it: check the control plane with `tarn doctor`")
+			"the service address is down, because its host has no lease: check the control plane with `tarn doctor`")
 	}
 	return nil
 }
