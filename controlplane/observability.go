@@ -225,7 +225,8 @@ func sampleReplica(s *tarnv1.Share, r *tarnv1.Replica, seen *tarnv1.ReplicaObser
 		Lag: math.NaN(), LagBytes: math.NaN(), LagSnapshots: math.NaN(), AckedSnapshot: math.NaN(),
 		RPO: assignment.RPO(s).Seconds(),
 	}
-	if seen.GetLag() != nil {
+	// A new replica of a writable share has no lag until it is filled, like any first copy.
+	if seen.GetLag() != nil && (!raftfsm.Mirrored(s) || raftfsm.SlotOf(s, r.GetId()).GetState() == raftfsm.SlotComplete) {
 		out.Lag = seen.GetLag().AsDuration().Seconds()
 	}
 	if at := seen.GetHeadCreatedAt(); at != nil {

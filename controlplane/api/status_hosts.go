@@ -155,7 +155,7 @@ func (t *tally) checkLeftovers() {
 	}
 	if n := t.out.GetDivergentCopies(); n > 0 {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_DIVERGENT_COPIES, about: t.aboutCluster(), command: "tarn replica divergent list --all"},
-			"%d divergent copies are kept, with writes that no replica has: `tarn replica divergent list --all` shows them, to be looked at and purged", n)
+			"%d divergent copies are kept, and may have writes that no replica has: `tarn replica divergent list --all` shows them, to be looked at and purged", n)
 	}
 	for _, h := range t.refusals(t.view) {
 		t.out.HostsRefused++

@@ -33,7 +33,11 @@ func (t *tally) checkServing(s *tarnv1.Share, why *tarnv1.Serving) {
 	t.out.SharesNotServed++
 	owner, _ := t.view.Replica(s.GetFencing().GetOwnerReplicaId())
 	f := finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_SHARE_NOT_SERVED, about: aboutShare(s), since: why.GetSince(), command: "tarn share show " + s.GetId()}
-	switch why.GetCause() {
+	cause := why.GetCause()
+	if raftfsm.Mirrored(s) {
+		cause = tarnv1.ServingCause_SERVING_CAUSE_UNSPECIFIED // no failover helps, so it joins no host's outage
+	}
+	switch cause {
 	case tarnv1.ServingCause_SERVING_CAUSE_CONSENT:
 		t.out.ConsentsAwaited++
 		f.kind = tarnv1.ProblemKind_PROBLEM_KIND_CONSENT_AWAITED

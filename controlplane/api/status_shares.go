@@ -80,6 +80,9 @@ func (t *tally) checkCopies(s *tarnv1.Share, replicas []*tarnv1.Replica) {
 	case len(copies) == 0:
 		f.command = "tarn replica create " + s.GetId() + " --wait"
 		t.addProblem(f, "share %s has no copy, so nothing can take it over: `%s` makes one", nameAndID(s), f.command)
+	case !complete && raftfsm.Mirrored(s):
+		f.since, f.command = copies[0].GetCreatedAt(), "tarn replica list --share "+s.GetId()
+		t.addProblem(f, "share %s is unprotected until its new replicas are filled: `%s` shows them", nameAndID(s), f.command)
 	case !complete:
 		f.since, f.command = copies[0].GetCreatedAt(), "tarn replica show "+copies[0].GetId()
 		t.addProblem(f, "share %s has no complete copy yet, so nothing can take it over: `%s` says how far it is", nameAndID(s), f.command)
@@ -195,14 +198,14 @@ func (t *tally) checkLag(s *tarnv1.Share, r *tarnv1.Replica, report *tarnv1.Repl
 		return
 	}
 	lag := seen.GetLag().AsDuration()
-	if lag > t.out.GetWorstLag().AsDuration() {
+	filling := raftfsm.Mirrored(s) && raftfsm.SlotOf(s, r.GetId()).GetState() != raftfsm.SlotComplete // like a first copy, it promises nothing yet
+	if lag > t.out.GetWorstLag().AsDuration() && !filling {
 		t.out.WorstLag, t.out.WorstLagReplicaId = durationpb.New(lag), r.GetId()
 	}
 	if lag > 0 && report.GetMirror().GetFull() {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_REPLICA_FAILING, about: aboutReplica(s, r), command: "tarn replica show " + r.GetId(), code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_OUT_OF_SPACE},
 			"replica %s of share %s has no room for writes that the others took: make room in its pool, or extend the share", r.GetId(), quotedName(s))
 	}
-	filling := raftfsm.Mirrored(s) && raftfsm.SlotOf(s, r.GetId()).GetState() != raftfsm.SlotComplete // like a first copy, it promises nothing yet
 	if rpo := assignment.RPO(s); lag > rpo && !filling {
 		t.out.MissedRpo++
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_RPO_MISSED, about: aboutReplica(s, r), since: timestampOrNil(t.now.Add(rpo - lag)), command: "tarn replica show " + r.GetId()},

@@ -1,6 +1,8 @@
 package api
 
 import (
+	"cmp"
+	"strings"
 	"time"
 
 	"tarn/controlplane/gate"
@@ -45,7 +47,7 @@ func (c *core) writeRight(v *raftfsm.View, who gate.Caller, share *tarnv1.Share)
 	now := time.Now()
 	leads := c.checkLeading() == nil
 	if leads {
-		w := c.waitingFor(v, who, share, now)
+		w := cmp.Or(c.waitingFor(v, who, share, now), awaitedHealing(v, share))
 		out.WaitingFor, out.WaitReason = w.Text, w.Reason
 	}
 	if f.GetPhase() != tarnv1.FencingPhase_FENCING_PHASE_ACTIVE {
@@ -77,6 +79,20 @@ func (c *core) waitingFor(v *raftfsm.View, who gate.Caller, share *tarnv1.Share,
 		return reconcile.Wait{}
 	}
 	return reconcile.WaitingFor(c.Policy, v, c.Soft.Snapshot(now, c.Leases), share, who.IsOperator())
+}
+
+// awaitedHealing names the complete replicas of a writable share that are not active.
+func awaitedHealing(v *raftfsm.View, share *tarnv1.Share) reconcile.Wait {
+	var behind []string
+	for _, id := range raftfsm.InSlots(share, raftfsm.SlotComplete) {
+		if r, _ := v.Replica(id); r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_ACTIVE {
+			behind = append(behind, "replica "+id+" (zone "+r.GetAvailabilityZone()+")")
+		}
+	}
+	if len(behind) == 0 {
+		return reconcile.Wait{}
+	}
+	return reconcile.Wait{Reason: tarnv1.WaitReason_WAIT_REASON_CATCH_UP, Text: strings.Join(behind, " and ") + " to heal"}
 }
 
 func (c *core) writeState(v *raftfsm.View, owner *tarnv1.Replica, now time.Time) tarnv1.WriteState {

@@ -45,14 +45,14 @@ var exportOfReplica = view[export]{
 type exportsOf func(context.Context, *call) ([]export, error)
 
 // shareExports returns the export locations of a share's active replica. Before microversion 2.47
-// those of the secondaries follow.
+// those of the secondaries follow; a writable share has none.
 func shareExports(ctx context.Context, c *call) ([]export, error) {
 	if c.version >= 47 {
 		out, err := c.api.shares.ListShareExportLocations(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
 		return out.GetExportLocations(), err
 	}
 	s, err := c.api.shares.GetShare(ctx, &tarnv1.GetRequest{Id: c.vars[0]})
-	if err != nil || !c.who.Operator && s.GetProjectId() != c.who.Project { // another project's public share shows no replicas
+	if err != nil || s.GetMirror() != nil || !c.who.Operator && s.GetProjectId() != c.who.Project { // another project's public share shows no replicas
 		return s.GetExportLocations(), err
 	}
 	found, err := c.api.replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{ShareId: c.vars[0]})

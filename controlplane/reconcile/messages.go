@@ -71,7 +71,7 @@ func Sentence(e *tarnv1.ReplicaError) string {
 	case tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STORAGE_UNRESPONSIVE:
 		return "The storage of the host does not answer as it should. Ask the operator."
 	case tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_SOURCE_UNREACHABLE:
-		return "The replica cannot reach the active one. It goes on by itself when the way between them is open again."
+		return "The replica cannot reach another replica that it needs. It goes on by itself when they are connected again."
 	case tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_STALLED:
 		return "The active replica sends nothing more. It goes on by itself when its storage or the network does."
 	case tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_EXPORT_FAILED:

@@ -27,7 +27,8 @@ groups:
             {{ $replica := $labels.replica }}{{ range query (printf "tarn_replica_info{replica=%q}" $replica) }}{{ $replica = .Labels.ref }}{{ end -}}
             Replica {{ $replica }} of share {{ $share }} lags {{ $value | printf "%.1f" }} times its RPO. `tarn replica show {{ $labels.replica }}` says what it waits for.
       - alert: TarnRPOMissed
-        expr: replica:tarn_lag_to_rpo:ratio > 3
+        # The writes that a replica of a writable share lacks are on both other replicas.
+        expr: replica:tarn_lag_to_rpo:ratio > 3 unless on (share) tarn_share_info{policy="writable"}
         for: 2m
         labels: {severity: critical}
         annotations:

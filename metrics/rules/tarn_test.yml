@@ -32,6 +32,19 @@ tests:
               summary: RPO of share s is missed by far
               description: Losing the primary of share s now would lose 6.0 times what its type promises. `tarn replica show late` says what its copy waits for.
 
+  - name: a writable share that heals for long warns, and has neither lost writes nor a missing primary
+    interval: 15s
+    input_series:
+      - {series: 'tarn_share_info{share="s",name="web",policy="writable",instance="a"}', values: '1x40'}
+      - {series: 'tarn_share_served{share="s",instance="a"}', values: '1x40'}
+      - {series: 'tarn_share_primary{share="s",host="dead",instance="a"}', values: '0x40'}
+      - {series: 'tarn_replica_lag_seconds{share="s",replica="late",instance="a"}', values: '0+15x40'}
+      - {series: 'tarn_replica_rpo_target_seconds{share="s",replica="late",instance="a"}', values: '60x40'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{share="s"})
+        eval_time: 9m
+        exp_samples: [{labels: '{alertname="TarnReplicaLagging"}', value: 1}]
+
   - name: one primary is quiet, two are critical at once, none after a minute
     interval: 15s
     input_series:

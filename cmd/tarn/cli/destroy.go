@@ -39,6 +39,10 @@ func (a *app) checkDeletable(ctx context.Context, t target[*tarnv1.Share]) (used
 	if err != nil {
 		return "", err
 	}
+	if ids := members(t.record); len(ids) > max(1, wanted) {
+		return "", fail(exitRefused, "nothing was done: share %s has %d replicas", t.ref, len(ids)).
+			next("delete one first, and a second one goes with it: `tarn replica delete %s --wait`", ids[len(ids)-1])
+	}
 	for _, r := range replicas.GetReplicas() {
 		if len(replicas.GetReplicas()) > max(1, wanted) && !isActive(r) {
 			return "", fail(exitRefused, "nothing was done: share %s has %d replicas", t.ref, len(replicas.GetReplicas())).

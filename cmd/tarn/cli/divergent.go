@@ -182,6 +182,9 @@ func (c *divergentShow) Run(ctx context.Context, a *app, api *client.Client) err
 		return err
 	}
 	d, err := api.Replicas.GetDivergentCopy(ctx, &tarnv1.GetDivergentCopyRequest{Guid: guid, HostId: hostID, MaxWait: c.wait()})
+	if len(d.GetReading()) > 0 && a.isWritable(ctx, d.GetCopy().GetShareId()) {
+		d.Reading = append(d.Reading, "the share is writable, so its files are in the subdirectory brick/; leave out brick/.glusterfs")
+	}
 	return copyDetailView.printAnswer(a, d, err)
 }
 

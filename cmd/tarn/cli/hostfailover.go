@@ -37,6 +37,9 @@ func (c *hostFailover) Run(ctx context.Context, a *app, api *client.Client) erro
 		return fail(exitRefused, "host %s is heard of, and its shares need not lose anything", lost.GetHostName()).
 			next("`tarn host drain %s --wait` moves them", lost.GetHostName())
 	}
+	if h, _ := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: c.Host}); h.GetCapabilities()["writable_replication"] == "true" {
+		fmt.Fprintln(a.stderr, "writable shares are left out: one with three replicas goes on by itself while two work, and one with a single replica waits for its host")
+	}
 	plan := c.plan(lost)
 	if err := plan.print(a, c.AttestHostIsDown); err != nil || c.DryRun {
 		return err

@@ -74,9 +74,15 @@ func (c *hostReplace) moveAll(ctx context.Context, a *app, old, by *tarnv1.Host,
 	if err != nil {
 		return err
 	}
-	next := make([]*tarnv1.Replica, len(leaving))
+	next := make([]*tarnv1.Replica, len(leaving)) // nil for a writable share
 	for i, r := range leaving {
-		if next[i], err = a.ensureReplicaOn(ctx, &tarnv1.CreateReplicaRequest{ShareId: r.GetShareId(), Keep: r.GetKeep()}, by, pool); err != nil {
+		s, err := a.share(ctx, r.GetShareId())
+		if s.GetMirror() != nil {
+			err = a.mirrorSuccessor(ctx, s, r, by, pool, lost)
+		} else if err == nil {
+			next[i], err = a.ensureReplicaOn(ctx, &tarnv1.CreateReplicaRequest{ShareId: r.GetShareId(), Keep: r.GetKeep()}, by, pool)
+		}
+		if err != nil {
 			return fmt.Errorf("share %s: %w", r.GetShareId(), err)
 		}
 	}
@@ -90,6 +96,9 @@ func (c *hostReplace) moveAll(ctx context.Context, a *app, old, by *tarnv1.Host,
 }
 
 func (c *hostReplace) move(ctx context.Context, a *app, old, next *tarnv1.Replica, lost bool) error {
+	if next == nil {
+		return c.moveMirror(ctx, a, old, lost)
+	}
 	flags := waitFlags{Timeout: c.Timeout}
 	next, err := a.awaitInSync(ctx, flags, next.GetId())
 	if err == nil {
@@ -209,6 +218,9 @@ func (c *hostRemove) deleteLostReplicas(ctx context.Context, a *app, id string) 
 }
 
 func (c *hostRemove) confirmLost(ctx context.Context, a *app, replicas []*tarnv1.Replica) error {
+	if err := c.checkNoMembers(ctx, a, replicas); err != nil {
+		return err
+	}
 	what := command.Plural(len(replicas), "replica")
 	switch {
 	case slices.ContainsFunc(replicas, func(r *tarnv1.Replica) bool { return r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE }):

@@ -156,22 +156,26 @@ func (s *server) run() error {
 	return nil
 }
 
-// registerHosts announces two hosts in two zones, as their agents would.
+// registerHosts announces two hosts in two zones, as their agents would; four for writable shares.
 func (s *server) registerHosts() error {
-	for i, zone := range []string{"az1", "az2"} {
+	zones, types := []string{"az1", "az2"}, []tarnv1.ReplicationType{tarnv1.ReplicationType_REPLICATION_TYPE_READABLE, tarnv1.ReplicationType_REPLICATION_TYPE_DR}
+	if filepath.Base(s.env.WorkDir) == "script-writable" {
+		zones, types = append(zones, "az3", "az4"), append(types, tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE)
+	}
+	for i, zone := range zones {
 		id := uuid.NewString()
 		name := "host" + string(rune('1'+i))
 		if err := s.issue(s.path(name), identity.Subject{Role: identity.RoleAgent, ID: id}); err != nil {
 			return err
 		}
-		if err := s.register(name, id, zone); err != nil {
+		if err := s.register(name, id, zone, types); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *server) register(name, id, zone string) error {
+func (s *server) register(name, id, zone string, types []tarnv1.ReplicationType) error {
 	material, err := identity.LoadMaterial(s.path(name))
 	if err != nil {
 		return err
@@ -189,7 +193,7 @@ func (s *server) register(name, id, zone string) error {
 		FenceClass: tarnv1.FenceClass_FENCE_CLASS_HELPER,
 		Pools: []*tarnv1.Pool{{
 			Name: "tank", Guid: "1", ReplicationDomain: "test", TotalCapacityGib: 100, FreeCapacityGib: 100,
-			ReplicationTypes: []tarnv1.ReplicationType{tarnv1.ReplicationType_REPLICATION_TYPE_READABLE, tarnv1.ReplicationType_REPLICATION_TYPE_DR},
+			ReplicationTypes: types,
 			ThinProvisioning: true, MaxOverSubscriptionRatio: 1, StorageProtocol: "NFS", Health: "ONLINE",
 		}},
 	}})

@@ -22,6 +22,8 @@ type view[T proto.Message] struct {
 	id     func(T) string
 	list   []column[T]
 	detail []column[T]
+	// adapt, if set, changes the rows of detail for one record.
+	adapt func(T, []column[T]) []column[T]
 }
 
 func (v view[T]) printList(a *app, w io.Writer, items []T) error {
@@ -53,6 +55,9 @@ func (v view[T]) printOne(a *app, w io.Writer, item T) error {
 	cols := v.detail
 	if cols == nil {
 		cols = v.list
+	}
+	if v.adapt != nil {
+		cols = v.adapt(item, cols)
 	}
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	for i, col := range cols {

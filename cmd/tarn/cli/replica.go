@@ -10,17 +10,17 @@ import (
 )
 
 type replicaCmd struct {
-	Create            replicaCreate         `cmd:"" help:"Add a replica to a share. The scheduler prefers a zone that has none yet."`
+	Create            replicaCreate         `cmd:"" help:"Add a replica to a share. The scheduler prefers a zone that has none yet. A writable share gets its second and third together."`
 	List              replicaList           `cmd:"" help:"List replicas with their lag."`
 	Show              replicaShow           `cmd:"" help:"Show one replica."`
-	Promote           replicaPromote        `cmd:"" help:"Make a replica the active one."`
+	Promote           replicaPromote        `cmd:"" help:"Make a replica the active one. In a writable share this changes nothing."`
 	CancelPromotion   replicaCancel         `cmd:"" help:"Cancel a share's promotion, so that the previous active replica takes writes again."`
 	Resync            replicaResync         `cmd:"" help:"Compare a replica's snapshots with its source again, and send it the latest writes; operators only."`
 	Set               replicaSet            `cmd:"" help:"Set a replica's metadata or retention policy."`
 	Unset             replicaUnset          `cmd:"" help:"Remove metadata keys."`
 	ResetState        replicaResetState     `cmd:"" help:"Overwrite the status manually; operators only."`
 	ResetReplicaState replicaResetReplState `cmd:"" help:"Overwrite the replica state manually; operators only."`
-	Delete            replicaDelete         `cmd:"" help:"Delete replicas. The last active replica cannot be deleted."`
+	Delete            replicaDelete         `cmd:"" help:"Delete replicas. The last active replica cannot be deleted. In a writable share a second one goes with it."`
 	Unknown           replicaUnknown        `cmd:"" help:"Replicas that exist on hosts but not in the control plane's state, after a restore."`
 	Divergent         replicaDivergent      `cmd:"" help:"Data that were set aside when the histories of replicas forked."`
 	Unmanage          replicaUnmanage       `cmd:"" help:"Remove a secondary replica from tarn and keep its dataset; operators only."`
@@ -92,6 +92,9 @@ func behindText(r *tarnv1.Replica) string {
 		return ""
 	}
 	text := fmt.Sprintf("%s, %d snapshots", bytesText(o.GetLagBytes()), o.GetLagSnapshots())
+	if o.GetObservedRole() == tarnv1.Role_ROLE_ACTIVE { // it follows no snapshots, as in a writable share
+		text = bytesText(o.GetLagBytes())
+	}
 	if who := o.GetWaitingFor(); who != "" {
 		text += "; waits for " + who
 	}
@@ -152,6 +155,7 @@ type replicaCreate struct {
 	AvailabilityZone string   `name:"availability-zone" aliases:"zone,az" help:"Availability zone of the replica; also --zone. By default the scheduler spreads replicas over zones." placeholder:"ZONE"`
 	Property         []string `aliases:"metadata" sep:"none" placeholder:"KEY=VALUE" help:"Metadata to set; repeatable."`
 	OnlyHost         string   `help:"Place it on this host, given as HOST or HOST#POOL; operators only."`
+	Replaces         string   `help:"Take the place of this one of a writable share's three replicas, whose data are kept as a divergent copy." placeholder:"REPLICA"`
 	FromDataset      string   `help:"Adopt this dataset on the host, which another tool has replicated, and continue from it; operators only." placeholder:"DATASET"`
 	Keep             string   `help:"Retention policy of this replica, instead of the share's; operators only." placeholder:"POLICY"`
 	NoHistory        bool     `help:"Send only the current files and users' snapshots, without the share's history."`
@@ -172,12 +176,20 @@ func (c *replicaCreate) Run(ctx context.Context, a *app, api *client.Client) err
 	if c.DryRun {
 		return c.preview(ctx, a, shareID)
 	}
+	replaces, err := optionalID(ctx, c.Replaces, a.replica)
+	if err != nil {
+		return err
+	}
 	r, err := api.Replicas.CreateReplica(ctx, &tarnv1.CreateReplicaRequest{
 		Id: c.ID, ShareId: shareID, AvailabilityZone: c.AvailabilityZone, OnlyHost: c.OnlyHost, Metadata: metadata,
-		FromDataset: c.FromDataset, Keep: c.Keep, NoHistory: c.NoHistory,
+		FromDataset: c.FromDataset, Keep: c.Keep, NoHistory: c.NoHistory, Replaces: replaces,
 	})
 	if err != nil {
 		return err
+	}
+	if s, _ := a.share(ctx, shareID); s.GetMirror() != nil {
+		r, err = c.joinMirror(ctx, a, s, r)
+		return replicaView.printAnswer(a, r, err)
 	}
 	if c.Wait {
 		a.SetPending("the replica is made all the same", "`tarn replica delete "+r.GetId()+"` takes it back")

@@ -96,7 +96,11 @@ func (c *replicaPromote) Run(ctx context.Context, a *app, api *client.Client) er
 	}
 	r := answer.GetReplica()
 	if !answer.GetStarted() {
-		fmt.Fprintln(a.stderr, "it is the active replica already")
+		note := "it is the active replica already"
+		if a.isWritable(ctx, r.GetShareId()) {
+			note = "nothing was changed: all replicas of a writable share take writes, so none needs a promotion"
+		}
+		fmt.Fprintln(a.stderr, note)
 		return replicaView.printOne(a, a.stdout, r)
 	}
 	if c.Wait {
@@ -249,6 +253,9 @@ func (c *replicaResync) Run(ctx context.Context, a *app, api *client.Client) err
 	if err != nil {
 		return err
 	}
+	if a.isWritable(ctx, r.GetShareId()) {
+		fmt.Fprintln(a.stderr, "nothing was changed: a replica of a writable share heals by itself")
+	}
 	if c.Wait {
 		a.SetPending("the replica is compared and sent what it lacks all the same", "`tarn replica show "+id+"` says how far it is")
 		if r, err = a.awaitInSync(ctx, c.waitFlags, id); err != nil {
@@ -342,25 +349,44 @@ func (c *replicaDelete) Run(ctx context.Context, a *app, api *client.Client) err
 	if err != nil {
 		return err
 	}
-	if err := a.confirmReplicas(ctx, c.Yes, replicas); err != nil {
+	others, err := c.confirmLeaving(ctx, a, replicas)
+	if err != nil {
 		return err
 	}
-	return deleteInTurn(a, replicas, func(t target[*tarnv1.Replica]) error {
-		id, ref := t.record.GetId(), t.ref
-		a.held = blockingHost{share: t.record.GetShareId(), by: func(r *tarnv1.Replica) bool { return r.GetId() == id }, hint: forceHint}
-		if _, err := api.Replicas.DeleteReplica(ctx, &tarnv1.DeleteReplicaRequest{Id: id, Force: c.Force}); err != nil {
-			return err
+	if err := a.confirmReplicas(ctx, c.Yes, others); err != nil {
+		return err
+	}
+	return deleteInTurn(a, replicas, func(t target[*tarnv1.Replica]) error { return c.delete(ctx, a, t) })
+}
+
+func (c *replicaDelete) delete(ctx context.Context, a *app, t target[*tarnv1.Replica]) error {
+	s, err := a.share(ctx, t.record.GetShareId())
+	if err != nil {
+		return err
+	}
+	if _, err := a.api.Replicas.DeleteReplica(ctx, &tarnv1.DeleteReplicaRequest{Id: t.record.GetId(), Force: c.Force}); err != nil {
+		return err
+	}
+	second, err := a.leavingWith(ctx, s, t.record)
+	if err != nil {
+		return err
+	}
+	names := append([]string{t.ref}, second...)
+	for i, id := range append([]string{t.record.GetId()}, second...) {
+		a.held = blockingHost{share: s.GetId(), by: func(r *tarnv1.Replica) bool { return r.GetId() == id }}
+		if !c.Force {
+			a.held.hint = forceHint
 		}
-		err = a.awaitGone(ctx, c.waitFlags, "replica "+ref, func(ctx context.Context) (tarnv1.Status, error) {
-			r, err := api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: id})
+		err = a.awaitGone(ctx, c.waitFlags, "replica "+names[i], func(ctx context.Context) (tarnv1.Status, error) {
+			r, err := a.replica(ctx, id)
 			return r.GetStatus(), err
 		})
 		if err != nil {
 			return err
 		}
-		a.PrintResult(id, "replica %s %s", ref, deletionText(c.Wait))
-		return nil
-	})
+		a.PrintResult(id, "replica %s %s", names[i], deletionText(c.Wait))
+	}
+	return nil
 }
 
 type replicaExportLocation struct {

@@ -30,17 +30,25 @@ func (f *fakeReplicas) DeleteReplica(_ context.Context, req *tarnv1.DeleteReplic
 }
 
 func (f *fakeReplicas) GetReplica(_ context.Context, req *tarnv1.GetRequest) (*tarnv1.Replica, error) {
-	return &tarnv1.Replica{Id: req.GetId()}, nil
+	return &tarnv1.Replica{Id: req.GetId(), ShareId: req.GetId()}, nil
 }
 
 func (f *fakeReplicas) ListDivergentCopies(context.Context, *tarnv1.ListDivergentCopiesRequest) (*tarnv1.ListDivergentCopiesResponse, error) {
 	return f.copies(), nil
 }
 
+type fakeShares struct {
+	tarnv1connect.ShareServiceClient
+}
+
+func (fakeShares) GetShare(_ context.Context, req *tarnv1.GetRequest) (*tarnv1.Share, error) {
+	return &tarnv1.Share{Id: req.GetId()}, nil
+}
+
 func fake(replicas *fakeReplicas) (a *app, stdout, stderr *bytes.Buffer) {
 	stdout, stderr = &bytes.Buffer{}, &bytes.Buffer{}
 	a = newApp(nil, nil, stdout, stderr)
-	a.dial = func(*app) (*client.Client, error) { return &client.Client{Replicas: replicas}, nil }
+	a.dial = func(*app) (*client.Client, error) { return &client.Client{Replicas: replicas, Shares: fakeShares{}}, nil }
 	return a, stdout, stderr
 }
 

@@ -25,6 +25,9 @@ func (c *shareRevert) Run(ctx context.Context, a *app, api *client.Client) error
 	if err != nil {
 		return err
 	}
+	if s.GetMirror() != nil {
+		return fail(exitRefused, "revert is not available for writable shares").next("`tarn share create --snapshot SNAPSHOT --size GIB` makes a new share from a snapshot")
+	}
 	req, target, err := c.request(ctx, a, s.GetId())
 	if err != nil {
 		return err

@@ -32,7 +32,8 @@ type shareCmd struct {
 }
 
 var shareView = view[*tarnv1.Share]{
-	id: (*tarnv1.Share).GetId,
+	id:    (*tarnv1.Share).GetId,
+	adapt: mirrorRows,
 	list: []column[*tarnv1.Share]{
 		{"ID", (*tarnv1.Share).GetId},
 		{"NAME", truncated((*tarnv1.Share).GetName)},

@@ -84,6 +84,7 @@ func (c *snapshotCreate) Run(ctx context.Context, a *app, api *client.Client) er
 		if s, err = awaitAvailable(ctx, a, c.waitFlags, "snapshot "+cmp.Or(s.GetName(), s.GetId()), s.GetId(), api.Snapshots.GetSnapshot); err != nil {
 			return err
 		}
+		a.noteMissingInstances(ctx, s)
 	}
 	return snapshotView.printOne(a, a.stdout, s)
 }

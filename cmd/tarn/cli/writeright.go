@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,19 +18,9 @@ func writerText(s *tarnv1.Share) string {
 	case f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING:
 		return "nobody, until the promotion ends"
 	case right == nil: // the response does not include the write right
-		return "replica " + f.GetOwnerReplicaId()
+		return ownerText(f)
 	}
-	where := []string{}
-	if right.GetHost() != "" {
-		where = append(where, "host "+right.GetHost())
-	}
-	if right.GetAvailabilityZone() != "" {
-		where = append(where, "zone "+right.GetAvailabilityZone())
-	}
-	text := "replica " + right.GetReplicaId()
-	if len(where) > 0 {
-		text += " (" + strings.Join(where, ", ") + ")"
-	}
+	text := ownerText(f)
 	if isUnsettled(f) {
 		text = "nobody, after a restore; by the restored state " + text
 		if waits := right.GetWaitingFor(); waits != "" {
@@ -38,6 +29,22 @@ func writerText(s *tarnv1.Share) string {
 		return text
 	}
 	return text + writeStateText(right)
+}
+
+// ownerText names a share's owner, with its host and zone if the response has them.
+func ownerText(f *tarnv1.Fencing) string {
+	var where []string
+	if host := f.GetRight().GetHost(); host != "" {
+		where = append(where, "host "+host)
+	}
+	if zone := f.GetRight().GetAvailabilityZone(); zone != "" {
+		where = append(where, "zone "+zone)
+	}
+	text := "replica " + cmp.Or(f.GetRight().GetReplicaId(), f.GetOwnerReplicaId())
+	if len(where) > 0 {
+		text += " (" + strings.Join(where, ", ") + ")"
+	}
+	return text
 }
 
 // isUnsettled reports whether a share's owner is in doubt after a restore of the control plane: a host
