@@ -97,7 +97,7 @@ func (m *mirrored) replace(old *tarnv1.Replica) {
 		if all := list.GetDivergentCopies(); err != nil || len(all) != 1 || all[0].GetHostId() != old.GetHostId() {
 			return errors.Join(err, fmt.Errorf("the copies are %v", all))
 		}
-		trees, _ := filepath.Glob(m.poolDir(hostOf(old), "tank") + "/heads/*/brick") // the pattern is valid
+		trees, _ := filepath.Glob(m.poolDir(hostOf(old), old.GetPool()) + "/heads/*/brick") // the pattern is valid
 		if len(trees) != 1 {
 			return fmt.Errorf("its pool has the bricks %q", trees)
 		}

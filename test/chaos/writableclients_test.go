@@ -40,6 +40,9 @@ func fileData(name string) []byte { return bytes.Repeat([]byte(name+"\n"), 100) 
 type ledger struct {
 	files  []string
 	blocks map[block]int // the newest version
+	// refused are new files whose write has failed for lack of space. They may differ between bricks for
+	// ever: GlusterFS 10.3 can give such a file its size on the full brick, fail to copy the data, and forget it.
+	refused []string
 }
 
 // checkShared returns an error if the content of a shared file lacks a write.
@@ -102,7 +105,7 @@ func (c *mountClient) mount() *nfs.Hard { return &nfs.Hard{Address: c.address, P
 func (m *mirrored) acknowledged() ledger {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return ledger{slices.Clip(m.ledger.files), maps.Clone(m.ledger.blocks)}
+	return ledger{slices.Clip(m.ledger.files), maps.Clone(m.ledger.blocks), slices.Clip(m.ledger.refused)}
 }
 
 // start runs the writer and the reader of a client until its stop is called.
@@ -151,6 +154,9 @@ func (m *mirrored) write(ctx context.Context, c *mountClient, mount *nfs.Hard, c
 	err := mount.Write(ctx, b.file, b.index*blockSize, data)
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if isNew && errors.Is(err, nfs.NoSpace) {
+		m.ledger.refused = append(m.ledger.refused, b.file)
+	}
 	switch m.writing--; {
 	case err != nil:
 		return fmt.Errorf("write: %w", err)

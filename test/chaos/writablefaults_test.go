@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/test/chaos/fabric"
 )
 
@@ -155,7 +156,8 @@ func (m *mirrored) powerOff(host string) (undo, error) {
 
 // fillBrick shrinks a host's pool to little more than its files, and fills the rest.
 func (m *mirrored) fillBrick(host string) (undo, error) {
-	pool := m.poolDir(host, "tank")
+	all := m.replicas()
+	pool := m.poolDir(host, all[slices.IndexFunc(all, func(r *tarnv1.Replica) bool { return hostOf(r) == host })].GetPool())
 	resize := func(size uint64) error {
 		return unix.Mount("tmpfs", pool, "tmpfs", unix.MS_REMOUNT, fmt.Sprintf("mode=0700,size=%d", size))
 	}

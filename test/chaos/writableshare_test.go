@@ -221,7 +221,7 @@ func (m *mirrored) verify(n int) {
 	for _, c := range m.clients {
 		ctx, cancel := context.WithTimeout(m.t.Context(), 2*patience)
 		mount := c.mount()
-		if err := (ledger{all.files[c.checked:], all.blocks}).checkAll(func(name string) ([]byte, error) {
+		if err := (ledger{files: all.files[c.checked:], blocks: all.blocks}).checkAll(func(name string) ([]byte, error) {
 			defer mount.Forget(ctx, name)
 			return mount.Read(ctx, name)
 		}); err != nil {
@@ -255,6 +255,9 @@ func (m *mirrored) compareBricks(all ledger) error {
 		files, err := brickFiles(mountpoint)
 		if err == nil {
 			err = all.checkBrick(files)
+		}
+		for _, name := range all.refused {
+			delete(files, name)
 		}
 		if first == nil {
 			first = files
