@@ -13,7 +13,12 @@ import (
 
 const (
 	// pingEvery is the interval between pings of a brick.
-	pingEvery = 2 * time.Second
+	pingEvery = time.Second
+	// pingLate is the time after which an answer is late. A cut shows by that before another host can write
+	// past this one: its idle connection fails no sooner than a second before mirror.Timeout.
+	pingLate = time.Second / 2
+	// settleTime is how long the heads of all hosts may take to connect to a brick that has returned.
+	settleTime = 6 * time.Second
 	// pingTimeout is how long a brick may take to answer. It exceeds mirror.Timeout, so it matters only
 	// for a brick that hangs on a live host.
 	pingTimeout = 5 * time.Second
@@ -219,12 +224,16 @@ func (r *replica) ping(ctx context.Context, slot int, replica string) error {
 	send := func() { _ = writeRecord(conn, emptyCall(dumpProgram, procPing)) } // the read fails, too
 	next := time.AfterFunc(0, send)
 	defer next.Stop()
-	for first := true; ; first = false {
+	late := time.AfterFunc(pingLate, func() { r.update(func() { r.late[slot] = true }) })
+	defer late.Stop()
+	for began := time.Now(); ; {
 		if _, err := readRecord(conn); err != nil {
 			return errors.Join(context.Cause(ctx), err)
 		}
-		if first {
-			r.update(func() { r.answering[slot] = replica })
+		late.Reset(pingEvery + pingLate)
+		settled := time.Since(began) > settleTime
+		if !r.holds(func() bool { return r.answering[slot] == replica && r.settled[slot] == settled && !r.late[slot] }) {
+			r.update(func() { r.answering[slot], r.settled[slot], r.late[slot] = replica, settled, false })
 		}
 		next.Reset(pingEvery)
 		silent.Reset(pingEvery + pingTimeout)

@@ -57,7 +57,7 @@ func (r *replica) startHead(p part, c *client, v export.Volume) error {
 	r.update(func() {
 		c.quorum, c.applied, rules = r.quorum(), r.quorum(), r.want.GetExports()
 		c.rules = rules
-		volfile = r.headVolfile(c, headOptions{quorum: c.quorum, readFrom: r.readFrom()})
+		volfile = r.headVolfile(c, headOptions{quorum: c.quorum, readFrom: r.readFrom(c)})
 	})
 	source := newResponder(r.share, volfile)
 	if c.accept(listener, source.serve); err != nil {
@@ -96,7 +96,7 @@ func (r *replica) followRules(c *client, v export.Volume) error {
 // connections for it.
 func (r *replica) followMirror(c *client, source *responder) error {
 	var options headOptions
-	wanted := func() headOptions { return headOptions{r.quorum(), r.readFrom(), r.hasAll(c)} }
+	wanted := func() headOptions { return headOptions{r.quorum(), r.readFrom(c), r.hasAll(c)} }
 	for r.await(c.ctx, func() bool { return wanted() != options }) {
 		if !r.awaitFor(c.ctx, patience, func() bool {
 			if options = wanted(); r.usable(c.connected) < options.quorum {
@@ -117,17 +117,29 @@ func (r *replica) followMirror(c *client, source *responder) error {
 	return nil
 }
 
-// readFrom returns the slot from which heads prefer to read: the local one, unless this host reaches only
-// one other. The third host may then write past the local brick, but not past that other one.
-func (r *replica) readFrom() int {
-	own := max(r.slot, 0)
-	for _, step := range []int{1, 2} {
-		other, third := (own+step)%slots, (own+slots-step)%slots
-		if r.state(other) == complete && r.reached(other) && r.state(third) == complete && !r.reached(third) {
-			return other
+// readFrom returns the slot from which a head prefers to read. That is the local one, unless another host
+// may be writing past it: a head learns of such a write only after it was acknowledged. Then it is the
+// brick of the host with the better connection, which that write cannot have missed as well.
+func (r *replica) readFrom(c *client) int {
+	const steady, returned, lost = 0, 1, 2
+	contact := func(slot int) int {
+		switch {
+		case !r.reached(slot) || !r.expected(c)(slot) || r.late[slot]:
+			return lost
+		case !r.settled[slot]:
+			return returned
 		}
+		return steady
 	}
-	return own
+	own := max(r.slot, 0)
+	better, worse := (own+1)%slots, (own+2)%slots
+	if contact(better) > contact(worse) {
+		better, worse = worse, better
+	}
+	if r.state(better) != complete || r.state(worse) != complete || contact(better) == lost || contact(worse) == steady && r.settled[own] {
+		return own
+	}
+	return better
 }
 
 func (r *replica) runHealer(ctx context.Context) error {

@@ -71,6 +71,8 @@ type replica struct {
 	barrier    string
 	port       uint16
 	answering  [slots]string // the replica whose brick answers in each slot
+	settled    [slots]bool   // it has done so for settleTime
+	late       [slots]bool   // its answer to the last ping is late
 	clients    map[part]*client
 	service    *tarnv1.Endpoint // the service address that may be up
 	addressUp  bool
