@@ -187,10 +187,13 @@ func checkSecondary(s *tarnv1.Share, r *tarnv1.Replica) *Error {
 	if s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED {
 		return refuse(FailedPrecondition, "id", "the share is not replicated; it has no replica_state")
 	}
-	if r.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE || s.GetFencing().GetOwnerReplicaId() == r.GetId() {
-		return refuse(FailedPrecondition, "replica_state", "the state of the active replica cannot be reset; promote another replica first")
+	switch {
+	case r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_ACTIVE && s.GetFencing().GetOwnerReplicaId() != r.GetId():
+		return nil
+	case Mirrored(s):
+		return refuse(FailedPrecondition, "replica_state", "the state of this replica of a writable share cannot be reset; it follows the reports of the hosts")
 	}
-	return nil
+	return refuse(FailedPrecondition, "replica_state", "the state of the active replica cannot be reset; promote another replica first")
 }
 
 // resetSnapshotStatus is an operator's correction of a snapshot's status. A reset to available, or any
