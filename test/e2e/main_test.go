@@ -26,6 +26,8 @@ type settings struct {
 	among int
 	// clients that measure Manila's API; none unless asked for.
 	clients int
+	// rounds in which a writable share is measured; none unless asked for.
+	rounds int
 	// storage of the clusters that are measured: "dir" or "zfs".
 	storage string
 	// wire is a directory with recordings of a real Manila.
@@ -41,6 +43,7 @@ func TestMain(m *testing.M) {
 	flag.IntVar(&suite.promotions, "promotions", 0, "how many planned promotions under write load to measure; 20 for the figures")
 	flag.IntVar(&suite.among, "among", 0, "among how many shares to measure what another one costs, and how many to drain; 2000 for the figures")
 	flag.IntVar(&suite.clients, "clients", 0, "how many clients measure Manila's API; 1, 8 and 64 for the figures")
+	flag.IntVar(&suite.rounds, "rounds", 0, "how many times to measure a writable share beside a readable one; 3 for the figures")
 	flag.StringVar(&suite.storage, "storage", "dir", "what measurements with -among use: dir, or zfs for real pools")
 	flag.StringVar(&suite.wire, "manila-wire", "", "directory with recordings of a real Manila, to compare answers with")
 	flag.Parse()
