@@ -17,16 +17,17 @@ import (
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// A writable share grows to three replicas, gets one fault of each kind, moves a replica and shrinks to
+// A writable share grows to three replicas, moves a replica, gets one fault of each kind and shrinks to
 // one, while clients write and read at all its locations. With -writable, more faults follow the first.
 func TestWritable(t *testing.T) {
 	m := newMirrored(t)
 	t.Logf("repeat with: make chaos SEED=%d GOTESTFLAGS='-run TestWritable$$ -writable %s'", suite.seed, suite.writable)
 	first := m.replicas()[0]
 	m.grow()
+	chance := rand.New(rand.NewPCG(suite.seed, 0))
+	m.replace(m.replicas()[1+chance.IntN(2)])
 	m.checkRelay()
 
-	chance := rand.New(rand.NewPCG(suite.seed, 0))
 	for series := range slices.Chunk(drawStrikes(chance), 6) {
 		m.series(series)
 	}
@@ -38,7 +39,6 @@ func TestWritable(t *testing.T) {
 		m.series(series)
 	}
 
-	m.replace(m.replicas()[1+chance.IntN(2)])
 	_, err := m.api.Replicas.DeleteReplica(t.Context(), &tarnv1.DeleteReplicaRequest{Id: first.GetId()})
 	m.must(err)
 	m.verifyWithoutErrors(1, "deletion of the first replica")

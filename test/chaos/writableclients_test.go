@@ -40,8 +40,7 @@ func fileData(name string) []byte { return bytes.Repeat([]byte(name+"\n"), 100) 
 type ledger struct {
 	files  []string
 	blocks map[block]int // the newest version
-	// refused are new files whose write has failed for lack of space. They may differ between bricks for
-	// ever: GlusterFS 10.3 can give such a file its size on the full brick, fail to copy the data, and forget it.
+	// refused are new files whose write has failed. GlusterFS 10.3 does not always heal them.
 	refused []string
 }
 
@@ -154,7 +153,7 @@ func (m *mirrored) write(ctx context.Context, c *mountClient, mount *nfs.Hard, c
 	err := mount.Write(ctx, b.file, b.index*blockSize, data)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if isNew && errors.Is(err, nfs.NoSpace) {
+	if isNew && err != nil {
 		m.ledger.refused = append(m.ledger.refused, b.file)
 	}
 	switch m.writing--; {

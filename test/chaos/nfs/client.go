@@ -36,7 +36,6 @@ type Status uint32
 const (
 	NotFound Status = 2
 	Exists   Status = 17
-	NoSpace  Status = 28
 	ReadOnly Status = 30
 	Stale    Status = 70
 )
