@@ -303,7 +303,7 @@ func (h *host) signal(name string, signal syscall.Signal) {
 
 // port returns the port in the last of the reported export locations.
 func (h *host) port() (port int) {
-	_, err := fmt.Sscanf(h.report.Exports[len(h.report.Exports)-1].GetMountOptions(), "vers=4.2,port=%d", &port)
+	_, err := fmt.Sscanf(h.report.Exports[len(h.report.Exports)-1].GetMountOptions(), "vers=4.1,port=%d", &port)
 	h.c.must(err)
 	return port
 }
