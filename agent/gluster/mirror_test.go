@@ -85,8 +85,8 @@ func TestUnhealedBricksFormNoQuorum(t *testing.T) {
 		t.Errorf("the reports are %v and %v", a.report, b.report)
 	}
 	c.must(os.Rename(a.mount+"/away", a.mount+"/brick"))
+	c.healed() // a lookup needs the file on a quorum, so the leader raises the quorum only after this
 	a.reads("file", file, "data")
-	c.healed()
 	z.stores("file", "data")
 }
 
