@@ -42,7 +42,7 @@ func (Volume) record() record { return record{} }
 
 // Location returns the export location.
 func (v Volume) Location() *tarnv1.ReportedExport {
-	return exportLocations(v.Host, v.Path, new(strings.Replace(ganeshaMount(v.Listen), "vers=4.2", "vers=4.1", 1)))[0]
+	return exportLocations(v.Host, v.Path, new(ganeshaMount(v.Listen)))[0]
 }
 
 // RefusedRules returns the errors of the rules that NFS-Ganesha cannot enforce.
@@ -78,7 +78,7 @@ func (v Volume) Start(ctx context.Context, want *tarnv1.Exports, spawn func(env 
 	layout := ganeshaLayout{v.Dir}
 	r := newGaneshaRunner(layout, GaneshaConfig{Host: v.Host, Listen: v.Listen, Namespace: v.Namespace, name: serverName(v.Host + "-" + v.ID)}, nil)
 	r.config += "MDCACHE {\n\tDir_Chunk = 0;\n}\n" // cached names would hide changes through other servers
-	// No NFSv4.2: NFS-Ganesha 4.3 answers its READ_PLUS without data, and Linux 6.12 then reads zeros.
+	// No NFSv4.2: see ganeshaMount. The server of other shares still offers it, since clients may have it mounted.
 	r.config = strings.Replace(r.config, "Minor_Versions = 0,1,2;", "Minor_Versions = 0,1;", 1)
 	text := ganeshaText(export, ganeshaClients(export, v.AnyPort))
 	if err := errors.Join(os.RemoveAll(v.Dir), r.write(), os.WriteFile(v.place().file(v.Path), []byte(text), 0o600)); err != nil {

@@ -6,7 +6,6 @@ import (
 )
 
 // standardPort is the NFS port that clients use unless a mount option names another.
-
 const standardPort = 2049
 
 // embeddedMount returns the mount options for an NFSv3 server without locks and without a port mapper.
@@ -16,9 +15,12 @@ func embeddedMount(port string) string {
 
 // ganeshaMount returns the mount options for Ganesha. There are none for the standard port, or for the
 // zero address, which stands for an externally managed server.
+//
+// NFS-Ganesha before 6.2 answers READ_PLUS of NFSv4.2 without data, and Linux 6.6 and later then read
+// zeros (github.com/nfs-ganesha/nfs-ganesha/issues/1188).
 func ganeshaMount(listen netip.AddrPort) string {
 	if !listen.IsValid() || listen.Port() == standardPort {
 		return ""
 	}
-	return fmt.Sprintf("vers=4.2,port=%d", listen.Port())
+	return fmt.Sprintf("vers=4.1,port=%d", listen.Port())
 }
