@@ -48,7 +48,9 @@ func (fakeShares) GetShare(_ context.Context, req *tarnv1.GetRequest) (*tarnv1.S
 func fake(replicas *fakeReplicas) (a *app, stdout, stderr *bytes.Buffer) {
 	stdout, stderr = &bytes.Buffer{}, &bytes.Buffer{}
 	a = newApp(nil, nil, stdout, stderr)
-	a.dial = func(*app) (*client.Client, error) { return &client.Client{Replicas: replicas, Shares: fakeShares{}}, nil }
+	a.dial = func(*app) (*client.Client, error) {
+		return &client.Client{Replicas: replicas, Shares: fakeShares{}}, nil
+	}
 	return a, stdout, stderr
 }
 
