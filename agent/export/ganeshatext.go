@@ -83,7 +83,7 @@ func ganeshaText(export Export, clients []ganeshaClient) string {
 	fmt.Fprintf(&b, "# Written by the tarn agent, which owns this file: changes are lost.\nEXPORT {\n"+
 		"\tExport_Id = %d;\n\tPath = \"%s\";\n\tPseudo = \"%s\";\n\tFilesystem_Id = %d.%d;\n"+
 		"\tAccess_Type = None;\n\tProtocols = 4;\n\tTransports = TCP;\n\tSecType = sys;\n\tFSAL { %s }\n",
-		export.ID, export.Mountpoint, export.path(), major, minor, cmp.Or(export.fsal, "Name = VFS;"))
+		export.ID, export.Mountpoint, export.path(), major, minor, cmp.Or(export.FSAL, "Name = VFS;"))
 	if export.Twice {
 		b.WriteString("\tAttr_Expiration_Time = 0;\n") // cached attributes would hide writes through the other server
 	}

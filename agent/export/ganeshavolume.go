@@ -57,7 +57,7 @@ func (v Volume) plan(want *tarnv1.Exports) (Export, error) {
 		return export, err
 	}
 	// Upcalls only invalidate caches, and the server has none.
-	export.fsal = fmt.Sprintf("Name = GLUSTER; Hostname = %q; Volume = %q; glfs_log = %q; enable_upcall = false;", v.Source, v.Name, v.Log)
+	export.FSAL = fmt.Sprintf("Name = GLUSTER; Hostname = %q; Volume = %q; glfs_log = %q; enable_upcall = false;", v.Source, v.Name, v.Log)
 	export.Twice = true
 	export.ID, err = exportID(v.ID, func(uint16) bool { return false })
 	return export, err

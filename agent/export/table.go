@@ -44,8 +44,8 @@ type Export struct {
 	// Replica is set only in the lists that endpoints return, whose entries have just this field and
 	// Mountpoint.
 	Replica string `json:"replica,omitempty"`
-
-	fsal string // the content of NFS-Ganesha's FSAL block, unless that is VFS
+	// FSAL is the content of NFS-Ganesha's FSAL block, unless that is VFS. It is never stored or decoded.
+	FSAL string `json:"-"`
 }
 
 func (e Export) path() string { return cmp.Or(e.Name, e.Mountpoint) }
