@@ -2,6 +2,7 @@ package netns
 
 import (
 	"encoding/binary"
+	"errors"
 	"net"
 	"net/netip"
 	"time"
@@ -15,13 +16,15 @@ import (
 // Clients returns IP:port of each client with an established TCP connection to port in the namespace.
 func (a Attachment) Clients(port uint16) (all []string) {
 	_ = a.Namespace.Do(func() error {
-		sockets, err := netlink.SocketDiagTCP(uint8(a.family()))
-		for _, s := range sockets {
+		// NFS-Ganesha serves an IPv4 address on an IPv6 socket.
+		four, errFour := netlink.SocketDiagTCP(unix.AF_INET)
+		six, errSix := netlink.SocketDiagTCP(unix.AF_INET6)
+		for _, s := range append(four, six...) {
 			if s.State == netlink.TCP_ESTABLISHED && s.ID.SourcePort == port && !s.ID.Destination.IsLoopback() {
 				all = append(all, (&net.TCPAddr{IP: s.ID.Destination, Port: int(s.ID.DestinationPort)}).String())
 			}
 		}
-		return err
+		return errors.Join(errFour, errSix)
 	})
 	return all
 }
