@@ -71,7 +71,7 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (driver, error) {
 	case as.GetRole() == tarnv1.Role_ROLE_DELETING:
 		c.Exports = f.mirrors.stopping(c.Exports)
 	case as.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE:
-		return f.mirrors.newReplica(as, c, f.lease)
+		return f.mirrors.newReplica(as, c, f.lease, &f.nfs.clients)
 	}
 	worker, err := replicate.NewWorker(c)
 	return plainDriver{worker}, err

@@ -123,7 +123,7 @@ func (m *mirrors) feature(ctx context.Context) string {
 
 // newReplica returns the driver of a writable share's replica, whose dataset's worker has the
 // configuration dataset.
-func (m *mirrors) newReplica(as *tarnv1.Assignment, dataset replicate.Config, l *hostLease) (*mirror.Replica, error) {
+func (m *mirrors) newReplica(as *tarnv1.Assignment, dataset replicate.Config, l *hostLease, clients *connections) (*mirror.Replica, error) {
 	switch {
 	case m.engine == nil:
 		return nil, fmt.Errorf("the share is writable, which %w", errNoEngine)
@@ -135,7 +135,9 @@ func (m *mirrors) newReplica(as *tarnv1.Assignment, dataset replicate.Config, l 
 	}
 	return mirror.NewReplica(mirror.Config{
 		Dataset: dataset, Engine: m.engine, Relay: m.relay, Every: min(time.Second, m.cfg.Lease.Renew/2),
-		LeaseEnd: func() (time.Duration, bool) { return l.end(as.GetReplicaId()) },
+		LeaseEnd:      func() (time.Duration, bool) { return l.end(as.GetReplicaId()) },
+		FormerClients: func() []string { return clients.of(as.GetShareId()) },
+		NoteClients:   func(all []string) { clients.note(&tarnv1.Connections{ShareId: as.GetShareId(), Clients: all}) },
 	})
 }
 

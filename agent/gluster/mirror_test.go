@@ -3,9 +3,11 @@ package gluster
 import (
 	"context"
 	"errors"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -278,6 +280,12 @@ func TestServiceAddress(t *testing.T) {
 	c.must(Sever(c.ctx, a.data, "pool/tarn/"+a.id))
 	c.until("a new head", func() bool { return a.pid("service-ganesha.nfsd") != head && a.report.Writable })
 
+	silent, err := (&net.Dialer{KeepAlive: -1}).Dial("tcp", "192.0.2.10:2049")
+	c.must(err)
+	defer silent.Close()
+	c.until("the list of clients", func() bool { return slices.Contains(a.report.Mirror.Clients, silent.LocalAddr().String()) })
+	c.want.Exports.FormerClients = a.report.Mirror.Clients
+
 	c.cut(a, b)
 	c.cut(a, z)
 	c.until("no quorum", func() bool { return !a.report.Writable && isDown() })
@@ -285,6 +293,10 @@ func TestServiceAddress(t *testing.T) {
 	c.change(2, c.want.Mirror.Slots...)
 	c.mend()
 	own(b)
+	c.must(silent.SetDeadline(time.Now().Add(time.Minute)))
+	if _, err := silent.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("a client of the former owner: %v", err)
+	}
 	client.close()
 	c.must(client.write(c.ctx, file, 0, "new"))
 	z.reads("file", file, "new")

@@ -76,6 +76,8 @@ type replica struct {
 	clients    map[part]*client
 	service    *tarnv1.Endpoint // the service address that may be up
 	addressUp  bool
+	visitors   []string       // the NFS clients that are connected to it
+	former     []string       // those of its former owner
 	audited    *tarnv1.Mirror // the mirror for which backlogs were counted
 	backlogs   []backlog
 	full       bool
@@ -100,7 +102,7 @@ func (r *replica) assign(a *tarnv1.Assignment) {
 	})
 	end := time.Duration(want.GetExports().GetLeaseEnd())
 	if want.Exports != nil {
-		want.Exports.LeaseEnd = 0
+		want.Exports.LeaseEnd, want.Exports.FormerClients = 0, nil
 	}
 	if r.holds(func() bool { return proto.Equal(want, r.want) && (end == 0 || end == r.leaseEnd) }) {
 		return
@@ -111,7 +113,7 @@ func (r *replica) assign(a *tarnv1.Assignment) {
 			r.slot, _ = mirror.Slot(want.GetMirror(), r.id)
 		}
 		if end != 0 || want.GetExports().GetService() == nil {
-			r.leaseEnd = end
+			r.leaseEnd, r.former = end, a.GetExports().GetFormerClients()
 		}
 	})
 }

@@ -30,7 +30,7 @@ func (r *replica) runServiceHead(ctx context.Context) (err error) {
 			}
 		}
 		failed := removeEndpoints(context.WithoutCancel(ctx), r.dir)
-		r.update(func() { r.service, r.addressUp = nil, false })
+		r.update(func() { r.service, r.addressUp, r.visitors = nil, false, nil })
 		if ctx.Err() != nil {
 			err = nil
 		}
@@ -70,13 +70,17 @@ func (r *replica) holdAddress(ctx context.Context, host *endpoint.Host, service 
 	var end time.Duration
 	for up := false; ctx.Err() == nil; {
 		want, before := &tarnv1.Exports{Service: service}, end
-		r.locked(func() { end, want.FormerClients = r.leaseEnd, r.want.GetExports().GetFormerClients() })
+		r.locked(func() { end, want.FormerClients = r.leaseEnd, r.former })
 		want.LeaseEnd = max(int64(end), 1) // to package endpoint, 0 means no end
 		all, _ := host.Renew(ctx, map[string]time.Duration{service.GetId(): time.Duration(want.LeaseEnd)})
+		var status endpoint.Status
+		if len(all) > 0 {
+			status = all[0]
+		}
 		leased := end > r.config.Clock()
 		var err error
 		// Only Apply starts the head, takes the address or shortens its life.
-		if up = up && leased && (len(all) == 0 || !all[0].Broken); !r.holds(serving) || leased && !up || end < before {
+		if up = up && leased && !status.Broken; !r.holds(serving) || leased && !up || end < before {
 			_, _, err = host.Apply(ctx, r.mountpoint, want, false)
 			if up = err == nil; !r.holds(serving) {
 				return err
@@ -85,7 +89,7 @@ func (r *replica) holdAddress(ctx context.Context, host *endpoint.Host, service 
 		if !leased {
 			err = nil
 		}
-		r.locked(func() { r.addressUp = up && ctx.Err() == nil })
+		r.locked(func() { r.addressUp, r.visitors = up && ctx.Err() == nil, status.Clients })
 		if ctx.Err() == nil {
 			r.setFailure(partService, err)
 		}

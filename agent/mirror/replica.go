@@ -25,6 +25,10 @@ type Config struct {
 	Relay   *Relay
 	// LeaseEnd returns the end of the lease for the service address, and whether it is held now.
 	LeaseEnd func() (time.Duration, bool)
+	// NoteClients records the clients that are connected to the service address here. FormerClients
+	// returns those last recorded on any host, which are reset when the address comes here.
+	NoteClients   func([]string)
+	FormerClients func() []string
 	// Every is the time between two calls of Engine.Apply while nothing changes.
 	Every time.Duration
 }
@@ -166,7 +170,7 @@ func (r *Replica) apply(ctx context.Context) {
 	// A dataset with a later epoch has known other members than this assignment names.
 	a.Suspended = a.GetSuspended() || r.worker.Report().GetObservedEpoch() > a.GetEpoch()
 	if end, held := r.cfg.LeaseEnd(); held && a.GetExports().GetService() != nil {
-		a.Exports.LeaseEnd = int64(end)
+		a.Exports.LeaseEnd, a.Exports.FormerClients = int64(end), r.cfg.FormerClients()
 	}
 	report, err := r.cfg.Engine.Apply(ctx, s.mountpoint, a)
 	if ctx.Err() != nil {
@@ -177,6 +181,10 @@ func (r *Replica) apply(ctx context.Context) {
 			Code: tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, Message: "the engine of writable replication fails: " + err.Error(),
 			Since: cmp.Or(s.engine.GetError().GetSince(), timestamppb.Now()), Retrying: true,
 		}}
+	}
+	if clients := report.GetMirror().GetClients(); len(clients) > 0 {
+		r.cfg.NoteClients(clients)
+		report.Mirror.Clients = nil
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -2811,7 +2811,9 @@ type MirrorReport struct {
 	// The Mirror.snapshot_id for which this brick holds back its replies to synced writes.
 	Barrier string `protobuf:"bytes,5,opt,name=barrier,proto3" json:"barrier,omitempty"`
 	// The brick has no room for more data.
-	Full          bool `protobuf:"varint,6,opt,name=full,proto3" json:"full,omitempty"`
+	Full bool `protobuf:"varint,6,opt,name=full,proto3" json:"full,omitempty"`
+	// Connections.clients of the service address. The engine tells them to the agent, which removes them here.
+	Clients       []string `protobuf:"bytes,7,rep,name=clients,proto3" json:"clients,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2886,6 +2888,13 @@ func (x *MirrorReport) GetFull() bool {
 		return x.Full
 	}
 	return false
+}
+
+func (x *MirrorReport) GetClients() []string {
+	if x != nil {
+		return x.Clients
+	}
+	return nil
 }
 
 // Backlog counts the files that have to be healed on another brick.
@@ -4014,7 +4023,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\ahistory\x18\x84\x02 \x01(\v2\x16.tarn.v1.HistoryExtentR\ahistory\x122\n" +
 	"\x14differing_properties\x18\x85\x02 \x03(\tR\x13differingProperties\x12;\n" +
 	"\rearly_pruning\x18\x86\x02 \x01(\v2\x15.tarn.v1.EarlyPruningR\fearlyPruning\x12.\n" +
-	"\x06mirror\x18\xac\x02 \x01(\v2\x15.tarn.v1.MirrorReportR\x06mirror\"\xca\x01\n" +
+	"\x06mirror\x18\xac\x02 \x01(\v2\x15.tarn.v1.MirrorReportR\x06mirror\"\xe4\x01\n" +
 	"\fMirrorReport\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12#\n" +
 	"\rbrick_running\x18\x02 \x01(\bR\fbrickRunning\x12\x1d\n" +
@@ -4022,7 +4031,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"has_quorum\x18\x03 \x01(\bR\thasQuorum\x12,\n" +
 	"\bbacklogs\x18\x04 \x03(\v2\x10.tarn.v1.BacklogR\bbacklogs\x12\x18\n" +
 	"\abarrier\x18\x05 \x01(\tR\abarrier\x12\x12\n" +
-	"\x04full\x18\x06 \x01(\bR\x04full\"k\n" +
+	"\x04full\x18\x06 \x01(\bR\x04full\x12\x18\n" +
+	"\aclients\x18\a \x03(\tR\aclients\"k\n" +
 	"\aBacklog\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x14\n" +

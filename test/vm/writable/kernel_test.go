@@ -78,6 +78,9 @@ func loseHost(s *site) {
 		return both
 	}
 	moving, lost, other := start(address), start("agent1"), start("agent2")
+	for began := time.Now(); time.Since(began) < 14*time.Second; { // the owner lists its clients every ten seconds
+		moving[0].ask()
+	}
 	s.powerOff("agent1")
 	judge(s, "another host is lost", other, false)
 	judge(s, "the address has moved", moving, true)
