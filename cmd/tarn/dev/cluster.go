@@ -250,7 +250,12 @@ func (c *Cluster) Remove() error {
 		}
 		return os.Chmod(path, 0o700)
 	})
-	if err = errors.Join(err, os.RemoveAll(c.dir)); err != nil {
+	// A dead-man outlives its agent, and may create a file in a directory that has just been emptied.
+	removed := os.RemoveAll(c.dir)
+	for tries := 0; errors.Is(removed, unix.ENOTEMPTY) && tries < 10; tries++ {
+		removed = os.RemoveAll(c.dir)
+	}
+	if err = errors.Join(err, removed); err != nil {
 		return fmt.Errorf("remove state directory: %w", err)
 	}
 	return nil
