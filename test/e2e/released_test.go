@@ -59,6 +59,8 @@ func opensReleased(t *testing.T, archive string) {
 	}
 	c := run(t, processes)
 	c.eventually(time.Minute, "all replicas are well", func(ctx context.Context) error { return c.allWell(ctx, 2) })
+	// The stored in_sync may give way for a moment, since the copy's newest snapshot is as old as the archive.
+	c.must("replica", "resync", "web/az2", "--wait")
 	c.hasWhatWasStored(divergentCopies[filepath.Base(archive)])
 	c.must("replica", "promote", "web/az2", "--wait")
 	c.hasFiles("web", "docs/first.txt", "docs/second.txt", "docs/third.txt", "docs/fourth.txt")
