@@ -59,14 +59,31 @@ func opensReleased(t *testing.T, archive string) {
 	}
 	c := run(t, processes)
 	c.eventually(time.Minute, "all replicas are well", func(ctx context.Context) error { return c.allWell(ctx, 2) })
-	// The stored in_sync may give way for a moment, since the copy's newest snapshot is as old as the archive.
-	c.must("replica", "resync", "web/az2", "--wait")
+	c.copiesNewFile()
 	c.hasWhatWasStored(divergentCopies[filepath.Base(archive)])
 	c.must("replica", "promote", "web/az2", "--wait")
 	c.hasFiles("web", "docs/first.txt", "docs/second.txt", "docs/third.txt", "docs/fourth.txt")
 	if out := c.must("operator", "snapshot", "inspect", filepath.Join(dir, "backup")); !strings.Contains(out, "checksum right") {
 		t.Errorf("the backup: %s", out)
 	}
+}
+
+// copiesNewFile writes to the share web, and waits until its copy is in sync with that. The stored in_sync
+// is not enough: it gives way for a moment, since the copy's newest snapshot is as old as the archive.
+func (c *cluster) copiesNewFile() {
+	c.t.Helper()
+	web := shareID(c, "web")
+	if err := os.WriteFile(filepath.Join(c.replicaAt(web, "az1", isWritable).GetObserved().GetMountpoint(), "new.txt"), []byte("new"), 0o644); err != nil {
+		c.t.Fatal(err)
+	}
+	c.must("replica", "resync", "web/az2")
+	c.replicaAt(web, "az2", func(r *tarnv1.Replica) error {
+		_, err := os.Stat(filepath.Join(r.GetObserved().GetMountpoint(), "new.txt"))
+		if time.Since(r.GetObserved().GetHeadCreatedAt().AsTime()) > 10*time.Minute || r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC {
+			return errors.New("it is not in sync with a new snapshot")
+		}
+		return err
+	})
 }
 
 // hasWhatWasStored compares with what the released build showed.
