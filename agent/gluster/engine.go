@@ -81,7 +81,8 @@ func New(config Config) (*Engine, error) {
 	return &Engine{config: config, ports: ports{config: config, held: map[uint16]bool{}}, added: make(chan struct{}, 1), replicas: map[string]*replica{}}, nil
 }
 
-// Run ends what an earlier process has left, and then serves the replicas until ctx ends.
+// Run ends the processes and addresses that an earlier engine has left, and then serves the replicas
+// until ctx ends.
 func (e *Engine) Run(ctx context.Context) error {
 	if err := e.sweep(ctx); err != nil && ctx.Err() == nil {
 		e.config.Logger.Error("writable replicas of an earlier run could not be ended", "err", err)

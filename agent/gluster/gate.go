@@ -77,11 +77,11 @@ func (r *replica) hasAll(c *client) bool {
 
 // admits reports whether a client that has some bricks may also use a slot. A brick that is not complete
 // is admitted only beside all complete ones. Otherwise it could be part of a quorum in which no brick
-// knows what it lacks, and an empty or old share would be served.
+// records its missing writes, and an empty or old share would be served.
 func (r *replica) admits(slot int, has func(slot int) bool) bool {
 	all := r.want.GetMirror().GetSlots()
 	for i, other := range all {
-		// A partial brick also needs a leaving one that was complete: only that one knows what the third lacks.
+		// A partial brick also needs a leaving one that was complete: only that one records the writes that the third lacks.
 		if all[slot].GetPartial() && r.inUse(i) && other.GetState() == leaving && !other.GetPartial() && !has(i) {
 			return false
 		}
