@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"net"
 	"os"
+	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -247,7 +248,18 @@ func (m *member) stop() error {
 	}
 	m.cancel()
 	m.cancel = nil
-	return <-m.done
+	return m.ended()
+}
+
+// ended waits until the member's Run has returned, and gives its result.
+func (m *member) ended() error {
+	select {
+	case err := <-m.done:
+		return err
+	case <-time.After(time.Minute):
+		debug.SetTraceback("all")
+		panic("a member's Run does not return: " + m.t.Name())
+	}
 }
 
 type testWriter struct{ t testing.TB }

@@ -71,7 +71,7 @@ func TestFullDiskEndsTheNodeAndNotTheCluster(t *testing.T) {
 	first.cancel = nil
 	c.write("without it")
 	c.start(first)
-	if err := <-first.done; err == nil {
+	if err := first.ended(); err == nil {
 		t.Fatal("it runs without a log")
 	}
 	first.cancel = nil

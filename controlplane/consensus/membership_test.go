@@ -49,7 +49,7 @@ func TestRemovedFollowerEndsForGood(t *testing.T) {
 	if err := c.leader().node.RemoveServer(t.Context(), gone.node.ID()); err != nil {
 		t.Fatal(err)
 	}
-	if err := <-gone.done; !errors.Is(err, ErrRemoved) {
+	if err := gone.ended(); !errors.Is(err, ErrRemoved) {
 		t.Fatalf("removed server's Run gave %v", err)
 	}
 	gone.cancel = nil
@@ -74,7 +74,7 @@ func TestRemovedWhileAwayEndsForGood(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.start(gone)
-	if err := <-gone.done; !errors.Is(err, ErrRemoved) {
+	if err := gone.ended(); !errors.Is(err, ErrRemoved) {
 		t.Fatalf("Run gave %v", err)
 	}
 	gone.cancel = nil
@@ -173,7 +173,7 @@ func TestRemovedLeaderEndsForGood(t *testing.T) {
 	if err := gone.node.RemoveServer(t.Context(), gone.node.ID()); err != nil && !errors.Is(err, ErrUnknownOutcome) {
 		t.Fatal(err)
 	}
-	if err := <-gone.done; !errors.Is(err, ErrRemoved) {
+	if err := gone.ended(); !errors.Is(err, ErrRemoved) {
 		t.Fatalf("removed leader's Run gave %v", err)
 	}
 	gone.cancel = nil

@@ -120,13 +120,7 @@ func (n *Node) Fail(err error) {
 func (n *Node) start(store *storage) (*raft.Raft, error) {
 	rc := n.cfg.raftConfig()
 	n.logs, n.disk = store.logs, store.db
-	n.trans = transport{acks: n.acks, NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream:                  n.cfg.Stream,
-		MaxPool:                 3,
-		Timeout:                 10 * time.Second,
-		Logger:                  rc.Logger,
-		MsgpackUseNewTimeFormat: true,
-	})}
+	n.trans = transport{acks: n.acks, NetworkTransport: newNetworkTransport(n.cfg.Stream, rc.Logger)}
 	r, err := newRaft(rc, n.fsm, store, n.trans)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("start raft: %w", err), n.trans.Close())

@@ -270,7 +270,7 @@ func TestFailEndsRun(t *testing.T) {
 	boom := errors.New("boom")
 	m.node.Fail(boom)
 	m.node.Fail(errors.New("too late"))
-	if err := <-m.done; !errors.Is(err, boom) {
+	if err := m.ended(); !errors.Is(err, boom) {
 		t.Fatalf("Run gave %v", err)
 	}
 	m.cancel = nil

@@ -12,7 +12,7 @@ import (
 // upstream does it or with this package's transport.
 type bareCluster struct {
 	nodes  []*raft.Raft
-	stores []*raft.InmemStore
+	stores []*refusingStore
 	peers  []raft.Server
 }
 
@@ -21,15 +21,14 @@ func newBareCluster(t *testing.T, wrap func(*raft.NetworkTransport) raft.Transpo
 	c := &bareCluster{}
 	var transports []*raft.NetworkTransport
 	for range 3 {
-		nt := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-			Stream: listen(t, "127.0.0.1:0"), MaxPool: 3, Timeout: 5 * time.Second, Logger: raftLogger(nil)})
+		nt := newNetworkTransport(listen(t, "127.0.0.1:0"), raftLogger(nil))
 		t.Cleanup(func() { _ = nt.Close() })
 		transports = append(transports, nt)
 		addr := nt.LocalAddr()
 		c.peers = append(c.peers, raft.Server{Suffrage: raft.Voter, ID: raft.ServerID("id-" + string(addr)), Address: addr})
 	}
 	for i, nt := range transports {
-		store, snaps := raft.NewInmemStore(), raft.NewInmemSnapshotStore()
+		store, snaps := &refusingStore{InmemStore: raft.NewInmemStore()}, raft.NewInmemSnapshotStore()
 		rc := Config{ID: string(c.peers[i].ID), Timeouts: fast(), Logger: discard()}.withDefaults().raftConfig()
 		if err := raft.BootstrapCluster(rc, store, store, snaps, nt, raft.Configuration{Servers: c.peers}); err != nil {
 			t.Fatal(err)
@@ -105,8 +104,7 @@ func (c *bareCluster) holds(t *testing.T, data string, term uint64) bool {
 
 func injector(t *testing.T) *raft.NetworkTransport {
 	t.Helper()
-	client := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		Stream: listen(t, "127.0.0.1:0"), MaxPool: 1, Timeout: 5 * time.Second, Logger: raftLogger(nil)})
+	client := newNetworkTransport(listen(t, "127.0.0.1:0"), raftLogger(nil))
 	t.Cleanup(func() { _ = client.Close() })
 	return client
 }

@@ -4,8 +4,23 @@ import (
 	"sync"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 )
+
+// newNetworkTransport returns raft's transport without pipelining. In raft 1.8.0 a pipeline can
+// deadlock when a follower refuses an entry. That follower then gets heartbeats but no entries, and
+// the leader never finishes its shutdown (raft#612).
+func newNetworkTransport(stream raft.StreamLayer, logger hclog.Logger) *raft.NetworkTransport {
+	return raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
+		Stream:                  stream,
+		MaxPool:                 3,
+		MaxRPCsInFlight:         1,
+		Timeout:                 10 * time.Second,
+		Logger:                  logger,
+		MsgpackUseNewTimeFormat: true,
+	})
+}
 
 // transport wraps raft's NetworkTransport with two changes.
 //
@@ -24,8 +39,7 @@ type transport struct {
 // SetHeartbeatHandler ignores the handler, so that heartbeats are queued like all other RPCs.
 func (t transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// AppendEntries implements raft.Transport, and records the acknowledgement. Heartbeats pass through
-// here, which is enough; pipelined entries do not.
+// AppendEntries implements raft.Transport, and records the acknowledgement.
 func (t transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	began := t.acks.begin()
 	err := t.NetworkTransport.AppendEntries(id, target, req, resp)
