@@ -65,6 +65,21 @@ func (n *Node) countPromotion(share *tarnv1.Share) {
 	}
 }
 
+// recordLags samples the lag of all replicas until ctx ends: every second, or less often if that would
+// cost more than 2 % of a core. The longest pause is below the history's shortest interval.
+func (n *Node) recordLags(ctx context.Context) error {
+	for {
+		now := time.Now()
+		api.RecordLags(n.fsm.View(), n.soft, now)
+		pause := min(max(time.Second, 50*time.Since(now)), 4*time.Second)
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(time.Until(now.Add(pause))):
+		}
+	}
+}
+
 // admin returns the plain HTTP server for metrics and health checks.
 func (n *Node) admin() metrics.Admin {
 	return metrics.Admin{
@@ -225,8 +240,7 @@ func sampleReplica(s *tarnv1.Share, r *tarnv1.Replica, seen *tarnv1.ReplicaObser
 		Lag: math.NaN(), LagBytes: math.NaN(), LagSnapshots: math.NaN(), AckedSnapshot: math.NaN(),
 		RPO: assignment.RPO(s).Seconds(),
 	}
-	// A new replica of a writable share has no lag until it is filled, like any first copy.
-	if seen.GetLag() != nil && (!raftfsm.Mirrored(s) || raftfsm.SlotOf(s, r.GetId()).GetState() == raftfsm.SlotComplete) {
+	if seen.GetLag() != nil && !api.Filling(s, r) {
 		out.Lag = seen.GetLag().AsDuration().Seconds()
 	}
 	if at := seen.GetHeadCreatedAt(); at != nil {

@@ -155,6 +155,9 @@ func idCalls(ctx context.Context, c *client.Client) map[idCall]func(string) erro
 		{"instance", "GetSnapshotInstance"}: func(id string) error { return second(c.Snapshots.GetSnapshotInstance(ctx, get(id))) },
 		{"message", "GetMessage"}:           func(id string) error { return second(c.Messages.GetMessage(ctx, get(id))) },
 		{"message", "DeleteMessage"}:        func(id string) error { return second(c.Messages.DeleteMessage(ctx, get(id))) },
+		{"share", "GetLagHistory"}: func(id string) error {
+			return second(c.Monitoring.GetLagHistory(ctx, &tarnv1.GetLagHistoryRequest{ShareId: id}))
+		},
 		{"share", "GetShareHistory"}: func(id string) error {
 			return second(c.Shares.GetShareHistory(ctx, &tarnv1.GetShareHistoryRequest{Id: id}))
 		},

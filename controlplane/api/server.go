@@ -181,6 +181,7 @@ func mount(mux *http.ServeMux, c *core, g *gate.Gate) {
 	mux.Handle(tarnv1connect.NewLockServiceHandler(&locks{c}, people))
 	mux.Handle(tarnv1connect.NewAddressPoolServiceHandler(&addressPools{c}, people))
 	mux.Handle(tarnv1connect.NewShareNetworkServiceHandler(&networks{c}, people))
+	mux.Handle(tarnv1connect.NewMonitoringServiceHandler(&monitoring{c}, people))
 	mux.Handle(tarnv1connect.NewQuotaServiceHandler(&quotas{c}, people))
 	mux.Handle(tarnv1connect.NewMessageServiceHandler(&messages{c}, people))
 	mux.Handle(tarnv1connect.NewHostServiceHandler(&hosts{c}, people))
@@ -201,6 +202,7 @@ func serviceNames() []string {
 		tarnv1connect.ShareTypeServiceName, tarnv1connect.ShareServiceName, tarnv1connect.ReplicaServiceName,
 		tarnv1connect.SnapshotServiceName, tarnv1connect.AccessRuleServiceName, tarnv1connect.QuotaServiceName,
 		tarnv1connect.MessageServiceName, tarnv1connect.HostServiceName, tarnv1connect.OperatorServiceName,
+		tarnv1connect.MonitoringServiceName,
 		tarnv1connect.JoinServiceName, tarnv1connect.AgentServiceName, tarnv1connect.EventServiceName,
 		tarnv1connect.LockServiceName, tarnv1connect.AddressPoolServiceName, tarnv1connect.ShareNetworkServiceName,
 	}

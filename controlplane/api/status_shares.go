@@ -198,7 +198,7 @@ func (t *tally) checkLag(s *tarnv1.Share, r *tarnv1.Replica, report *tarnv1.Repl
 		return
 	}
 	lag := seen.GetLag().AsDuration()
-	filling := raftfsm.Mirrored(s) && raftfsm.SlotOf(s, r.GetId()).GetState() != raftfsm.SlotComplete // like a first copy, it promises nothing yet
+	filling := Filling(s, r)
 	if lag > t.out.GetWorstLag().AsDuration() && !filling {
 		t.out.WorstLag, t.out.WorstLagReplicaId = durationpb.New(lag), r.GetId()
 	}

@@ -126,6 +126,7 @@ type Client struct {
 	Locks       tarnv1connect.LockServiceClient
 	Addresses   tarnv1connect.AddressPoolServiceClient
 	Networks    tarnv1connect.ShareNetworkServiceClient
+	Monitoring  tarnv1connect.MonitoringServiceClient
 	Quotas      tarnv1connect.QuotaServiceClient
 	Messages    tarnv1connect.MessageServiceClient
 	Hosts       tarnv1connect.HostServiceClient
@@ -179,6 +180,7 @@ func assemble(transport *http.Transport, follow *follower) *Client {
 		Locks:       tarnv1connect.NewLockServiceClient(caller, base, opts),
 		Addresses:   tarnv1connect.NewAddressPoolServiceClient(caller, base, opts),
 		Networks:    tarnv1connect.NewShareNetworkServiceClient(caller, base, opts),
+		Monitoring:  tarnv1connect.NewMonitoringServiceClient(caller, base, opts),
 		Quotas:      tarnv1connect.NewQuotaServiceClient(caller, base, opts),
 		Messages:    tarnv1connect.NewMessageServiceClient(caller, base, opts),
 		Hosts:       tarnv1connect.NewHostServiceClient(caller, base, opts),

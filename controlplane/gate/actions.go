@@ -159,6 +159,7 @@ func clusterRows() []row {
 func shareRows() []row {
 	return []row{
 		{projectAction("share:show", byAll), tarnv1connect.ShareServiceGetShareProcedure, 0},
+		{projectAction("share:show", byAll), tarnv1connect.MonitoringServiceGetLagHistoryProcedure, 0},
 		{projectAction("share:list", byAll), tarnv1connect.ShareServiceListSharesProcedure, 0},
 		{projectAction("share:list_export_locations", byAll), tarnv1connect.ShareServiceListShareExportLocationsProcedure, 0},
 		{projectAction("share:show_retention", byAll), tarnv1connect.ShareServiceGetShareRetentionProcedure, 0},

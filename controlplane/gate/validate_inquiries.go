@@ -43,6 +43,7 @@ func addInquiryRules(r rules) {
 		c.moment(m.GetAt())
 		c.maxWait(m.GetMaxWait())
 	})
+	on(r, func(c *checker, m *tarnv1.GetLagHistoryRequest) { c.id("share_id", m.GetShareId()) })
 	on(r, func(c *checker, m *tarnv1.SetReplicaKeepRequest) {
 		c.id("id", m.GetId())
 		c.keep(m.GetKeep())

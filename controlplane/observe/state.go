@@ -50,6 +50,7 @@ type State struct {
 	asked    map[string]*asked // by id of the inquiry
 	others   map[string]time.Time
 	refused  map[string]*tarnv1.Host // by the identity of the agent
+	lags     *LagHistory
 	changed  chan struct{}
 }
 
@@ -141,6 +142,7 @@ func (s *State) reset(since time.Time) {
 	s.stonith = make(map[string]StonithResult)
 	s.others = make(map[string]time.Time)
 	s.refused = make(map[string]*tarnv1.Host)
+	s.lags = newLagHistory()
 	s.endInquiries()
 }
 

@@ -1,0 +1,70 @@
+package api
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/timestamppb"
+
+	"tarn/controlplane/assignment"
+	"tarn/controlplane/gate"
+	"tarn/controlplane/observe"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// monitoring is MonitoringService.
+type monitoring struct{ *core }
+
+// GetLagHistory implements tarnv1connect.MonitoringServiceHandler.
+func (s *monitoring) GetLagHistory(ctx context.Context, req *tarnv1.GetLagHistoryRequest) (*tarnv1.LagHistory, error) {
+	if err := s.checkLeading(); err != nil {
+		return nil, err
+	}
+	v, err := s.read(ctx, tarnv1.Consistency_CONSISTENCY_LINEARIZABLE)
+	if err != nil {
+		return nil, err
+	}
+	share, err := gate.From(ctx).ReadableShare(v, req.GetShareId())
+	if err != nil {
+		return nil, err
+	}
+	replicas := v.ReplicasOfShare(share.GetId())
+	since, interval, points := s.Soft.Lags().Of(replicas)
+	out := &tarnv1.LagHistory{Interval: durationpb.New(interval), Rpo: durationpb.New(assignment.RPO(share))}
+	if !since.IsZero() {
+		out.Since = timestamppb.New(since)
+	}
+	for i, r := range replicas {
+		secondary := raftfsm.Mirrored(share) || r.GetId() != share.GetFencing().GetOwnerReplicaId()
+		if secondary || slices.ContainsFunc(points[i], func(p *tarnv1.LagPoint) bool { return p.GetLag() != nil }) {
+			out.Replicas = append(out.Replicas, &tarnv1.ReplicaLagHistory{ReplicaId: r.GetId(), AvailabilityZone: r.GetAvailabilityZone(), Points: points[i]})
+		}
+	}
+	return out, nil
+}
+
+// RecordLags adds the lag of every replica at now to the leader's lag history.
+func RecordLags(v *raftfsm.View, soft *observe.State, now time.Time) {
+	soft.Lags().Record(now, func(yield func(string, *tarnv1.ReplicaObservation) bool) {
+		for s := range v.Shares() {
+			for _, r := range v.ReplicasOfShare(s.GetId()) {
+				var seen *tarnv1.ReplicaObservation
+				if !Filling(s, r) {
+					seen = soft.Of(s, r, now)
+				}
+				if !yield(r.GetId(), seen) {
+					return
+				}
+			}
+		}
+	})
+}
+
+// Filling reports whether r is a new replica of a writable share that is not complete yet. Like any
+// first copy it promises nothing, so its lag does not count.
+func Filling(s *tarnv1.Share, r *tarnv1.Replica) bool {
+	return raftfsm.Mirrored(s) && raftfsm.SlotOf(s, r.GetId()).GetState() != raftfsm.SlotComplete
+}
