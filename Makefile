@@ -73,8 +73,8 @@ test-all: ## All that CI runs, as root; installs the Debian packages of test/pac
 .PHONY: test-race
 test-race: $(TOOLS)/gotestsum-$(GOTESTSUM_VERSION) $(TOOLS)/nfpm-$(NFPM_VERSION) ## The packages' tests with the race detector, real pools and foreign programs.
 	@export GORACE=atexit_sleep_ms=0; status=0; \
-	  CGO_ENABLED=1 $(GOTEST) -- -race -timeout 50m $(GOTESTS) -run '$(CRASHES)' ./agent/replicate & \
-	  CGO_ENABLED=1 $(GOTEST) -- -race -timeout 50m $(GOTESTS) -skip '$(CRASHES)' $(LONGEST) \
+	  CGO_ENABLED=1 $(GOTEST) -- -race -timeout 40m $(GOTESTS) -run '$(CRASHES)' ./agent/replicate & \
+	  CGO_ENABLED=1 $(GOTEST) -- -race -timeout 40m $(GOTESTS) -skip '$(CRASHES)' $(LONGEST) \
 	    $$(go list ./... | grep -vxF "$$(go list ./test/model $(SEQUENTIAL))") || status=1; \
 	  CGO_ENABLED=1 $(GOTEST) -- -race -short $(GOTESTS) $(SEQUENTIAL) || status=1; \
 	  $(GOTEST) -- $(GOTESTS) $(SEQUENTIAL) || status=1; \
