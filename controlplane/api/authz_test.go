@@ -73,7 +73,7 @@ func allowed(m protoreflect.MethodDescriptor) []string {
 		return []string{"operator"}
 	case strings.HasPrefix(name, "Get"), strings.HasPrefix(name, "List"):
 		return people
-	case service == "ShareTypeService", strings.HasPrefix(name, "Reset"), strings.HasPrefix(name, "Resync"), name == "UpdateQuota", name == "SetReplicaKeep",
+	case service == "ShareTypeService", strings.HasPrefix(name, "Reset"), strings.HasPrefix(name, "Resync"), name == "UpdateQuota", name == "SetReplicaKeep", name == "ReplicateDataset",
 		strings.HasPrefix(name, "Purge"), strings.HasPrefix(name, "Manage"), strings.HasPrefix(name, "Unmanage"):
 		return []string{"operator"}
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/google/uuid"
 	"google.golang.org/protobuf/proto"
 
+	"tarn/controlplane/client"
 	"tarn/controlplane/consensus"
 	"tarn/controlplane/gate"
 	"tarn/controlplane/observe"
@@ -21,6 +22,8 @@ type core struct {
 	Config
 	placer *placer
 	lives  *observe.Lives
+	// asCaller calls this node's services with the rights of the request in the context.
+	asCaller *client.Client
 }
 
 // read returns a view of the state. It is linearizable unless the caller asked for a stale read.

@@ -45,7 +45,7 @@ func mayBeEmpty() map[string]string {
 
 		"CreateShare.snapshot_id": "an empty share", "CreateShare.from_share_id": "an empty share",
 		"CreateUser.project_id": "an operator", "TestPolicy.project_id": "in no project", "CreateJoinToken.project_id": "a machine", "CreateJoinToken.node_id": "a new identity",
-		"CancelPromotion.op_id": any, "GetDivergentCopy.host_id": any, "PurgeDivergentCopy.host_id": any,
+		"CancelPromotion.op_id": any, "GetPromotion.share_id": any, "GetDivergentCopy.host_id": any, "PurgeDivergentCopy.host_id": any,
 
 		"ListShares.share_type_id": all, "ListShares.snapshot_id": all, "ListReplicas.share_id": all,
 		"ListDivergentCopies.share_id": all, "ListDivergentCopies.replica_id": all, "ListUnknownReplicas.share_id": all,

@@ -107,6 +107,13 @@ func idCalls(ctx context.Context, c *client.Client) map[idCall]func(string) erro
 		{"share", "SetShareMetadata"}:         func(id string) error { return second(c.Shares.SetShareMetadata(ctx, set(id))) },
 		{"share", "UnsetShareMetadata"}:       func(id string) error { return second(c.Shares.UnsetShareMetadata(ctx, unset(id))) },
 		{"share", "ListShareExportLocations"}: func(id string) error { return second(c.Shares.ListShareExportLocations(ctx, get(id))) },
+		{"replica", "PreviewPromotion"}:       func(id string) error { return second(c.Replicas.PreviewPromotion(ctx, get(id))) },
+		{"share", "GetPromotion"}: func(id string) error {
+			return second(c.Replicas.GetPromotion(ctx, &tarnv1.GetPromotionRequest{OpId: id, ShareId: id}))
+		},
+		{"share", "ListPromotions"}: func(id string) error {
+			return second(c.Replicas.ListPromotions(ctx, &tarnv1.ListPromotionsRequest{ShareId: id}))
+		},
 		{"share", "CreateReplica"}: func(id string) error {
 			return second(c.Replicas.CreateReplica(ctx, &tarnv1.CreateReplicaRequest{ShareId: id}))
 		},

@@ -157,7 +157,7 @@ func New(cfg Config) (http.Handler, error) {
 	if _, err := rand.Read(secret); err != nil {
 		return nil, fmt.Errorf("draw a secret: %w", err)
 	}
-	c := &core{Config: cfg, placer: newPlacer(cfg.State, cfg.Soft), lives: observe.NewLives(secret)}
+	c := &core{Config: cfg, placer: newPlacer(cfg.State, cfg.Soft), lives: observe.NewLives(secret), asCaller: nestedClient(mux)}
 	g := gate.New(gate.Config{
 		State: cfg.State, Policies: cfg.Policies, Limit: cfg.Limit, Audit: cfg.Audit, Measure: cfg.Measure, Logger: cfg.Logger,
 		Behind: c.behind, Nodes: cfg.Nodes, Person: cfg.Person, Keystone: cfg.Keystone, KeystoneCache: cfg.KeystoneCache,

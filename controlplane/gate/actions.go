@@ -134,6 +134,7 @@ func clusterRows() []row {
 		{clusterAction("share_type:add_project_access"), tarnv1connect.ShareTypeServiceAddProjectAccessProcedure, 0},
 		{clusterAction("share_type:remove_project_access"), tarnv1connect.ShareTypeServiceRemoveProjectAccessProcedure, 0},
 		{clusterAction(actApplyType), tarnv1connect.ShareTypeServiceApplyShareTypePreviewProcedure, 0},
+		{clusterAction(actApplyType), tarnv1connect.ShareTypeServiceApplyShareTypeProcedure, 0},
 		{clusterAction("quota:update"), tarnv1connect.QuotaServiceUpdateQuotaProcedure, 0},
 		{clusterAction("quota:reset"), tarnv1connect.QuotaServiceResetQuotaProcedure, 0},
 		{clusterAction("host:show"), tarnv1connect.HostServiceGetHostProcedure, 0},
@@ -142,11 +143,14 @@ func clusterRows() []row {
 		{clusterAction("host:disable"), tarnv1connect.HostServiceDisableHostProcedure, 0},
 		{clusterAction("host:drain"), tarnv1connect.HostServiceDrainHostProcedure, 0},
 		{clusterAction("host:preview_failover"), tarnv1connect.HostServicePreviewFailoverProcedure, 0},
+		{clusterAction("host:failover"), tarnv1connect.HostServiceFailOverHostProcedure, 0},
+		{clusterAction("host:drain"), tarnv1connect.HostServiceReplaceHostProcedure, 0},
 		{clusterAction("host:remove"), tarnv1connect.HostServiceRemoveHostProcedure, 0},
 		{clusterAction("pool:list"), tarnv1connect.HostServiceListPoolsProcedure, 0},
 		{projectAction("availability_zone:list", byAll), tarnv1connect.HostServiceListAvailabilityZonesProcedure, 0},
 		{clusterAction("share:manage"), tarnv1connect.ShareServiceManageShareProcedure, 0},
 		{clusterAction("share:manage"), tarnv1connect.ShareServiceManageSharePreviewProcedure, 0},
+		{clusterAction("share:manage"), tarnv1connect.ShareServiceReplicateDatasetProcedure, 0},
 		{clusterAction("share:unmanage"), tarnv1connect.ShareServiceUnmanageShareProcedure, 0},
 		{clusterAction("share_replica:manage"), tarnv1connect.ReplicaServiceManageReplicaPreviewProcedure, 0},
 		{clusterAction("share_replica:unmanage"), tarnv1connect.ReplicaServiceUnmanageReplicaProcedure, 0},
@@ -183,6 +187,9 @@ func shareRows() []row {
 		{projectAction("share_replica:create", byMembers), tarnv1connect.ReplicaServiceCreateReplicaProcedure, 0},
 		{projectAction("share_replica:delete", byMembers), tarnv1connect.ReplicaServiceDeleteReplicaProcedure, 0},
 		{projectAction("share_replica:promote", byMembers), tarnv1connect.ReplicaServicePromoteReplicaProcedure, 0},
+		{projectAction("share_replica:promote", byMembers), tarnv1connect.ReplicaServicePreviewPromotionProcedure, 0},
+		{projectAction("share:show", byAll), tarnv1connect.ReplicaServiceGetPromotionProcedure, 0},
+		{projectAction("share:show", byAll), tarnv1connect.ReplicaServiceListPromotionsProcedure, 0},
 		{projectAction("share_replica:cancel_promotion", byMembers), tarnv1connect.ReplicaServiceCancelPromotionProcedure, 0},
 		{projectAction("share_replica:set_metadata", byMembers), tarnv1connect.ReplicaServiceSetReplicaMetadataProcedure, 0},
 		{projectAction("share_replica:unset_metadata", byMembers), tarnv1connect.ReplicaServiceUnsetReplicaMetadataProcedure, 0},
@@ -271,6 +278,7 @@ func fieldActions(msg any) []use {
 	add(matches(msg, func(m *tarnv1.AllowAccessRequest) bool { return len(m.GetLocks()) > 0 }), "locks", actLock)
 	add(matches(msg, func(m *tarnv1.CreateReplicaRequest) bool { return m.GetKeep() != "" }), "keep", actSetKeep)
 	add(matches(msg, func(m *tarnv1.CreateReplicaRequest) bool { return m.GetReplaces() != "" }), "replaces", actChooseHost)
+	add(matches(msg, func(m *tarnv1.ReplaceHostRequest) bool { return m.GetBy() != "" }), "by", actChooseHost)
 	add(publishes(msg), "is_public", actPublish)
 	add(matches(msg, func(m interface{ GetFollowType() bool }) bool { return m.GetFollowType() }), "follow_type", actApplyType)
 	// A soft deletion ends in all three deletions. Check them too, because a policy.yaml that
@@ -294,7 +302,7 @@ func forceAction(msg any) string {
 	switch msg.(type) {
 	case *tarnv1.DeleteShareRequest:
 		return actForceShare
-	case *tarnv1.DeleteReplicaRequest:
+	case *tarnv1.DeleteReplicaRequest, *tarnv1.ReplaceHostRequest:
 		return actForceReplica
 	case *tarnv1.DeleteSnapshotRequest:
 		return actForceSnapshot

@@ -47,6 +47,8 @@ type Caller struct {
 	// anyNode is set if the caller expects every node to answer or relay, and does not follow
 	// redirects to the leader.
 	anyNode bool
+	// nested is set in the calls that a handler makes on the caller's behalf.
+	nested bool
 }
 
 type callerKey struct{}

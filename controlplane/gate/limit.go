@@ -107,7 +107,7 @@ func (l limiting) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	}
 	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
 		who := From(ctx)
-		if who.Grant&readers == 0 {
+		if who.Grant&readers == 0 || who.nested {
 			return next(ctx, req)
 		}
 		if wait, ok := l.limits.take(who.Identity.ID, time.Now()); !ok {

@@ -90,6 +90,7 @@ func newRules() rules {
 	addAgentRules(r)
 	addOperatorRules(r)
 	addInquiryRules(r)
+	addWorkflowRules(r)
 	return r
 }
 

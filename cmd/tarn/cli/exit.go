@@ -94,6 +94,9 @@ func (a *app) nextStep(err error) string {
 	if errors.As(err, &f) {
 		return f.Hint
 	}
+	if next, ok := client.Detail[*tarnv1.NextStep](err); ok {
+		return command.Printable(next.GetText())
+	}
 	if failed, ok := client.Detail[*tarnv1.PlacementFailure](err); ok && len(failed.GetRefusals()) == 0 {
 		return "see `tarn availability-zone list` and the type's extra specs in `tarn share-type show`, or ask an operator"
 	} else if ok {

@@ -3,16 +3,17 @@ package cli
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
-	"golang.org/x/sync/errgroup"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
+	"tarn/controlplane/workflow"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -29,18 +30,18 @@ type hostFailover struct {
 // Run fails over every share that a lost host served. The remaining shares are derived from the
 // cluster's state, so a second run resumes an interrupted one.
 func (c *hostFailover) Run(ctx context.Context, a *app, api *client.Client) error {
-	lost, err := api.Hosts.PreviewFailover(ctx, &tarnv1.PreviewFailoverRequest{Id: c.Host})
+	req := &tarnv1.FailOverHostRequest{Id: c.Host, DryRun: true}
+	if c.MaxLoss != nil {
+		req.MaxLoss = durationpb.New(*c.MaxLoss)
+	}
+	answer, err := runWorkflow(ctx, api, api.Hosts.FailOverHost, workflow.FailOverHost, req)
 	if err != nil {
 		return err
-	}
-	if !lost.GetSilent() {
-		return fail(exitRefused, "host %s is heard of, and its shares need not lose anything", lost.GetHostName()).
-			next("`tarn host drain %s --wait` moves them", lost.GetHostName())
 	}
 	if h, _ := api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: c.Host}); h.GetCapabilities()["writable_replication"] == "true" {
 		fmt.Fprintln(a.stderr, "writable shares are left out: one with three replicas goes on by itself while two work, and one with a single replica waits for its host")
 	}
-	plan := c.plan(lost)
+	plan := newFailoverPlan(answer)
 	if err := plan.print(a, c.AttestHostIsDown); err != nil || c.DryRun {
 		return err
 	}
@@ -58,22 +59,15 @@ func (c *hostFailover) Run(ctx context.Context, a *app, api *client.Client) erro
 // failoverPlan is the plan that is printed, and to which the user consents.
 type failoverPlan struct {
 	lost *tarnv1.PreviewFailoverResponse
-	// going lists the shares that have a replica which can take over.
-	going []*tarnv1.ShareFailover
+	// going has the consent for each share that has a replica which can take over.
+	going []*tarnv1.FailoverConsent
 	// stays maps a share's id to the reason why it was skipped, or to the error of its promotion.
 	stays map[string]string
 }
 
-func (c *hostFailover) plan(lost *tarnv1.PreviewFailoverResponse) *failoverPlan {
-	p := &failoverPlan{lost: lost, stays: make(map[string]string)}
-	for _, s := range lost.GetShares() {
-		if behind := s.GetBehind().AsDuration(); s.GetObstacle() == "" && c.MaxLoss != nil && behind > *c.MaxLoss {
-			s.Obstacle = fmt.Sprintf("more than --max-loss %s would be lost", *c.MaxLoss)
-		}
-		if s.GetObstacle() == "" {
-			p.going = append(p.going, s)
-			continue
-		}
+func newFailoverPlan(answer *tarnv1.FailOverHostResponse) *failoverPlan {
+	p := &failoverPlan{lost: answer.GetPlan(), going: answer.GetConsents(), stays: make(map[string]string)}
+	for _, s := range p.lost.GetShares() {
 		p.stays[s.GetShareId()] = s.GetObstacle()
 	}
 	return p
@@ -165,9 +159,8 @@ func (c *hostFailover) requireConsent(ctx context.Context, a *app, p *failoverPl
 	if c.MaxLoss != nil {
 		again += " --max-loss " + c.MaxLoss.String()
 	}
-	if p.lost.GetMissingProof() == tarnv1.MissingProof_MISSING_PROOF_ATTESTATION && (!c.AttestHostIsDown || len(p.lost.GetLostPools()) > 0) {
-		return fail(exitRefused, "nothing was done: host %s may still be writing, for nothing on it ends a lease", name).
-			next("switch it off, then `%s --reason WHY --attest-host-is-down`", again)
+	if err := workflow.CheckStopped(p.lost, c.AttestHostIsDown); err != nil {
+		return fail(exitRefused, "%w", err).next("switch it off, then `%s --reason WHY --attest-host-is-down`", again)
 	}
 	person := a.WillAsk(false)
 	if person && c.Reason == "" {
@@ -182,31 +175,21 @@ func (c *hostFailover) requireConsent(ctx context.Context, a *app, p *failoverPl
 	return a.Confirm(ctx, c.Yes, "This takes %s over and loses what is printed above.", command.Plural(len(p.going), "share"))
 }
 
-// promotionsAtOnce limits the number of concurrent PromoteReplica calls.
-const promotionsAtOnce = 16
+// consentsPerCall limits the promotions of one FailOverHost call, so that it ends before its timeout.
+const consentsPerCall = 256
 
 // takeOver starts the promotions of the plan and waits until none of them is running.
 func (c *hostFailover) takeOver(ctx context.Context, a *app, p *failoverPlan) error {
 	again := "`tarn host failover " + p.lost.GetHostName() + "` goes on with what is left"
 	a.SetPending("the shares that were begun are taken over all the same", again)
-	answers := make([]error, len(p.going))
-	var group errgroup.Group
-	group.SetLimit(promotionsAtOnce)
-	for i, s := range p.going {
-		group.Go(func() error {
-			if ctx.Err() == nil {
-				answers[i] = c.promote(ctx, a.api, s)
-			}
-			return nil
+	for consents := range slices.Chunk(p.going, consentsPerCall) {
+		answer, err := runWorkflow(ctx, a.api, a.api.Hosts.FailOverHost, workflow.FailOverHost, &tarnv1.FailOverHostRequest{
+			Id: p.lost.GetHostId(), Consents: consents, Reason: c.Reason, AttestHostIsDown: c.AttestHostIsDown,
 		})
-	}
-	if err := errors.Join(group.Wait(), ctx.Err()); err != nil {
-		return err
-	}
-	for i, err := range answers {
 		if err != nil {
-			p.stays[p.going[i].GetShareId()] = command.ErrorText(err)
+			return err
 		}
+		maps.Copy(p.stays, answer.GetRefusals())
 	}
 	return a.await(ctx, waitFlags{Timeout: c.Timeout}, "failover of "+p.lost.GetHostName(), func(ctx context.Context) (progress, error) {
 		lost, err := a.api.Hosts.PreviewFailover(ctx, &tarnv1.PreviewFailoverRequest{Id: p.lost.GetHostId()})
@@ -224,19 +207,6 @@ func (c *hostFailover) takeOver(ctx context.Context, a *app, p *failoverPlan) er
 
 func sameShare(a *tarnv1.ShareFailover) func(*tarnv1.ShareFailover) bool {
 	return func(b *tarnv1.ShareFailover) bool { return a.GetShareId() == b.GetShareId() }
-}
-
-// promote starts a forced promotion whose consent covers exactly the printed loss. If a promotion is
-// already running, it repeats the request with that operation's id.
-func (c *hostFailover) promote(ctx context.Context, api *client.Client, s *tarnv1.ShareFailover) error {
-	consent := &tarnv1.Consent{Reason: c.Reason, HeadGuid: s.GetLoss().GetKeptGuid()}
-	for _, lost := range s.GetLoss().GetLostSnapshots() {
-		consent.LostGuids = append(consent.LostGuids, lost.GetGuid())
-	}
-	_, err := api.Replicas.PromoteReplica(ctx, &tarnv1.PromoteReplicaRequest{
-		Id: s.GetReplicaId(), OpId: s.GetOpId(), Force: true, Consent: consent, AttestHostIsDown: c.AttestHostIsDown,
-	})
-	return err
 }
 
 // remaining returns the planned shares whose active replica is still on the lost host.

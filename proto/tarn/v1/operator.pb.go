@@ -586,6 +586,312 @@ func (x *ShareFailover) GetWaitReason() WaitReason {
 	return WaitReason_WAIT_REASON_UNSPECIFIED
 }
 
+type FailOverHostRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Id or name of the host.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// Change nothing, and return the plan.
+	DryRun bool `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// With dry_run: leave out the shares whose ShareFailover.behind is longer.
+	MaxLoss *durationpb.Duration `protobuf:"bytes,3,opt,name=max_loss,json=maxLoss,proto3" json:"max_loss,omitempty"`
+	// Required without dry_run: the plan's consents, or some of them. A request may be repeated.
+	Consents []*FailoverConsent `protobuf:"bytes,4,rep,name=consents,proto3" json:"consents,omitempty"`
+	// Required without dry_run. It is recorded in the audit log and in each loss report.
+	Reason string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
+	// "I have made sure that the host is off". Required if the plan's missing_proof is an attestation.
+	AttestHostIsDown bool `protobuf:"varint,6,opt,name=attest_host_is_down,json=attestHostIsDown,proto3" json:"attest_host_is_down,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *FailOverHostRequest) Reset() {
+	*x = FailOverHostRequest{}
+	mi := &file_tarn_v1_operator_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailOverHostRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailOverHostRequest) ProtoMessage() {}
+
+func (x *FailOverHostRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_operator_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailOverHostRequest.ProtoReflect.Descriptor instead.
+func (*FailOverHostRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *FailOverHostRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *FailOverHostRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+func (x *FailOverHostRequest) GetMaxLoss() *durationpb.Duration {
+	if x != nil {
+		return x.MaxLoss
+	}
+	return nil
+}
+
+func (x *FailOverHostRequest) GetConsents() []*FailoverConsent {
+	if x != nil {
+		return x.Consents
+	}
+	return nil
+}
+
+func (x *FailOverHostRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *FailOverHostRequest) GetAttestHostIsDown() bool {
+	if x != nil {
+		return x.AttestHostIsDown
+	}
+	return false
+}
+
+// FailoverConsent agrees to the loss that a plan has shown for one share, and to no greater one.
+type FailoverConsent struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	ShareId string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
+	// The replica that takes over.
+	ReplicaId string `protobuf:"bytes,2,opt,name=replica_id,json=replicaId,proto3" json:"replica_id,omitempty"`
+	// Id of the promotion.
+	OpId string `protobuf:"bytes,3,opt,name=op_id,json=opId,proto3" json:"op_id,omitempty"`
+	// See Consent.
+	HeadGuid      uint64   `protobuf:"fixed64,4,opt,name=head_guid,json=headGuid,proto3" json:"head_guid,omitempty"`
+	LostGuids     []uint64 `protobuf:"fixed64,5,rep,packed,name=lost_guids,json=lostGuids,proto3" json:"lost_guids,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FailoverConsent) Reset() {
+	*x = FailoverConsent{}
+	mi := &file_tarn_v1_operator_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailoverConsent) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailoverConsent) ProtoMessage() {}
+
+func (x *FailoverConsent) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_operator_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailoverConsent.ProtoReflect.Descriptor instead.
+func (*FailoverConsent) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *FailoverConsent) GetShareId() string {
+	if x != nil {
+		return x.ShareId
+	}
+	return ""
+}
+
+func (x *FailoverConsent) GetReplicaId() string {
+	if x != nil {
+		return x.ReplicaId
+	}
+	return ""
+}
+
+func (x *FailoverConsent) GetOpId() string {
+	if x != nil {
+		return x.OpId
+	}
+	return ""
+}
+
+func (x *FailoverConsent) GetHeadGuid() uint64 {
+	if x != nil {
+		return x.HeadGuid
+	}
+	return 0
+}
+
+func (x *FailoverConsent) GetLostGuids() []uint64 {
+	if x != nil {
+		return x.LostGuids
+	}
+	return nil
+}
+
+type FailOverHostResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// With dry_run: the plan. Shares that max_loss leaves out have an obstacle.
+	Plan *PreviewFailoverResponse `protobuf:"bytes,1,opt,name=plan,proto3" json:"plan,omitempty"`
+	// With dry_run: one for each share of the plan that has no obstacle.
+	Consents []*FailoverConsent `protobuf:"bytes,2,rep,name=consents,proto3" json:"consents,omitempty"`
+	// Without dry_run: why a promotion was refused, by the id of its share. The other promotions have
+	// begun, unless their shares had left the host already.
+	Refusals      map[string]string `protobuf:"bytes,3,rep,name=refusals,proto3" json:"refusals,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FailOverHostResponse) Reset() {
+	*x = FailOverHostResponse{}
+	mi := &file_tarn_v1_operator_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailOverHostResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailOverHostResponse) ProtoMessage() {}
+
+func (x *FailOverHostResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_operator_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailOverHostResponse.ProtoReflect.Descriptor instead.
+func (*FailOverHostResponse) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *FailOverHostResponse) GetPlan() *PreviewFailoverResponse {
+	if x != nil {
+		return x.Plan
+	}
+	return nil
+}
+
+func (x *FailOverHostResponse) GetConsents() []*FailoverConsent {
+	if x != nil {
+		return x.Consents
+	}
+	return nil
+}
+
+func (x *FailOverHostResponse) GetRefusals() map[string]string {
+	if x != nil {
+		return x.Refusals
+	}
+	return nil
+}
+
+type ReplaceHostRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Id or name of the host.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The host that gets the replicas, as HOST or HOST#POOL. It has to be up.
+	By string `protobuf:"bytes,2,opt,name=by,proto3" json:"by,omitempty"`
+	// See DrainTarget.force.
+	Force bool `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`
+	// Change nothing, and return the host with the drain_blockers and drain_obstacles that it would have.
+	DryRun        bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplaceHostRequest) Reset() {
+	*x = ReplaceHostRequest{}
+	mi := &file_tarn_v1_operator_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplaceHostRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplaceHostRequest) ProtoMessage() {}
+
+func (x *ReplaceHostRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_operator_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplaceHostRequest.ProtoReflect.Descriptor instead.
+func (*ReplaceHostRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *ReplaceHostRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ReplaceHostRequest) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+func (x *ReplaceHostRequest) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
+func (x *ReplaceHostRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
 type ListPoolsRequest struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Consistency Consistency            `protobuf:"varint,1,opt,name=consistency,proto3,enum=tarn.v1.Consistency" json:"consistency,omitempty"`
@@ -597,7 +903,7 @@ type ListPoolsRequest struct {
 
 func (x *ListPoolsRequest) Reset() {
 	*x = ListPoolsRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[6]
+	mi := &file_tarn_v1_operator_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -609,7 +915,7 @@ func (x *ListPoolsRequest) String() string {
 func (*ListPoolsRequest) ProtoMessage() {}
 
 func (x *ListPoolsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[6]
+	mi := &file_tarn_v1_operator_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -622,7 +928,7 @@ func (x *ListPoolsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoolsRequest.ProtoReflect.Descriptor instead.
 func (*ListPoolsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{6}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListPoolsRequest) GetConsistency() Consistency {
@@ -648,7 +954,7 @@ type ListPoolsResponse struct {
 
 func (x *ListPoolsResponse) Reset() {
 	*x = ListPoolsResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[7]
+	mi := &file_tarn_v1_operator_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -660,7 +966,7 @@ func (x *ListPoolsResponse) String() string {
 func (*ListPoolsResponse) ProtoMessage() {}
 
 func (x *ListPoolsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[7]
+	mi := &file_tarn_v1_operator_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -673,7 +979,7 @@ func (x *ListPoolsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoolsResponse.ProtoReflect.Descriptor instead.
 func (*ListPoolsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{7}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ListPoolsResponse) GetPools() []*PoolView {
@@ -697,7 +1003,7 @@ type PoolView struct {
 
 func (x *PoolView) Reset() {
 	*x = PoolView{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[8]
+	mi := &file_tarn_v1_operator_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -709,7 +1015,7 @@ func (x *PoolView) String() string {
 func (*PoolView) ProtoMessage() {}
 
 func (x *PoolView) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[8]
+	mi := &file_tarn_v1_operator_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -722,7 +1028,7 @@ func (x *PoolView) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolView.ProtoReflect.Descriptor instead.
 func (*PoolView) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{8}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *PoolView) GetPool() *Pool {
@@ -776,7 +1082,7 @@ type ListAvailabilityZonesRequest struct {
 
 func (x *ListAvailabilityZonesRequest) Reset() {
 	*x = ListAvailabilityZonesRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[9]
+	mi := &file_tarn_v1_operator_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -788,7 +1094,7 @@ func (x *ListAvailabilityZonesRequest) String() string {
 func (*ListAvailabilityZonesRequest) ProtoMessage() {}
 
 func (x *ListAvailabilityZonesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[9]
+	mi := &file_tarn_v1_operator_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -801,7 +1107,7 @@ func (x *ListAvailabilityZonesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAvailabilityZonesRequest.ProtoReflect.Descriptor instead.
 func (*ListAvailabilityZonesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{9}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ListAvailabilityZonesRequest) GetConsistency() Consistency {
@@ -820,7 +1126,7 @@ type ListAvailabilityZonesResponse struct {
 
 func (x *ListAvailabilityZonesResponse) Reset() {
 	*x = ListAvailabilityZonesResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[10]
+	mi := &file_tarn_v1_operator_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -832,7 +1138,7 @@ func (x *ListAvailabilityZonesResponse) String() string {
 func (*ListAvailabilityZonesResponse) ProtoMessage() {}
 
 func (x *ListAvailabilityZonesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[10]
+	mi := &file_tarn_v1_operator_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -845,7 +1151,7 @@ func (x *ListAvailabilityZonesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAvailabilityZonesResponse.ProtoReflect.Descriptor instead.
 func (*ListAvailabilityZonesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{10}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListAvailabilityZonesResponse) GetAvailabilityZones() []*AvailabilityZone {
@@ -864,7 +1170,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[11]
+	mi := &file_tarn_v1_operator_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -876,7 +1182,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[11]
+	mi := &file_tarn_v1_operator_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -889,7 +1195,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{11}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *GetStatusRequest) GetConsistency() Consistency {
@@ -965,7 +1271,7 @@ type ClusterStatus struct {
 
 func (x *ClusterStatus) Reset() {
 	*x = ClusterStatus{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[12]
+	mi := &file_tarn_v1_operator_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -977,7 +1283,7 @@ func (x *ClusterStatus) String() string {
 func (*ClusterStatus) ProtoMessage() {}
 
 func (x *ClusterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[12]
+	mi := &file_tarn_v1_operator_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -990,7 +1296,7 @@ func (x *ClusterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatus.ProtoReflect.Descriptor instead.
 func (*ClusterStatus) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{12}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ClusterStatus) GetClusterId() string {
@@ -1279,7 +1585,7 @@ type RaftServer struct {
 
 func (x *RaftServer) Reset() {
 	*x = RaftServer{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[13]
+	mi := &file_tarn_v1_operator_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1291,7 +1597,7 @@ func (x *RaftServer) String() string {
 func (*RaftServer) ProtoMessage() {}
 
 func (x *RaftServer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[13]
+	mi := &file_tarn_v1_operator_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1304,7 +1610,7 @@ func (x *RaftServer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RaftServer.ProtoReflect.Descriptor instead.
 func (*RaftServer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{13}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *RaftServer) GetId() string {
@@ -1350,7 +1656,7 @@ type ListRaftServersRequest struct {
 
 func (x *ListRaftServersRequest) Reset() {
 	*x = ListRaftServersRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[14]
+	mi := &file_tarn_v1_operator_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1362,7 +1668,7 @@ func (x *ListRaftServersRequest) String() string {
 func (*ListRaftServersRequest) ProtoMessage() {}
 
 func (x *ListRaftServersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[14]
+	mi := &file_tarn_v1_operator_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1375,7 +1681,7 @@ func (x *ListRaftServersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRaftServersRequest.ProtoReflect.Descriptor instead.
 func (*ListRaftServersRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{14}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{18}
 }
 
 type ListRaftServersResponse struct {
@@ -1388,7 +1694,7 @@ type ListRaftServersResponse struct {
 
 func (x *ListRaftServersResponse) Reset() {
 	*x = ListRaftServersResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[15]
+	mi := &file_tarn_v1_operator_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1400,7 +1706,7 @@ func (x *ListRaftServersResponse) String() string {
 func (*ListRaftServersResponse) ProtoMessage() {}
 
 func (x *ListRaftServersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[15]
+	mi := &file_tarn_v1_operator_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1413,7 +1719,7 @@ func (x *ListRaftServersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRaftServersResponse.ProtoReflect.Descriptor instead.
 func (*ListRaftServersResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{15}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListRaftServersResponse) GetServers() []*RaftServer {
@@ -1440,7 +1746,7 @@ type AddRaftServerRequest struct {
 
 func (x *AddRaftServerRequest) Reset() {
 	*x = AddRaftServerRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[16]
+	mi := &file_tarn_v1_operator_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1452,7 +1758,7 @@ func (x *AddRaftServerRequest) String() string {
 func (*AddRaftServerRequest) ProtoMessage() {}
 
 func (x *AddRaftServerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[16]
+	mi := &file_tarn_v1_operator_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1465,7 +1771,7 @@ func (x *AddRaftServerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddRaftServerRequest.ProtoReflect.Descriptor instead.
 func (*AddRaftServerRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{16}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *AddRaftServerRequest) GetId() string {
@@ -1491,7 +1797,7 @@ type RemoveRaftServerRequest struct {
 
 func (x *RemoveRaftServerRequest) Reset() {
 	*x = RemoveRaftServerRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[17]
+	mi := &file_tarn_v1_operator_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1503,7 +1809,7 @@ func (x *RemoveRaftServerRequest) String() string {
 func (*RemoveRaftServerRequest) ProtoMessage() {}
 
 func (x *RemoveRaftServerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[17]
+	mi := &file_tarn_v1_operator_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1516,7 +1822,7 @@ func (x *RemoveRaftServerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveRaftServerRequest.ProtoReflect.Descriptor instead.
 func (*RemoveRaftServerRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{17}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RemoveRaftServerRequest) GetId() string {
@@ -1545,7 +1851,7 @@ type CreateJoinTokenRequest struct {
 
 func (x *CreateJoinTokenRequest) Reset() {
 	*x = CreateJoinTokenRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[18]
+	mi := &file_tarn_v1_operator_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1557,7 +1863,7 @@ func (x *CreateJoinTokenRequest) String() string {
 func (*CreateJoinTokenRequest) ProtoMessage() {}
 
 func (x *CreateJoinTokenRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[18]
+	mi := &file_tarn_v1_operator_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1570,7 +1876,7 @@ func (x *CreateJoinTokenRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateJoinTokenRequest.ProtoReflect.Descriptor instead.
 func (*CreateJoinTokenRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{18}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *CreateJoinTokenRequest) GetRole() string {
@@ -1619,7 +1925,7 @@ type CreateJoinTokenResponse struct {
 
 func (x *CreateJoinTokenResponse) Reset() {
 	*x = CreateJoinTokenResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[19]
+	mi := &file_tarn_v1_operator_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1631,7 +1937,7 @@ func (x *CreateJoinTokenResponse) String() string {
 func (*CreateJoinTokenResponse) ProtoMessage() {}
 
 func (x *CreateJoinTokenResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[19]
+	mi := &file_tarn_v1_operator_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1644,7 +1950,7 @@ func (x *CreateJoinTokenResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateJoinTokenResponse.ProtoReflect.Descriptor instead.
 func (*CreateJoinTokenResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{19}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *CreateJoinTokenResponse) GetToken() string {
@@ -1673,7 +1979,7 @@ type ReadBackupRequest struct {
 
 func (x *ReadBackupRequest) Reset() {
 	*x = ReadBackupRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[20]
+	mi := &file_tarn_v1_operator_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1685,7 +1991,7 @@ func (x *ReadBackupRequest) String() string {
 func (*ReadBackupRequest) ProtoMessage() {}
 
 func (x *ReadBackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[20]
+	mi := &file_tarn_v1_operator_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1698,7 +2004,7 @@ func (x *ReadBackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBackupRequest.ProtoReflect.Descriptor instead.
 func (*ReadBackupRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{20}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ReadBackupRequest) GetId() string {
@@ -1727,7 +2033,7 @@ type ReadBackupResponse struct {
 
 func (x *ReadBackupResponse) Reset() {
 	*x = ReadBackupResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[21]
+	mi := &file_tarn_v1_operator_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1739,7 +2045,7 @@ func (x *ReadBackupResponse) String() string {
 func (*ReadBackupResponse) ProtoMessage() {}
 
 func (x *ReadBackupResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[21]
+	mi := &file_tarn_v1_operator_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1752,7 +2058,7 @@ func (x *ReadBackupResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadBackupResponse.ProtoReflect.Descriptor instead.
 func (*ReadBackupResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{21}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ReadBackupResponse) GetId() string {
@@ -1801,7 +2107,7 @@ type ListAuditRecordsRequest struct {
 
 func (x *ListAuditRecordsRequest) Reset() {
 	*x = ListAuditRecordsRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[22]
+	mi := &file_tarn_v1_operator_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1813,7 +2119,7 @@ func (x *ListAuditRecordsRequest) String() string {
 func (*ListAuditRecordsRequest) ProtoMessage() {}
 
 func (x *ListAuditRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[22]
+	mi := &file_tarn_v1_operator_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1826,7 +2132,7 @@ func (x *ListAuditRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditRecordsRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{22}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListAuditRecordsRequest) GetConsistency() Consistency {
@@ -1908,7 +2214,7 @@ type ListAuditRecordsResponse struct {
 
 func (x *ListAuditRecordsResponse) Reset() {
 	*x = ListAuditRecordsResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[23]
+	mi := &file_tarn_v1_operator_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1920,7 +2226,7 @@ func (x *ListAuditRecordsResponse) String() string {
 func (*ListAuditRecordsResponse) ProtoMessage() {}
 
 func (x *ListAuditRecordsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[23]
+	mi := &file_tarn_v1_operator_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1933,7 +2239,7 @@ func (x *ListAuditRecordsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditRecordsResponse.ProtoReflect.Descriptor instead.
 func (*ListAuditRecordsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{23}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ListAuditRecordsResponse) GetRecords() []*AuditRecord {
@@ -1991,7 +2297,7 @@ type CreateUserRequest struct {
 
 func (x *CreateUserRequest) Reset() {
 	*x = CreateUserRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[24]
+	mi := &file_tarn_v1_operator_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2003,7 +2309,7 @@ func (x *CreateUserRequest) String() string {
 func (*CreateUserRequest) ProtoMessage() {}
 
 func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[24]
+	mi := &file_tarn_v1_operator_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2016,7 +2322,7 @@ func (x *CreateUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserRequest.ProtoReflect.Descriptor instead.
 func (*CreateUserRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{24}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CreateUserRequest) GetId() string {
@@ -2073,7 +2379,7 @@ type RenewUserRequest struct {
 
 func (x *RenewUserRequest) Reset() {
 	*x = RenewUserRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[25]
+	mi := &file_tarn_v1_operator_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2085,7 +2391,7 @@ func (x *RenewUserRequest) String() string {
 func (*RenewUserRequest) ProtoMessage() {}
 
 func (x *RenewUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[25]
+	mi := &file_tarn_v1_operator_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2098,7 +2404,7 @@ func (x *RenewUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewUserRequest.ProtoReflect.Descriptor instead.
 func (*RenewUserRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{25}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RenewUserRequest) GetUser() string {
@@ -2124,7 +2430,7 @@ type ListJoinTokensRequest struct {
 
 func (x *ListJoinTokensRequest) Reset() {
 	*x = ListJoinTokensRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[26]
+	mi := &file_tarn_v1_operator_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2136,7 +2442,7 @@ func (x *ListJoinTokensRequest) String() string {
 func (*ListJoinTokensRequest) ProtoMessage() {}
 
 func (x *ListJoinTokensRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[26]
+	mi := &file_tarn_v1_operator_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2149,7 +2455,7 @@ func (x *ListJoinTokensRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJoinTokensRequest.ProtoReflect.Descriptor instead.
 func (*ListJoinTokensRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{26}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListJoinTokensRequest) GetConsistency() Consistency {
@@ -2168,7 +2474,7 @@ type ListJoinTokensResponse struct {
 
 func (x *ListJoinTokensResponse) Reset() {
 	*x = ListJoinTokensResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[27]
+	mi := &file_tarn_v1_operator_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2180,7 +2486,7 @@ func (x *ListJoinTokensResponse) String() string {
 func (*ListJoinTokensResponse) ProtoMessage() {}
 
 func (x *ListJoinTokensResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[27]
+	mi := &file_tarn_v1_operator_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2193,7 +2499,7 @@ func (x *ListJoinTokensResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListJoinTokensResponse.ProtoReflect.Descriptor instead.
 func (*ListJoinTokensResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{27}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ListJoinTokensResponse) GetJoinTokens() []*JoinTokenInfo {
@@ -2223,7 +2529,7 @@ type JoinTokenInfo struct {
 
 func (x *JoinTokenInfo) Reset() {
 	*x = JoinTokenInfo{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[28]
+	mi := &file_tarn_v1_operator_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2235,7 +2541,7 @@ func (x *JoinTokenInfo) String() string {
 func (*JoinTokenInfo) ProtoMessage() {}
 
 func (x *JoinTokenInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[28]
+	mi := &file_tarn_v1_operator_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2248,7 +2554,7 @@ func (x *JoinTokenInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinTokenInfo.ProtoReflect.Descriptor instead.
 func (*JoinTokenInfo) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{28}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *JoinTokenInfo) GetId() string {
@@ -2331,7 +2637,7 @@ type TestPolicyRequest struct {
 
 func (x *TestPolicyRequest) Reset() {
 	*x = TestPolicyRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[29]
+	mi := &file_tarn_v1_operator_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2343,7 +2649,7 @@ func (x *TestPolicyRequest) String() string {
 func (*TestPolicyRequest) ProtoMessage() {}
 
 func (x *TestPolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[29]
+	mi := &file_tarn_v1_operator_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2356,7 +2662,7 @@ func (x *TestPolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestPolicyRequest.ProtoReflect.Descriptor instead.
 func (*TestPolicyRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{29}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *TestPolicyRequest) GetWho() string {
@@ -2403,7 +2709,7 @@ type TestPolicyResponse struct {
 
 func (x *TestPolicyResponse) Reset() {
 	*x = TestPolicyResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[30]
+	mi := &file_tarn_v1_operator_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2415,7 +2721,7 @@ func (x *TestPolicyResponse) String() string {
 func (*TestPolicyResponse) ProtoMessage() {}
 
 func (x *TestPolicyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[30]
+	mi := &file_tarn_v1_operator_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2428,7 +2734,7 @@ func (x *TestPolicyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TestPolicyResponse.ProtoReflect.Descriptor instead.
 func (*TestPolicyResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{30}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *TestPolicyResponse) GetAllowed() bool {
@@ -2484,7 +2790,7 @@ type CreateUserResponse struct {
 
 func (x *CreateUserResponse) Reset() {
 	*x = CreateUserResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[31]
+	mi := &file_tarn_v1_operator_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2496,7 +2802,7 @@ func (x *CreateUserResponse) String() string {
 func (*CreateUserResponse) ProtoMessage() {}
 
 func (x *CreateUserResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[31]
+	mi := &file_tarn_v1_operator_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2509,7 +2815,7 @@ func (x *CreateUserResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateUserResponse.ProtoReflect.Descriptor instead.
 func (*CreateUserResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{31}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CreateUserResponse) GetUser() *User {
@@ -2534,7 +2840,7 @@ type GetCurrentUserRequest struct {
 
 func (x *GetCurrentUserRequest) Reset() {
 	*x = GetCurrentUserRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[32]
+	mi := &file_tarn_v1_operator_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2546,7 +2852,7 @@ func (x *GetCurrentUserRequest) String() string {
 func (*GetCurrentUserRequest) ProtoMessage() {}
 
 func (x *GetCurrentUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[32]
+	mi := &file_tarn_v1_operator_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2559,7 +2865,7 @@ func (x *GetCurrentUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetCurrentUserRequest.ProtoReflect.Descriptor instead.
 func (*GetCurrentUserRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{32}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{36}
 }
 
 type ListUsersRequest struct {
@@ -2572,7 +2878,7 @@ type ListUsersRequest struct {
 
 func (x *ListUsersRequest) Reset() {
 	*x = ListUsersRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[33]
+	mi := &file_tarn_v1_operator_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2584,7 +2890,7 @@ func (x *ListUsersRequest) String() string {
 func (*ListUsersRequest) ProtoMessage() {}
 
 func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[33]
+	mi := &file_tarn_v1_operator_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2597,7 +2903,7 @@ func (x *ListUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListUsersRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{33}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ListUsersRequest) GetConsistency() Consistency {
@@ -2623,7 +2929,7 @@ type ListUsersResponse struct {
 
 func (x *ListUsersResponse) Reset() {
 	*x = ListUsersResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[34]
+	mi := &file_tarn_v1_operator_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2635,7 +2941,7 @@ func (x *ListUsersResponse) String() string {
 func (*ListUsersResponse) ProtoMessage() {}
 
 func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[34]
+	mi := &file_tarn_v1_operator_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2648,7 +2954,7 @@ func (x *ListUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListUsersResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{34}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ListUsersResponse) GetUsers() []*User {
@@ -2670,7 +2976,7 @@ type RevokeUserRequest struct {
 
 func (x *RevokeUserRequest) Reset() {
 	*x = RevokeUserRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[35]
+	mi := &file_tarn_v1_operator_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2682,7 +2988,7 @@ func (x *RevokeUserRequest) String() string {
 func (*RevokeUserRequest) ProtoMessage() {}
 
 func (x *RevokeUserRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[35]
+	mi := &file_tarn_v1_operator_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2695,7 +3001,7 @@ func (x *RevokeUserRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeUserRequest.ProtoReflect.Descriptor instead.
 func (*RevokeUserRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{35}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RevokeUserRequest) GetUser() string {
@@ -2730,7 +3036,7 @@ type HelloRequest struct {
 
 func (x *HelloRequest) Reset() {
 	*x = HelloRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[36]
+	mi := &file_tarn_v1_operator_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2742,7 +3048,7 @@ func (x *HelloRequest) String() string {
 func (*HelloRequest) ProtoMessage() {}
 
 func (x *HelloRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[36]
+	mi := &file_tarn_v1_operator_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2755,7 +3061,7 @@ func (x *HelloRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HelloRequest.ProtoReflect.Descriptor instead.
 func (*HelloRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{36}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *HelloRequest) GetId() string {
@@ -2825,7 +3131,7 @@ type HelloResponse struct {
 
 func (x *HelloResponse) Reset() {
 	*x = HelloResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[37]
+	mi := &file_tarn_v1_operator_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2837,7 +3143,7 @@ func (x *HelloResponse) String() string {
 func (*HelloResponse) ProtoMessage() {}
 
 func (x *HelloResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[37]
+	mi := &file_tarn_v1_operator_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2850,7 +3156,7 @@ func (x *HelloResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HelloResponse.ProtoReflect.Descriptor instead.
 func (*HelloResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{37}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *HelloResponse) GetId() string {
@@ -2931,7 +3237,7 @@ type GetGossipKeysRequest struct {
 
 func (x *GetGossipKeysRequest) Reset() {
 	*x = GetGossipKeysRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[38]
+	mi := &file_tarn_v1_operator_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2943,7 +3249,7 @@ func (x *GetGossipKeysRequest) String() string {
 func (*GetGossipKeysRequest) ProtoMessage() {}
 
 func (x *GetGossipKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[38]
+	mi := &file_tarn_v1_operator_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2956,7 +3262,7 @@ func (x *GetGossipKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetGossipKeysRequest.ProtoReflect.Descriptor instead.
 func (*GetGossipKeysRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{38}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{42}
 }
 
 type RotateGossipKeyRequest struct {
@@ -2967,7 +3273,7 @@ type RotateGossipKeyRequest struct {
 
 func (x *RotateGossipKeyRequest) Reset() {
 	*x = RotateGossipKeyRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[39]
+	mi := &file_tarn_v1_operator_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2979,7 +3285,7 @@ func (x *RotateGossipKeyRequest) String() string {
 func (*RotateGossipKeyRequest) ProtoMessage() {}
 
 func (x *RotateGossipKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[39]
+	mi := &file_tarn_v1_operator_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2992,7 +3298,7 @@ func (x *RotateGossipKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateGossipKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateGossipKeyRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{39}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{43}
 }
 
 type ExchangeGossipRequest struct {
@@ -3009,7 +3315,7 @@ type ExchangeGossipRequest struct {
 
 func (x *ExchangeGossipRequest) Reset() {
 	*x = ExchangeGossipRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[40]
+	mi := &file_tarn_v1_operator_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3021,7 +3327,7 @@ func (x *ExchangeGossipRequest) String() string {
 func (*ExchangeGossipRequest) ProtoMessage() {}
 
 func (x *ExchangeGossipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[40]
+	mi := &file_tarn_v1_operator_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3034,7 +3340,7 @@ func (x *ExchangeGossipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeGossipRequest.ProtoReflect.Descriptor instead.
 func (*ExchangeGossipRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{40}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ExchangeGossipRequest) GetId() string {
@@ -3069,7 +3375,7 @@ type ExchangeGossipResponse struct {
 
 func (x *ExchangeGossipResponse) Reset() {
 	*x = ExchangeGossipResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[41]
+	mi := &file_tarn_v1_operator_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3081,7 +3387,7 @@ func (x *ExchangeGossipResponse) String() string {
 func (*ExchangeGossipResponse) ProtoMessage() {}
 
 func (x *ExchangeGossipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[41]
+	mi := &file_tarn_v1_operator_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3094,7 +3400,7 @@ func (x *ExchangeGossipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExchangeGossipResponse.ProtoReflect.Descriptor instead.
 func (*ExchangeGossipResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{41}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ExchangeGossipResponse) GetState() *GossipState {
@@ -3126,7 +3432,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[42]
+	mi := &file_tarn_v1_operator_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3138,7 +3444,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[42]
+	mi := &file_tarn_v1_operator_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3151,7 +3457,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{42}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *JoinRequest) GetToken() string {
@@ -3185,7 +3491,7 @@ type RenewRequest struct {
 
 func (x *RenewRequest) Reset() {
 	*x = RenewRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[43]
+	mi := &file_tarn_v1_operator_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3197,7 +3503,7 @@ func (x *RenewRequest) String() string {
 func (*RenewRequest) ProtoMessage() {}
 
 func (x *RenewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[43]
+	mi := &file_tarn_v1_operator_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3210,7 +3516,7 @@ func (x *RenewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewRequest.ProtoReflect.Descriptor instead.
 func (*RenewRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *RenewRequest) GetCsr() []byte {
@@ -3231,7 +3537,7 @@ type RenewResponse struct {
 
 func (x *RenewResponse) Reset() {
 	*x = RenewResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[44]
+	mi := &file_tarn_v1_operator_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3243,7 +3549,7 @@ func (x *RenewResponse) String() string {
 func (*RenewResponse) ProtoMessage() {}
 
 func (x *RenewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[44]
+	mi := &file_tarn_v1_operator_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3256,7 +3562,7 @@ func (x *RenewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RenewResponse.ProtoReflect.Descriptor instead.
 func (*RenewResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RenewResponse) GetCertificate() []byte {
@@ -3292,7 +3598,7 @@ type JoinResponse struct {
 
 func (x *JoinResponse) Reset() {
 	*x = JoinResponse{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[45]
+	mi := &file_tarn_v1_operator_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3304,7 +3610,7 @@ func (x *JoinResponse) String() string {
 func (*JoinResponse) ProtoMessage() {}
 
 func (x *JoinResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[45]
+	mi := &file_tarn_v1_operator_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3317,7 +3623,7 @@ func (x *JoinResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinResponse.ProtoReflect.Descriptor instead.
 func (*JoinResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *JoinResponse) GetCertificate() []byte {
@@ -3379,7 +3685,7 @@ type GetNodeRequest struct {
 
 func (x *GetNodeRequest) Reset() {
 	*x = GetNodeRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[46]
+	mi := &file_tarn_v1_operator_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3391,7 +3697,7 @@ func (x *GetNodeRequest) String() string {
 func (*GetNodeRequest) ProtoMessage() {}
 
 func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[46]
+	mi := &file_tarn_v1_operator_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3404,7 +3710,7 @@ func (x *GetNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetNodeRequest.ProtoReflect.Descriptor instead.
 func (*GetNodeRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *GetNodeRequest) GetReachIds() []string {
@@ -3435,7 +3741,7 @@ type ControlNode struct {
 
 func (x *ControlNode) Reset() {
 	*x = ControlNode{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[47]
+	mi := &file_tarn_v1_operator_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3447,7 +3753,7 @@ func (x *ControlNode) String() string {
 func (*ControlNode) ProtoMessage() {}
 
 func (x *ControlNode) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[47]
+	mi := &file_tarn_v1_operator_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3460,7 +3766,7 @@ func (x *ControlNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ControlNode.ProtoReflect.Descriptor instead.
 func (*ControlNode) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ControlNode) GetId() string {
@@ -3531,7 +3837,7 @@ type OtherNode struct {
 
 func (x *OtherNode) Reset() {
 	*x = OtherNode{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[48]
+	mi := &file_tarn_v1_operator_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3543,7 +3849,7 @@ func (x *OtherNode) String() string {
 func (*OtherNode) ProtoMessage() {}
 
 func (x *OtherNode) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[48]
+	mi := &file_tarn_v1_operator_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3556,7 +3862,7 @@ func (x *OtherNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OtherNode.ProtoReflect.Descriptor instead.
 func (*OtherNode) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *OtherNode) GetId() string {
@@ -3611,7 +3917,7 @@ type TakeOverRequest struct {
 
 func (x *TakeOverRequest) Reset() {
 	*x = TakeOverRequest{}
-	mi := &file_tarn_v1_operator_proto_msgTypes[49]
+	mi := &file_tarn_v1_operator_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3623,7 +3929,7 @@ func (x *TakeOverRequest) String() string {
 func (*TakeOverRequest) ProtoMessage() {}
 
 func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_operator_proto_msgTypes[49]
+	mi := &file_tarn_v1_operator_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3636,7 +3942,7 @@ func (x *TakeOverRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TakeOverRequest.ProtoReflect.Descriptor instead.
 func (*TakeOverRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_operator_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *TakeOverRequest) GetOff() []string {
@@ -3696,7 +4002,34 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\vwaiting_for\x18\v \x01(\tR\n" +
 	"waitingFor\x125\n" +
 	"\vwait_reason\x18\x8f\x02 \x01(\x0e2\x13.tarn.v1.WaitReasonR\n" +
-	"waitReason\"i\n" +
+	"waitReason\"\xf1\x01\n" +
+	"\x13FailOverHostRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x17\n" +
+	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x124\n" +
+	"\bmax_loss\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\amaxLoss\x124\n" +
+	"\bconsents\x18\x04 \x03(\v2\x18.tarn.v1.FailoverConsentR\bconsents\x12\x16\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\x12-\n" +
+	"\x13attest_host_is_down\x18\x06 \x01(\bR\x10attestHostIsDown\"\x9c\x01\n" +
+	"\x0fFailoverConsent\x12\x19\n" +
+	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x1d\n" +
+	"\n" +
+	"replica_id\x18\x02 \x01(\tR\treplicaId\x12\x13\n" +
+	"\x05op_id\x18\x03 \x01(\tR\x04opId\x12\x1b\n" +
+	"\thead_guid\x18\x04 \x01(\x06R\bheadGuid\x12\x1d\n" +
+	"\n" +
+	"lost_guids\x18\x05 \x03(\x06R\tlostGuids\"\x88\x02\n" +
+	"\x14FailOverHostResponse\x124\n" +
+	"\x04plan\x18\x01 \x01(\v2 .tarn.v1.PreviewFailoverResponseR\x04plan\x124\n" +
+	"\bconsents\x18\x02 \x03(\v2\x18.tarn.v1.FailoverConsentR\bconsents\x12G\n" +
+	"\brefusals\x18\x03 \x03(\v2+.tarn.v1.FailOverHostResponse.RefusalsEntryR\brefusals\x1a;\n" +
+	"\rRefusalsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"c\n" +
+	"\x12ReplaceHostRequest\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x0e\n" +
+	"\x02by\x18\x02 \x01(\tR\x02by\x12\x14\n" +
+	"\x05force\x18\x03 \x01(\bR\x05force\x12\x17\n" +
+	"\adry_run\x18\x04 \x01(\bR\x06dryRun\"i\n" +
 	"\x10ListPoolsRequest\x126\n" +
 	"\vconsistency\x18\x01 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\x12\x1d\n" +
 	"\n" +
@@ -3953,7 +4286,7 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"\x1eFAILOVER_OBSTACLE_DATA_DAMAGED\x10\b\x12&\n" +
 	"\"FAILOVER_OBSTACLE_SNAPSHOT_MISSING\x10\t\x12\x1f\n" +
 	"\x1bFAILOVER_OBSTACLE_POOL_LOST\x10\n" +
-	"2\xdb\x04\n" +
+	"2\xe3\x05\n" +
 	"\vHostService\x12-\n" +
 	"\aGetHost\x12\x13.tarn.v1.GetRequest\x1a\r.tarn.v1.Host\x12B\n" +
 	"\tListHosts\x12\x19.tarn.v1.ListHostsRequest\x1a\x1a.tarn.v1.ListHostsResponse\x120\n" +
@@ -3961,7 +4294,9 @@ const file_tarn_v1_operator_proto_rawDesc = "" +
 	"EnableHost\x12\x13.tarn.v1.GetRequest\x1a\r.tarn.v1.Host\x129\n" +
 	"\vDisableHost\x12\x1b.tarn.v1.DisableHostRequest\x1a\r.tarn.v1.Host\x127\n" +
 	"\tDrainHost\x12\x1b.tarn.v1.DisableHostRequest\x1a\r.tarn.v1.Host\x12T\n" +
-	"\x0fPreviewFailover\x12\x1f.tarn.v1.PreviewFailoverRequest\x1a .tarn.v1.PreviewFailoverResponse\x121\n" +
+	"\x0fPreviewFailover\x12\x1f.tarn.v1.PreviewFailoverRequest\x1a .tarn.v1.PreviewFailoverResponse\x12K\n" +
+	"\fFailOverHost\x12\x1c.tarn.v1.FailOverHostRequest\x1a\x1d.tarn.v1.FailOverHostResponse\x129\n" +
+	"\vReplaceHost\x12\x1b.tarn.v1.ReplaceHostRequest\x1a\r.tarn.v1.Host\x121\n" +
 	"\n" +
 	"RemoveHost\x12\x13.tarn.v1.GetRequest\x1a\x0e.tarn.v1.Empty\x12B\n" +
 	"\tListPools\x12\x19.tarn.v1.ListPoolsRequest\x1a\x1a.tarn.v1.ListPoolsResponse\x12f\n" +
@@ -4009,7 +4344,7 @@ func file_tarn_v1_operator_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_operator_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_v1_operator_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
+var file_tarn_v1_operator_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
 var file_tarn_v1_operator_proto_goTypes = []any{
 	(FailoverObstacle)(0),                 // 0: tarn.v1.FailoverObstacle
 	(*ListHostsRequest)(nil),              // 1: tarn.v1.ListHostsRequest
@@ -4018,196 +4353,210 @@ var file_tarn_v1_operator_proto_goTypes = []any{
 	(*PreviewFailoverRequest)(nil),        // 4: tarn.v1.PreviewFailoverRequest
 	(*PreviewFailoverResponse)(nil),       // 5: tarn.v1.PreviewFailoverResponse
 	(*ShareFailover)(nil),                 // 6: tarn.v1.ShareFailover
-	(*ListPoolsRequest)(nil),              // 7: tarn.v1.ListPoolsRequest
-	(*ListPoolsResponse)(nil),             // 8: tarn.v1.ListPoolsResponse
-	(*PoolView)(nil),                      // 9: tarn.v1.PoolView
-	(*ListAvailabilityZonesRequest)(nil),  // 10: tarn.v1.ListAvailabilityZonesRequest
-	(*ListAvailabilityZonesResponse)(nil), // 11: tarn.v1.ListAvailabilityZonesResponse
-	(*GetStatusRequest)(nil),              // 12: tarn.v1.GetStatusRequest
-	(*ClusterStatus)(nil),                 // 13: tarn.v1.ClusterStatus
-	(*RaftServer)(nil),                    // 14: tarn.v1.RaftServer
-	(*ListRaftServersRequest)(nil),        // 15: tarn.v1.ListRaftServersRequest
-	(*ListRaftServersResponse)(nil),       // 16: tarn.v1.ListRaftServersResponse
-	(*AddRaftServerRequest)(nil),          // 17: tarn.v1.AddRaftServerRequest
-	(*RemoveRaftServerRequest)(nil),       // 18: tarn.v1.RemoveRaftServerRequest
-	(*CreateJoinTokenRequest)(nil),        // 19: tarn.v1.CreateJoinTokenRequest
-	(*CreateJoinTokenResponse)(nil),       // 20: tarn.v1.CreateJoinTokenResponse
-	(*ReadBackupRequest)(nil),             // 21: tarn.v1.ReadBackupRequest
-	(*ReadBackupResponse)(nil),            // 22: tarn.v1.ReadBackupResponse
-	(*ListAuditRecordsRequest)(nil),       // 23: tarn.v1.ListAuditRecordsRequest
-	(*ListAuditRecordsResponse)(nil),      // 24: tarn.v1.ListAuditRecordsResponse
-	(*CreateUserRequest)(nil),             // 25: tarn.v1.CreateUserRequest
-	(*RenewUserRequest)(nil),              // 26: tarn.v1.RenewUserRequest
-	(*ListJoinTokensRequest)(nil),         // 27: tarn.v1.ListJoinTokensRequest
-	(*ListJoinTokensResponse)(nil),        // 28: tarn.v1.ListJoinTokensResponse
-	(*JoinTokenInfo)(nil),                 // 29: tarn.v1.JoinTokenInfo
-	(*TestPolicyRequest)(nil),             // 30: tarn.v1.TestPolicyRequest
-	(*TestPolicyResponse)(nil),            // 31: tarn.v1.TestPolicyResponse
-	(*CreateUserResponse)(nil),            // 32: tarn.v1.CreateUserResponse
-	(*GetCurrentUserRequest)(nil),         // 33: tarn.v1.GetCurrentUserRequest
-	(*ListUsersRequest)(nil),              // 34: tarn.v1.ListUsersRequest
-	(*ListUsersResponse)(nil),             // 35: tarn.v1.ListUsersResponse
-	(*RevokeUserRequest)(nil),             // 36: tarn.v1.RevokeUserRequest
-	(*HelloRequest)(nil),                  // 37: tarn.v1.HelloRequest
-	(*HelloResponse)(nil),                 // 38: tarn.v1.HelloResponse
-	(*GetGossipKeysRequest)(nil),          // 39: tarn.v1.GetGossipKeysRequest
-	(*RotateGossipKeyRequest)(nil),        // 40: tarn.v1.RotateGossipKeyRequest
-	(*ExchangeGossipRequest)(nil),         // 41: tarn.v1.ExchangeGossipRequest
-	(*ExchangeGossipResponse)(nil),        // 42: tarn.v1.ExchangeGossipResponse
-	(*JoinRequest)(nil),                   // 43: tarn.v1.JoinRequest
-	(*RenewRequest)(nil),                  // 44: tarn.v1.RenewRequest
-	(*RenewResponse)(nil),                 // 45: tarn.v1.RenewResponse
-	(*JoinResponse)(nil),                  // 46: tarn.v1.JoinResponse
-	(*GetNodeRequest)(nil),                // 47: tarn.v1.GetNodeRequest
-	(*ControlNode)(nil),                   // 48: tarn.v1.ControlNode
-	(*OtherNode)(nil),                     // 49: tarn.v1.OtherNode
-	(*TakeOverRequest)(nil),               // 50: tarn.v1.TakeOverRequest
-	(Consistency)(0),                      // 51: tarn.v1.Consistency
-	(HostState)(0),                        // 52: tarn.v1.HostState
-	(*Host)(nil),                          // 53: tarn.v1.Host
-	(*durationpb.Duration)(nil),           // 54: google.protobuf.Duration
-	(MissingProof)(0),                     // 55: tarn.v1.MissingProof
-	(*LossReport)(nil),                    // 56: tarn.v1.LossReport
-	(WaitReason)(0),                       // 57: tarn.v1.WaitReason
-	(*Pool)(nil),                          // 58: tarn.v1.Pool
-	(HostAdminState)(0),                   // 59: tarn.v1.HostAdminState
-	(*AvailabilityZone)(nil),              // 60: tarn.v1.AvailabilityZone
-	(*Problem)(nil),                       // 61: tarn.v1.Problem
-	(*ProblemCount)(nil),                  // 62: tarn.v1.ProblemCount
-	(*timestamppb.Timestamp)(nil),         // 63: google.protobuf.Timestamp
-	(*AuditRecord)(nil),                   // 64: tarn.v1.AuditRecord
-	(*AuditLink)(nil),                     // 65: tarn.v1.AuditLink
-	(*User)(nil),                          // 66: tarn.v1.User
-	(*GossipKeyring)(nil),                 // 67: tarn.v1.GossipKeyring
-	(*GossipRoster)(nil),                  // 68: tarn.v1.GossipRoster
-	(*GossipState)(nil),                   // 69: tarn.v1.GossipState
-	(*GetRequest)(nil),                    // 70: tarn.v1.GetRequest
-	(*Empty)(nil),                         // 71: tarn.v1.Empty
-	(*GossipKeys)(nil),                    // 72: tarn.v1.GossipKeys
+	(*FailOverHostRequest)(nil),           // 7: tarn.v1.FailOverHostRequest
+	(*FailoverConsent)(nil),               // 8: tarn.v1.FailoverConsent
+	(*FailOverHostResponse)(nil),          // 9: tarn.v1.FailOverHostResponse
+	(*ReplaceHostRequest)(nil),            // 10: tarn.v1.ReplaceHostRequest
+	(*ListPoolsRequest)(nil),              // 11: tarn.v1.ListPoolsRequest
+	(*ListPoolsResponse)(nil),             // 12: tarn.v1.ListPoolsResponse
+	(*PoolView)(nil),                      // 13: tarn.v1.PoolView
+	(*ListAvailabilityZonesRequest)(nil),  // 14: tarn.v1.ListAvailabilityZonesRequest
+	(*ListAvailabilityZonesResponse)(nil), // 15: tarn.v1.ListAvailabilityZonesResponse
+	(*GetStatusRequest)(nil),              // 16: tarn.v1.GetStatusRequest
+	(*ClusterStatus)(nil),                 // 17: tarn.v1.ClusterStatus
+	(*RaftServer)(nil),                    // 18: tarn.v1.RaftServer
+	(*ListRaftServersRequest)(nil),        // 19: tarn.v1.ListRaftServersRequest
+	(*ListRaftServersResponse)(nil),       // 20: tarn.v1.ListRaftServersResponse
+	(*AddRaftServerRequest)(nil),          // 21: tarn.v1.AddRaftServerRequest
+	(*RemoveRaftServerRequest)(nil),       // 22: tarn.v1.RemoveRaftServerRequest
+	(*CreateJoinTokenRequest)(nil),        // 23: tarn.v1.CreateJoinTokenRequest
+	(*CreateJoinTokenResponse)(nil),       // 24: tarn.v1.CreateJoinTokenResponse
+	(*ReadBackupRequest)(nil),             // 25: tarn.v1.ReadBackupRequest
+	(*ReadBackupResponse)(nil),            // 26: tarn.v1.ReadBackupResponse
+	(*ListAuditRecordsRequest)(nil),       // 27: tarn.v1.ListAuditRecordsRequest
+	(*ListAuditRecordsResponse)(nil),      // 28: tarn.v1.ListAuditRecordsResponse
+	(*CreateUserRequest)(nil),             // 29: tarn.v1.CreateUserRequest
+	(*RenewUserRequest)(nil),              // 30: tarn.v1.RenewUserRequest
+	(*ListJoinTokensRequest)(nil),         // 31: tarn.v1.ListJoinTokensRequest
+	(*ListJoinTokensResponse)(nil),        // 32: tarn.v1.ListJoinTokensResponse
+	(*JoinTokenInfo)(nil),                 // 33: tarn.v1.JoinTokenInfo
+	(*TestPolicyRequest)(nil),             // 34: tarn.v1.TestPolicyRequest
+	(*TestPolicyResponse)(nil),            // 35: tarn.v1.TestPolicyResponse
+	(*CreateUserResponse)(nil),            // 36: tarn.v1.CreateUserResponse
+	(*GetCurrentUserRequest)(nil),         // 37: tarn.v1.GetCurrentUserRequest
+	(*ListUsersRequest)(nil),              // 38: tarn.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),             // 39: tarn.v1.ListUsersResponse
+	(*RevokeUserRequest)(nil),             // 40: tarn.v1.RevokeUserRequest
+	(*HelloRequest)(nil),                  // 41: tarn.v1.HelloRequest
+	(*HelloResponse)(nil),                 // 42: tarn.v1.HelloResponse
+	(*GetGossipKeysRequest)(nil),          // 43: tarn.v1.GetGossipKeysRequest
+	(*RotateGossipKeyRequest)(nil),        // 44: tarn.v1.RotateGossipKeyRequest
+	(*ExchangeGossipRequest)(nil),         // 45: tarn.v1.ExchangeGossipRequest
+	(*ExchangeGossipResponse)(nil),        // 46: tarn.v1.ExchangeGossipResponse
+	(*JoinRequest)(nil),                   // 47: tarn.v1.JoinRequest
+	(*RenewRequest)(nil),                  // 48: tarn.v1.RenewRequest
+	(*RenewResponse)(nil),                 // 49: tarn.v1.RenewResponse
+	(*JoinResponse)(nil),                  // 50: tarn.v1.JoinResponse
+	(*GetNodeRequest)(nil),                // 51: tarn.v1.GetNodeRequest
+	(*ControlNode)(nil),                   // 52: tarn.v1.ControlNode
+	(*OtherNode)(nil),                     // 53: tarn.v1.OtherNode
+	(*TakeOverRequest)(nil),               // 54: tarn.v1.TakeOverRequest
+	nil,                                   // 55: tarn.v1.FailOverHostResponse.RefusalsEntry
+	(Consistency)(0),                      // 56: tarn.v1.Consistency
+	(HostState)(0),                        // 57: tarn.v1.HostState
+	(*Host)(nil),                          // 58: tarn.v1.Host
+	(*durationpb.Duration)(nil),           // 59: google.protobuf.Duration
+	(MissingProof)(0),                     // 60: tarn.v1.MissingProof
+	(*LossReport)(nil),                    // 61: tarn.v1.LossReport
+	(WaitReason)(0),                       // 62: tarn.v1.WaitReason
+	(*Pool)(nil),                          // 63: tarn.v1.Pool
+	(HostAdminState)(0),                   // 64: tarn.v1.HostAdminState
+	(*AvailabilityZone)(nil),              // 65: tarn.v1.AvailabilityZone
+	(*Problem)(nil),                       // 66: tarn.v1.Problem
+	(*ProblemCount)(nil),                  // 67: tarn.v1.ProblemCount
+	(*timestamppb.Timestamp)(nil),         // 68: google.protobuf.Timestamp
+	(*AuditRecord)(nil),                   // 69: tarn.v1.AuditRecord
+	(*AuditLink)(nil),                     // 70: tarn.v1.AuditLink
+	(*User)(nil),                          // 71: tarn.v1.User
+	(*GossipKeyring)(nil),                 // 72: tarn.v1.GossipKeyring
+	(*GossipRoster)(nil),                  // 73: tarn.v1.GossipRoster
+	(*GossipState)(nil),                   // 74: tarn.v1.GossipState
+	(*GetRequest)(nil),                    // 75: tarn.v1.GetRequest
+	(*Empty)(nil),                         // 76: tarn.v1.Empty
+	(*GossipKeys)(nil),                    // 77: tarn.v1.GossipKeys
 }
 var file_tarn_v1_operator_proto_depIdxs = []int32{
-	51, // 0: tarn.v1.ListHostsRequest.consistency:type_name -> tarn.v1.Consistency
-	52, // 1: tarn.v1.ListHostsRequest.state:type_name -> tarn.v1.HostState
-	53, // 2: tarn.v1.ListHostsResponse.hosts:type_name -> tarn.v1.Host
-	53, // 3: tarn.v1.ListHostsResponse.refused_hosts:type_name -> tarn.v1.Host
-	54, // 4: tarn.v1.PreviewFailoverResponse.silent_for:type_name -> google.protobuf.Duration
-	54, // 5: tarn.v1.PreviewFailoverResponse.takeover_in:type_name -> google.protobuf.Duration
-	55, // 6: tarn.v1.PreviewFailoverResponse.missing_proof:type_name -> tarn.v1.MissingProof
+	56, // 0: tarn.v1.ListHostsRequest.consistency:type_name -> tarn.v1.Consistency
+	57, // 1: tarn.v1.ListHostsRequest.state:type_name -> tarn.v1.HostState
+	58, // 2: tarn.v1.ListHostsResponse.hosts:type_name -> tarn.v1.Host
+	58, // 3: tarn.v1.ListHostsResponse.refused_hosts:type_name -> tarn.v1.Host
+	59, // 4: tarn.v1.PreviewFailoverResponse.silent_for:type_name -> google.protobuf.Duration
+	59, // 5: tarn.v1.PreviewFailoverResponse.takeover_in:type_name -> google.protobuf.Duration
+	60, // 6: tarn.v1.PreviewFailoverResponse.missing_proof:type_name -> tarn.v1.MissingProof
 	6,  // 7: tarn.v1.PreviewFailoverResponse.shares:type_name -> tarn.v1.ShareFailover
 	0,  // 8: tarn.v1.ShareFailover.obstacles:type_name -> tarn.v1.FailoverObstacle
-	54, // 9: tarn.v1.ShareFailover.behind:type_name -> google.protobuf.Duration
-	56, // 10: tarn.v1.ShareFailover.loss:type_name -> tarn.v1.LossReport
-	57, // 11: tarn.v1.ShareFailover.wait_reason:type_name -> tarn.v1.WaitReason
-	51, // 12: tarn.v1.ListPoolsRequest.consistency:type_name -> tarn.v1.Consistency
-	9,  // 13: tarn.v1.ListPoolsResponse.pools:type_name -> tarn.v1.PoolView
-	58, // 14: tarn.v1.PoolView.pool:type_name -> tarn.v1.Pool
-	52, // 15: tarn.v1.PoolView.state:type_name -> tarn.v1.HostState
-	59, // 16: tarn.v1.PoolView.admin_state:type_name -> tarn.v1.HostAdminState
-	51, // 17: tarn.v1.ListAvailabilityZonesRequest.consistency:type_name -> tarn.v1.Consistency
-	60, // 18: tarn.v1.ListAvailabilityZonesResponse.availability_zones:type_name -> tarn.v1.AvailabilityZone
-	51, // 19: tarn.v1.GetStatusRequest.consistency:type_name -> tarn.v1.Consistency
-	14, // 20: tarn.v1.ClusterStatus.raft_servers:type_name -> tarn.v1.RaftServer
-	54, // 21: tarn.v1.ClusterStatus.worst_lag:type_name -> google.protobuf.Duration
-	61, // 22: tarn.v1.ClusterStatus.problem_details:type_name -> tarn.v1.Problem
-	62, // 23: tarn.v1.ClusterStatus.problem_counts:type_name -> tarn.v1.ProblemCount
-	54, // 24: tarn.v1.ClusterStatus.lease_wait:type_name -> google.protobuf.Duration
-	48, // 25: tarn.v1.ClusterStatus.node:type_name -> tarn.v1.ControlNode
-	54, // 26: tarn.v1.RaftServer.last_contact:type_name -> google.protobuf.Duration
-	14, // 27: tarn.v1.ListRaftServersResponse.servers:type_name -> tarn.v1.RaftServer
-	54, // 28: tarn.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
-	63, // 29: tarn.v1.CreateJoinTokenResponse.expires_at:type_name -> google.protobuf.Timestamp
-	51, // 30: tarn.v1.ListAuditRecordsRequest.consistency:type_name -> tarn.v1.Consistency
-	64, // 31: tarn.v1.ListAuditRecordsResponse.records:type_name -> tarn.v1.AuditRecord
-	65, // 32: tarn.v1.ListAuditRecordsResponse.links:type_name -> tarn.v1.AuditLink
-	54, // 33: tarn.v1.CreateUserRequest.ttl:type_name -> google.protobuf.Duration
-	54, // 34: tarn.v1.RenewUserRequest.ttl:type_name -> google.protobuf.Duration
-	51, // 35: tarn.v1.ListJoinTokensRequest.consistency:type_name -> tarn.v1.Consistency
-	29, // 36: tarn.v1.ListJoinTokensResponse.join_tokens:type_name -> tarn.v1.JoinTokenInfo
-	63, // 37: tarn.v1.JoinTokenInfo.expires_at:type_name -> google.protobuf.Timestamp
-	63, // 38: tarn.v1.JoinTokenInfo.created_at:type_name -> google.protobuf.Timestamp
-	66, // 39: tarn.v1.CreateUserResponse.user:type_name -> tarn.v1.User
-	51, // 40: tarn.v1.ListUsersRequest.consistency:type_name -> tarn.v1.Consistency
-	66, // 41: tarn.v1.ListUsersResponse.users:type_name -> tarn.v1.User
-	14, // 42: tarn.v1.HelloRequest.known:type_name -> tarn.v1.RaftServer
-	14, // 43: tarn.v1.HelloRequest.founders:type_name -> tarn.v1.RaftServer
-	14, // 44: tarn.v1.HelloResponse.known:type_name -> tarn.v1.RaftServer
-	67, // 45: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
-	68, // 46: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
-	69, // 47: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
-	67, // 48: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
-	63, // 49: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
-	14, // 50: tarn.v1.ControlNode.members:type_name -> tarn.v1.RaftServer
-	49, // 51: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
-	63, // 52: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
-	70, // 53: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
-	1,  // 54: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
-	70, // 55: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
-	3,  // 56: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
-	3,  // 57: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
-	4,  // 58: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
-	70, // 59: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
-	7,  // 60: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
-	10, // 61: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
-	12, // 62: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
-	15, // 63: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
-	17, // 64: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
-	18, // 65: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
-	19, // 66: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
-	27, // 67: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
-	70, // 68: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
-	21, // 69: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
-	23, // 70: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
-	25, // 71: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
-	34, // 72: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
-	26, // 73: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
-	30, // 74: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
-	33, // 75: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
-	36, // 76: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
-	37, // 77: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
-	39, // 78: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
-	40, // 79: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
-	41, // 80: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
-	47, // 81: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
-	50, // 82: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
-	43, // 83: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
-	44, // 84: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
-	53, // 85: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
-	2,  // 86: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
-	53, // 87: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
-	53, // 88: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
-	53, // 89: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
-	5,  // 90: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
-	71, // 91: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
-	8,  // 92: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
-	11, // 93: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
-	13, // 94: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
-	16, // 95: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
-	16, // 96: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	16, // 97: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
-	20, // 98: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
-	28, // 99: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
-	71, // 100: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
-	22, // 101: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
-	24, // 102: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
-	32, // 103: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
-	35, // 104: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
-	32, // 105: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
-	31, // 106: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
-	66, // 107: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
-	66, // 108: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
-	38, // 109: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
-	72, // 110: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
-	72, // 111: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
-	42, // 112: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
-	48, // 113: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
-	48, // 114: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
-	46, // 115: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
-	45, // 116: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
-	85, // [85:117] is the sub-list for method output_type
-	53, // [53:85] is the sub-list for method input_type
-	53, // [53:53] is the sub-list for extension type_name
-	53, // [53:53] is the sub-list for extension extendee
-	0,  // [0:53] is the sub-list for field type_name
+	59, // 9: tarn.v1.ShareFailover.behind:type_name -> google.protobuf.Duration
+	61, // 10: tarn.v1.ShareFailover.loss:type_name -> tarn.v1.LossReport
+	62, // 11: tarn.v1.ShareFailover.wait_reason:type_name -> tarn.v1.WaitReason
+	59, // 12: tarn.v1.FailOverHostRequest.max_loss:type_name -> google.protobuf.Duration
+	8,  // 13: tarn.v1.FailOverHostRequest.consents:type_name -> tarn.v1.FailoverConsent
+	5,  // 14: tarn.v1.FailOverHostResponse.plan:type_name -> tarn.v1.PreviewFailoverResponse
+	8,  // 15: tarn.v1.FailOverHostResponse.consents:type_name -> tarn.v1.FailoverConsent
+	55, // 16: tarn.v1.FailOverHostResponse.refusals:type_name -> tarn.v1.FailOverHostResponse.RefusalsEntry
+	56, // 17: tarn.v1.ListPoolsRequest.consistency:type_name -> tarn.v1.Consistency
+	13, // 18: tarn.v1.ListPoolsResponse.pools:type_name -> tarn.v1.PoolView
+	63, // 19: tarn.v1.PoolView.pool:type_name -> tarn.v1.Pool
+	57, // 20: tarn.v1.PoolView.state:type_name -> tarn.v1.HostState
+	64, // 21: tarn.v1.PoolView.admin_state:type_name -> tarn.v1.HostAdminState
+	56, // 22: tarn.v1.ListAvailabilityZonesRequest.consistency:type_name -> tarn.v1.Consistency
+	65, // 23: tarn.v1.ListAvailabilityZonesResponse.availability_zones:type_name -> tarn.v1.AvailabilityZone
+	56, // 24: tarn.v1.GetStatusRequest.consistency:type_name -> tarn.v1.Consistency
+	18, // 25: tarn.v1.ClusterStatus.raft_servers:type_name -> tarn.v1.RaftServer
+	59, // 26: tarn.v1.ClusterStatus.worst_lag:type_name -> google.protobuf.Duration
+	66, // 27: tarn.v1.ClusterStatus.problem_details:type_name -> tarn.v1.Problem
+	67, // 28: tarn.v1.ClusterStatus.problem_counts:type_name -> tarn.v1.ProblemCount
+	59, // 29: tarn.v1.ClusterStatus.lease_wait:type_name -> google.protobuf.Duration
+	52, // 30: tarn.v1.ClusterStatus.node:type_name -> tarn.v1.ControlNode
+	59, // 31: tarn.v1.RaftServer.last_contact:type_name -> google.protobuf.Duration
+	18, // 32: tarn.v1.ListRaftServersResponse.servers:type_name -> tarn.v1.RaftServer
+	59, // 33: tarn.v1.CreateJoinTokenRequest.ttl:type_name -> google.protobuf.Duration
+	68, // 34: tarn.v1.CreateJoinTokenResponse.expires_at:type_name -> google.protobuf.Timestamp
+	56, // 35: tarn.v1.ListAuditRecordsRequest.consistency:type_name -> tarn.v1.Consistency
+	69, // 36: tarn.v1.ListAuditRecordsResponse.records:type_name -> tarn.v1.AuditRecord
+	70, // 37: tarn.v1.ListAuditRecordsResponse.links:type_name -> tarn.v1.AuditLink
+	59, // 38: tarn.v1.CreateUserRequest.ttl:type_name -> google.protobuf.Duration
+	59, // 39: tarn.v1.RenewUserRequest.ttl:type_name -> google.protobuf.Duration
+	56, // 40: tarn.v1.ListJoinTokensRequest.consistency:type_name -> tarn.v1.Consistency
+	33, // 41: tarn.v1.ListJoinTokensResponse.join_tokens:type_name -> tarn.v1.JoinTokenInfo
+	68, // 42: tarn.v1.JoinTokenInfo.expires_at:type_name -> google.protobuf.Timestamp
+	68, // 43: tarn.v1.JoinTokenInfo.created_at:type_name -> google.protobuf.Timestamp
+	71, // 44: tarn.v1.CreateUserResponse.user:type_name -> tarn.v1.User
+	56, // 45: tarn.v1.ListUsersRequest.consistency:type_name -> tarn.v1.Consistency
+	71, // 46: tarn.v1.ListUsersResponse.users:type_name -> tarn.v1.User
+	18, // 47: tarn.v1.HelloRequest.known:type_name -> tarn.v1.RaftServer
+	18, // 48: tarn.v1.HelloRequest.founders:type_name -> tarn.v1.RaftServer
+	18, // 49: tarn.v1.HelloResponse.known:type_name -> tarn.v1.RaftServer
+	72, // 50: tarn.v1.ExchangeGossipRequest.keyring:type_name -> tarn.v1.GossipKeyring
+	73, // 51: tarn.v1.ExchangeGossipRequest.roster:type_name -> tarn.v1.GossipRoster
+	74, // 52: tarn.v1.ExchangeGossipResponse.state:type_name -> tarn.v1.GossipState
+	72, // 53: tarn.v1.ExchangeGossipResponse.keyring:type_name -> tarn.v1.GossipKeyring
+	68, // 54: tarn.v1.ControlNode.now:type_name -> google.protobuf.Timestamp
+	18, // 55: tarn.v1.ControlNode.members:type_name -> tarn.v1.RaftServer
+	53, // 56: tarn.v1.ControlNode.other:type_name -> tarn.v1.OtherNode
+	68, // 57: tarn.v1.OtherNode.said_off_at:type_name -> google.protobuf.Timestamp
+	75, // 58: tarn.v1.HostService.GetHost:input_type -> tarn.v1.GetRequest
+	1,  // 59: tarn.v1.HostService.ListHosts:input_type -> tarn.v1.ListHostsRequest
+	75, // 60: tarn.v1.HostService.EnableHost:input_type -> tarn.v1.GetRequest
+	3,  // 61: tarn.v1.HostService.DisableHost:input_type -> tarn.v1.DisableHostRequest
+	3,  // 62: tarn.v1.HostService.DrainHost:input_type -> tarn.v1.DisableHostRequest
+	4,  // 63: tarn.v1.HostService.PreviewFailover:input_type -> tarn.v1.PreviewFailoverRequest
+	7,  // 64: tarn.v1.HostService.FailOverHost:input_type -> tarn.v1.FailOverHostRequest
+	10, // 65: tarn.v1.HostService.ReplaceHost:input_type -> tarn.v1.ReplaceHostRequest
+	75, // 66: tarn.v1.HostService.RemoveHost:input_type -> tarn.v1.GetRequest
+	11, // 67: tarn.v1.HostService.ListPools:input_type -> tarn.v1.ListPoolsRequest
+	14, // 68: tarn.v1.HostService.ListAvailabilityZones:input_type -> tarn.v1.ListAvailabilityZonesRequest
+	16, // 69: tarn.v1.OperatorService.GetStatus:input_type -> tarn.v1.GetStatusRequest
+	19, // 70: tarn.v1.OperatorService.ListRaftServers:input_type -> tarn.v1.ListRaftServersRequest
+	21, // 71: tarn.v1.OperatorService.AddRaftServer:input_type -> tarn.v1.AddRaftServerRequest
+	22, // 72: tarn.v1.OperatorService.RemoveRaftServer:input_type -> tarn.v1.RemoveRaftServerRequest
+	23, // 73: tarn.v1.OperatorService.CreateJoinToken:input_type -> tarn.v1.CreateJoinTokenRequest
+	31, // 74: tarn.v1.OperatorService.ListJoinTokens:input_type -> tarn.v1.ListJoinTokensRequest
+	75, // 75: tarn.v1.OperatorService.RevokeJoinToken:input_type -> tarn.v1.GetRequest
+	25, // 76: tarn.v1.OperatorService.ReadBackup:input_type -> tarn.v1.ReadBackupRequest
+	27, // 77: tarn.v1.OperatorService.ListAuditRecords:input_type -> tarn.v1.ListAuditRecordsRequest
+	29, // 78: tarn.v1.OperatorService.CreateUser:input_type -> tarn.v1.CreateUserRequest
+	38, // 79: tarn.v1.OperatorService.ListUsers:input_type -> tarn.v1.ListUsersRequest
+	30, // 80: tarn.v1.OperatorService.RenewUser:input_type -> tarn.v1.RenewUserRequest
+	34, // 81: tarn.v1.OperatorService.TestPolicy:input_type -> tarn.v1.TestPolicyRequest
+	37, // 82: tarn.v1.OperatorService.GetCurrentUser:input_type -> tarn.v1.GetCurrentUserRequest
+	40, // 83: tarn.v1.OperatorService.RevokeUser:input_type -> tarn.v1.RevokeUserRequest
+	41, // 84: tarn.v1.OperatorService.Hello:input_type -> tarn.v1.HelloRequest
+	43, // 85: tarn.v1.OperatorService.GetGossipKeys:input_type -> tarn.v1.GetGossipKeysRequest
+	44, // 86: tarn.v1.OperatorService.RotateGossipKey:input_type -> tarn.v1.RotateGossipKeyRequest
+	45, // 87: tarn.v1.OperatorService.ExchangeGossip:input_type -> tarn.v1.ExchangeGossipRequest
+	51, // 88: tarn.v1.OperatorService.GetNode:input_type -> tarn.v1.GetNodeRequest
+	54, // 89: tarn.v1.OperatorService.TakeOver:input_type -> tarn.v1.TakeOverRequest
+	47, // 90: tarn.v1.JoinService.Join:input_type -> tarn.v1.JoinRequest
+	48, // 91: tarn.v1.JoinService.Renew:input_type -> tarn.v1.RenewRequest
+	58, // 92: tarn.v1.HostService.GetHost:output_type -> tarn.v1.Host
+	2,  // 93: tarn.v1.HostService.ListHosts:output_type -> tarn.v1.ListHostsResponse
+	58, // 94: tarn.v1.HostService.EnableHost:output_type -> tarn.v1.Host
+	58, // 95: tarn.v1.HostService.DisableHost:output_type -> tarn.v1.Host
+	58, // 96: tarn.v1.HostService.DrainHost:output_type -> tarn.v1.Host
+	5,  // 97: tarn.v1.HostService.PreviewFailover:output_type -> tarn.v1.PreviewFailoverResponse
+	9,  // 98: tarn.v1.HostService.FailOverHost:output_type -> tarn.v1.FailOverHostResponse
+	58, // 99: tarn.v1.HostService.ReplaceHost:output_type -> tarn.v1.Host
+	76, // 100: tarn.v1.HostService.RemoveHost:output_type -> tarn.v1.Empty
+	12, // 101: tarn.v1.HostService.ListPools:output_type -> tarn.v1.ListPoolsResponse
+	15, // 102: tarn.v1.HostService.ListAvailabilityZones:output_type -> tarn.v1.ListAvailabilityZonesResponse
+	17, // 103: tarn.v1.OperatorService.GetStatus:output_type -> tarn.v1.ClusterStatus
+	20, // 104: tarn.v1.OperatorService.ListRaftServers:output_type -> tarn.v1.ListRaftServersResponse
+	20, // 105: tarn.v1.OperatorService.AddRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	20, // 106: tarn.v1.OperatorService.RemoveRaftServer:output_type -> tarn.v1.ListRaftServersResponse
+	24, // 107: tarn.v1.OperatorService.CreateJoinToken:output_type -> tarn.v1.CreateJoinTokenResponse
+	32, // 108: tarn.v1.OperatorService.ListJoinTokens:output_type -> tarn.v1.ListJoinTokensResponse
+	76, // 109: tarn.v1.OperatorService.RevokeJoinToken:output_type -> tarn.v1.Empty
+	26, // 110: tarn.v1.OperatorService.ReadBackup:output_type -> tarn.v1.ReadBackupResponse
+	28, // 111: tarn.v1.OperatorService.ListAuditRecords:output_type -> tarn.v1.ListAuditRecordsResponse
+	36, // 112: tarn.v1.OperatorService.CreateUser:output_type -> tarn.v1.CreateUserResponse
+	39, // 113: tarn.v1.OperatorService.ListUsers:output_type -> tarn.v1.ListUsersResponse
+	36, // 114: tarn.v1.OperatorService.RenewUser:output_type -> tarn.v1.CreateUserResponse
+	35, // 115: tarn.v1.OperatorService.TestPolicy:output_type -> tarn.v1.TestPolicyResponse
+	71, // 116: tarn.v1.OperatorService.GetCurrentUser:output_type -> tarn.v1.User
+	71, // 117: tarn.v1.OperatorService.RevokeUser:output_type -> tarn.v1.User
+	42, // 118: tarn.v1.OperatorService.Hello:output_type -> tarn.v1.HelloResponse
+	77, // 119: tarn.v1.OperatorService.GetGossipKeys:output_type -> tarn.v1.GossipKeys
+	77, // 120: tarn.v1.OperatorService.RotateGossipKey:output_type -> tarn.v1.GossipKeys
+	46, // 121: tarn.v1.OperatorService.ExchangeGossip:output_type -> tarn.v1.ExchangeGossipResponse
+	52, // 122: tarn.v1.OperatorService.GetNode:output_type -> tarn.v1.ControlNode
+	52, // 123: tarn.v1.OperatorService.TakeOver:output_type -> tarn.v1.ControlNode
+	50, // 124: tarn.v1.JoinService.Join:output_type -> tarn.v1.JoinResponse
+	49, // 125: tarn.v1.JoinService.Renew:output_type -> tarn.v1.RenewResponse
+	92, // [92:126] is the sub-list for method output_type
+	58, // [58:92] is the sub-list for method input_type
+	58, // [58:58] is the sub-list for extension type_name
+	58, // [58:58] is the sub-list for extension extendee
+	0,  // [0:58] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_operator_proto_init() }
@@ -4226,7 +4575,7 @@ func file_tarn_v1_operator_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_operator_proto_rawDesc), len(file_tarn_v1_operator_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   50,
+			NumMessages:   55,
 			NumExtensions: 0,
 			NumServices:   3,
 		},

@@ -1105,6 +1105,293 @@ func (x *ManagePreview) GetCopy() *ManageFinding {
 	return nil
 }
 
+type ReplicateDatasetRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Full name of the dataset.
+	Dataset string `protobuf:"bytes,1,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	// Name or id of the host that has it. It may be empty in a cluster of two hosts.
+	FromHost string `protobuf:"bytes,2,opt,name=from_host,json=fromHost,proto3" json:"from_host,omitempty"`
+	// The host for the copy, as HOST or HOST#POOL. The pool defaults to the one with the source pool's
+	// name, else to the one with most free space.
+	ToHost string `protobuf:"bytes,3,opt,name=to_host,json=toHost,proto3" json:"to_host,omitempty"`
+	// Addresses or prefixes of the NFS clients that may write.
+	Allow []string `protobuf:"bytes,4,rep,name=allow,proto3" json:"allow,omitempty"`
+	// An existing copy of the dataset on to_host, or "none". If empty, it is found by its snapshots.
+	Copy string `protobuf:"bytes,5,opt,name=copy,proto3" json:"copy,omitempty"`
+	// Name of the share. Default: the last component of the dataset's name.
+	Name string `protobuf:"bytes,6,opt,name=name,proto3" json:"name,omitempty"`
+	// Id or name. Default: a type with a readable copy, which is created if it does not exist.
+	ShareType string `protobuf:"bytes,7,opt,name=share_type,json=shareType,proto3" json:"share_type,omitempty"`
+	// Retention policy of the share, or "none". Default: the type's, else 15m:all,2h:5m,48h:1h,30d:1d.
+	Keep string `protobuf:"bytes,8,opt,name=keep,proto3" json:"keep,omitempty"`
+	// See CreateReplicaRequest.keep and no_history. They do not change a replica that exists.
+	KeepCopy  string `protobuf:"bytes,9,opt,name=keep_copy,json=keepCopy,proto3" json:"keep_copy,omitempty"`
+	NoHistory bool   `protobuf:"varint,10,opt,name=no_history,json=noHistory,proto3" json:"no_history,omitempty"`
+	// Change nothing, and return the plan.
+	DryRun bool `protobuf:"varint,11,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// See ManageSharePreviewRequest.max_wait.
+	MaxWait       *durationpb.Duration `protobuf:"bytes,12,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplicateDatasetRequest) Reset() {
+	*x = ReplicateDatasetRequest{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplicateDatasetRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplicateDatasetRequest) ProtoMessage() {}
+
+func (x *ReplicateDatasetRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplicateDatasetRequest.ProtoReflect.Descriptor instead.
+func (*ReplicateDatasetRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ReplicateDatasetRequest) GetDataset() string {
+	if x != nil {
+		return x.Dataset
+	}
+	return ""
+}
+
+func (x *ReplicateDatasetRequest) GetFromHost() string {
+	if x != nil {
+		return x.FromHost
+	}
+	return ""
+}
+
+func (x *ReplicateDatasetRequest) GetToHost() string {
+	if x != nil {
+		return x.ToHost
+	}
+	return ""
+}
+
+func (x *ReplicateDatasetRequest) GetAllow() []string {
+	if x != nil {
+		return x.Allow
+	}
+	return nil
+}
+
+func (x *ReplicateDatasetRequest) GetCopy() string {
+	if x != nil {
+		return x.Copy
+	}
+	return ""
+}
+
+func (x *ReplicateDatasetRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ReplicateDatasetRequest) GetShareType() string {
+	if x != nil {
+		return x.ShareType
+	}
+	return ""
+}
+
+func (x *ReplicateDatasetRequest) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+func (x *ReplicateDatasetRequest) GetKeepCopy() string {
+	if x != nil {
+		return x.KeepCopy
+	}
+	return ""
+}
+
+func (x *ReplicateDatasetRequest) GetNoHistory() bool {
+	if x != nil {
+		return x.NoHistory
+	}
+	return false
+}
+
+func (x *ReplicateDatasetRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+func (x *ReplicateDatasetRequest) GetMaxWait() *durationpb.Duration {
+	if x != nil {
+		return x.MaxWait
+	}
+	return nil
+}
+
+type ReplicateDatasetResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The request for the next call: without dry_run, and with the hosts, pool and copy that were chosen.
+	Request *ReplicateDatasetRequest `protobuf:"bytes,1,opt,name=request,proto3" json:"request,omitempty"`
+	// Set if the dataset was not a share before this call.
+	Plan *ReplicatePlan `protobuf:"bytes,2,opt,name=plan,proto3" json:"plan,omitempty"`
+	// Set once the adoption has begun. The other steps wait until its status is AVAILABLE.
+	Share *Share `protobuf:"bytes,3,opt,name=share,proto3" json:"share,omitempty"`
+	// The access rules that this call has made.
+	AccessRules []*AccessRule `protobuf:"bytes,4,rep,name=access_rules,json=accessRules,proto3" json:"access_rules,omitempty"`
+	// The copy. The cluster fills it without further calls.
+	Replica       *Replica `protobuf:"bytes,5,opt,name=replica,proto3" json:"replica,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplicateDatasetResponse) Reset() {
+	*x = ReplicateDatasetResponse{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplicateDatasetResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplicateDatasetResponse) ProtoMessage() {}
+
+func (x *ReplicateDatasetResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplicateDatasetResponse.ProtoReflect.Descriptor instead.
+func (*ReplicateDatasetResponse) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ReplicateDatasetResponse) GetRequest() *ReplicateDatasetRequest {
+	if x != nil {
+		return x.Request
+	}
+	return nil
+}
+
+func (x *ReplicateDatasetResponse) GetPlan() *ReplicatePlan {
+	if x != nil {
+		return x.Plan
+	}
+	return nil
+}
+
+func (x *ReplicateDatasetResponse) GetShare() *Share {
+	if x != nil {
+		return x.Share
+	}
+	return nil
+}
+
+func (x *ReplicateDatasetResponse) GetAccessRules() []*AccessRule {
+	if x != nil {
+		return x.AccessRules
+	}
+	return nil
+}
+
+func (x *ReplicateDatasetResponse) GetReplica() *Replica {
+	if x != nil {
+		return x.Replica
+	}
+	return nil
+}
+
+type ReplicatePlan struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The share's type and retention policy.
+	ShareType string `protobuf:"bytes,1,opt,name=share_type,json=shareType,proto3" json:"share_type,omitempty"`
+	Keep      string `protobuf:"bytes,2,opt,name=keep,proto3" json:"keep,omitempty"`
+	// The findings about the dataset and its existing copy.
+	Preview       *ManagePreview `protobuf:"bytes,3,opt,name=preview,proto3" json:"preview,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplicatePlan) Reset() {
+	*x = ReplicatePlan{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplicatePlan) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplicatePlan) ProtoMessage() {}
+
+func (x *ReplicatePlan) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplicatePlan.ProtoReflect.Descriptor instead.
+func (*ReplicatePlan) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *ReplicatePlan) GetShareType() string {
+	if x != nil {
+		return x.ShareType
+	}
+	return ""
+}
+
+func (x *ReplicatePlan) GetKeep() string {
+	if x != nil {
+		return x.Keep
+	}
+	return ""
+}
+
+func (x *ReplicatePlan) GetPreview() *ManagePreview {
+	if x != nil {
+		return x.Preview
+	}
+	return nil
+}
+
 type UnmanageShareRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1115,7 +1402,7 @@ type UnmanageShareRequest struct {
 
 func (x *UnmanageShareRequest) Reset() {
 	*x = UnmanageShareRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[14]
+	mi := &file_tarn_v1_shares_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1127,7 +1414,7 @@ func (x *UnmanageShareRequest) String() string {
 func (*UnmanageShareRequest) ProtoMessage() {}
 
 func (x *UnmanageShareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[14]
+	mi := &file_tarn_v1_shares_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1140,7 +1427,7 @@ func (x *UnmanageShareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmanageShareRequest.ProtoReflect.Descriptor instead.
 func (*UnmanageShareRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{14}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *UnmanageShareRequest) GetId() string {
@@ -1187,7 +1474,7 @@ type ListSharesRequest struct {
 
 func (x *ListSharesRequest) Reset() {
 	*x = ListSharesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[15]
+	mi := &file_tarn_v1_shares_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1199,7 +1486,7 @@ func (x *ListSharesRequest) String() string {
 func (*ListSharesRequest) ProtoMessage() {}
 
 func (x *ListSharesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[15]
+	mi := &file_tarn_v1_shares_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1212,7 +1499,7 @@ func (x *ListSharesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSharesRequest.ProtoReflect.Descriptor instead.
 func (*ListSharesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{15}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ListSharesRequest) GetLimit() int32 {
@@ -1331,7 +1618,7 @@ type ListSharesResponse struct {
 
 func (x *ListSharesResponse) Reset() {
 	*x = ListSharesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[16]
+	mi := &file_tarn_v1_shares_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1343,7 +1630,7 @@ func (x *ListSharesResponse) String() string {
 func (*ListSharesResponse) ProtoMessage() {}
 
 func (x *ListSharesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[16]
+	mi := &file_tarn_v1_shares_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1356,7 +1643,7 @@ func (x *ListSharesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSharesResponse.ProtoReflect.Descriptor instead.
 func (*ListSharesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{16}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ListSharesResponse) GetShares() []*Share {
@@ -1393,7 +1680,7 @@ type UpdateShareRequest struct {
 
 func (x *UpdateShareRequest) Reset() {
 	*x = UpdateShareRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[17]
+	mi := &file_tarn_v1_shares_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1405,7 +1692,7 @@ func (x *UpdateShareRequest) String() string {
 func (*UpdateShareRequest) ProtoMessage() {}
 
 func (x *UpdateShareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[17]
+	mi := &file_tarn_v1_shares_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1418,7 +1705,7 @@ func (x *UpdateShareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateShareRequest.ProtoReflect.Descriptor instead.
 func (*UpdateShareRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{17}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *UpdateShareRequest) GetId() string {
@@ -1480,7 +1767,7 @@ type SetShareSpecsRequest struct {
 
 func (x *SetShareSpecsRequest) Reset() {
 	*x = SetShareSpecsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[18]
+	mi := &file_tarn_v1_shares_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1492,7 +1779,7 @@ func (x *SetShareSpecsRequest) String() string {
 func (*SetShareSpecsRequest) ProtoMessage() {}
 
 func (x *SetShareSpecsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[18]
+	mi := &file_tarn_v1_shares_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1505,7 +1792,7 @@ func (x *SetShareSpecsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetShareSpecsRequest.ProtoReflect.Descriptor instead.
 func (*SetShareSpecsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{18}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SetShareSpecsRequest) GetId() string {
@@ -1574,7 +1861,7 @@ type SetShareSpecsResponse struct {
 
 func (x *SetShareSpecsResponse) Reset() {
 	*x = SetShareSpecsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[19]
+	mi := &file_tarn_v1_shares_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1586,7 +1873,7 @@ func (x *SetShareSpecsResponse) String() string {
 func (*SetShareSpecsResponse) ProtoMessage() {}
 
 func (x *SetShareSpecsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[19]
+	mi := &file_tarn_v1_shares_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1599,7 +1886,7 @@ func (x *SetShareSpecsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetShareSpecsResponse.ProtoReflect.Descriptor instead.
 func (*SetShareSpecsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{19}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SetShareSpecsResponse) GetShare() *Share {
@@ -1639,7 +1926,7 @@ type ShareSpecsChange struct {
 
 func (x *ShareSpecsChange) Reset() {
 	*x = ShareSpecsChange{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[20]
+	mi := &file_tarn_v1_shares_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1651,7 +1938,7 @@ func (x *ShareSpecsChange) String() string {
 func (*ShareSpecsChange) ProtoMessage() {}
 
 func (x *ShareSpecsChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[20]
+	mi := &file_tarn_v1_shares_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1664,7 +1951,7 @@ func (x *ShareSpecsChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareSpecsChange.ProtoReflect.Descriptor instead.
 func (*ShareSpecsChange) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{20}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ShareSpecsChange) GetShareId() string {
@@ -1735,7 +2022,7 @@ type SpecChange struct {
 
 func (x *SpecChange) Reset() {
 	*x = SpecChange{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[21]
+	mi := &file_tarn_v1_shares_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1747,7 +2034,7 @@ func (x *SpecChange) String() string {
 func (*SpecChange) ProtoMessage() {}
 
 func (x *SpecChange) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[21]
+	mi := &file_tarn_v1_shares_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1760,7 +2047,7 @@ func (x *SpecChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpecChange.ProtoReflect.Descriptor instead.
 func (*SpecChange) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{21}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SpecChange) GetKey() string {
@@ -1796,7 +2083,7 @@ type UnmetPromise struct {
 
 func (x *UnmetPromise) Reset() {
 	*x = UnmetPromise{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[22]
+	mi := &file_tarn_v1_shares_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1808,7 +2095,7 @@ func (x *UnmetPromise) String() string {
 func (*UnmetPromise) ProtoMessage() {}
 
 func (x *UnmetPromise) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[22]
+	mi := &file_tarn_v1_shares_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1821,7 +2108,7 @@ func (x *UnmetPromise) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmetPromise.ProtoReflect.Descriptor instead.
 func (*UnmetPromise) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{22}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *UnmetPromise) GetReplicaId() string {
@@ -1861,7 +2148,7 @@ type ApplyShareTypePreviewRequest struct {
 
 func (x *ApplyShareTypePreviewRequest) Reset() {
 	*x = ApplyShareTypePreviewRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[23]
+	mi := &file_tarn_v1_shares_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1873,7 +2160,7 @@ func (x *ApplyShareTypePreviewRequest) String() string {
 func (*ApplyShareTypePreviewRequest) ProtoMessage() {}
 
 func (x *ApplyShareTypePreviewRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[23]
+	mi := &file_tarn_v1_shares_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1886,7 +2173,7 @@ func (x *ApplyShareTypePreviewRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyShareTypePreviewRequest.ProtoReflect.Descriptor instead.
 func (*ApplyShareTypePreviewRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{23}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ApplyShareTypePreviewRequest) GetId() string {
@@ -1937,7 +2224,7 @@ type ApplyShareTypePreviewResponse struct {
 
 func (x *ApplyShareTypePreviewResponse) Reset() {
 	*x = ApplyShareTypePreviewResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[24]
+	mi := &file_tarn_v1_shares_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1949,7 +2236,7 @@ func (x *ApplyShareTypePreviewResponse) String() string {
 func (*ApplyShareTypePreviewResponse) ProtoMessage() {}
 
 func (x *ApplyShareTypePreviewResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[24]
+	mi := &file_tarn_v1_shares_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1962,7 +2249,7 @@ func (x *ApplyShareTypePreviewResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApplyShareTypePreviewResponse.ProtoReflect.Descriptor instead.
 func (*ApplyShareTypePreviewResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{24}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ApplyShareTypePreviewResponse) GetChanges() []*ShareSpecsChange {
@@ -1998,7 +2285,7 @@ type DeleteShareRequest struct {
 
 func (x *DeleteShareRequest) Reset() {
 	*x = DeleteShareRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[25]
+	mi := &file_tarn_v1_shares_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2010,7 +2297,7 @@ func (x *DeleteShareRequest) String() string {
 func (*DeleteShareRequest) ProtoMessage() {}
 
 func (x *DeleteShareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[25]
+	mi := &file_tarn_v1_shares_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2023,7 +2310,7 @@ func (x *DeleteShareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShareRequest.ProtoReflect.Descriptor instead.
 func (*DeleteShareRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{25}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *DeleteShareRequest) GetId() string {
@@ -2057,7 +2344,7 @@ type SoftDeleteShareRequest struct {
 
 func (x *SoftDeleteShareRequest) Reset() {
 	*x = SoftDeleteShareRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[26]
+	mi := &file_tarn_v1_shares_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2069,7 +2356,7 @@ func (x *SoftDeleteShareRequest) String() string {
 func (*SoftDeleteShareRequest) ProtoMessage() {}
 
 func (x *SoftDeleteShareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[26]
+	mi := &file_tarn_v1_shares_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2082,7 +2369,7 @@ func (x *SoftDeleteShareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SoftDeleteShareRequest.ProtoReflect.Descriptor instead.
 func (*SoftDeleteShareRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{26}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *SoftDeleteShareRequest) GetId() string {
@@ -2114,7 +2401,7 @@ type RevertShareRequest struct {
 
 func (x *RevertShareRequest) Reset() {
 	*x = RevertShareRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[27]
+	mi := &file_tarn_v1_shares_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2126,7 +2413,7 @@ func (x *RevertShareRequest) String() string {
 func (*RevertShareRequest) ProtoMessage() {}
 
 func (x *RevertShareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[27]
+	mi := &file_tarn_v1_shares_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2139,7 +2426,7 @@ func (x *RevertShareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevertShareRequest.ProtoReflect.Descriptor instead.
 func (*RevertShareRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{27}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RevertShareRequest) GetId() string {
@@ -2180,7 +2467,7 @@ type ResizeShareRequest struct {
 
 func (x *ResizeShareRequest) Reset() {
 	*x = ResizeShareRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[28]
+	mi := &file_tarn_v1_shares_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2192,7 +2479,7 @@ func (x *ResizeShareRequest) String() string {
 func (*ResizeShareRequest) ProtoMessage() {}
 
 func (x *ResizeShareRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[28]
+	mi := &file_tarn_v1_shares_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2205,7 +2492,7 @@ func (x *ResizeShareRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizeShareRequest.ProtoReflect.Descriptor instead.
 func (*ResizeShareRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{28}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ResizeShareRequest) GetId() string {
@@ -2234,7 +2521,7 @@ type AcknowledgeLossRequest struct {
 
 func (x *AcknowledgeLossRequest) Reset() {
 	*x = AcknowledgeLossRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[29]
+	mi := &file_tarn_v1_shares_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2246,7 +2533,7 @@ func (x *AcknowledgeLossRequest) String() string {
 func (*AcknowledgeLossRequest) ProtoMessage() {}
 
 func (x *AcknowledgeLossRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[29]
+	mi := &file_tarn_v1_shares_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2259,7 +2546,7 @@ func (x *AcknowledgeLossRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcknowledgeLossRequest.ProtoReflect.Descriptor instead.
 func (*AcknowledgeLossRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{29}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *AcknowledgeLossRequest) GetId() string {
@@ -2288,7 +2575,7 @@ type SetMetadataRequest struct {
 
 func (x *SetMetadataRequest) Reset() {
 	*x = SetMetadataRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[30]
+	mi := &file_tarn_v1_shares_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2300,7 +2587,7 @@ func (x *SetMetadataRequest) String() string {
 func (*SetMetadataRequest) ProtoMessage() {}
 
 func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[30]
+	mi := &file_tarn_v1_shares_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2313,7 +2600,7 @@ func (x *SetMetadataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetMetadataRequest.ProtoReflect.Descriptor instead.
 func (*SetMetadataRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{30}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SetMetadataRequest) GetId() string {
@@ -2347,7 +2634,7 @@ type UnsetMetadataRequest struct {
 
 func (x *UnsetMetadataRequest) Reset() {
 	*x = UnsetMetadataRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[31]
+	mi := &file_tarn_v1_shares_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2359,7 +2646,7 @@ func (x *UnsetMetadataRequest) String() string {
 func (*UnsetMetadataRequest) ProtoMessage() {}
 
 func (x *UnsetMetadataRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[31]
+	mi := &file_tarn_v1_shares_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2372,7 +2659,7 @@ func (x *UnsetMetadataRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnsetMetadataRequest.ProtoReflect.Descriptor instead.
 func (*UnsetMetadataRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{31}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *UnsetMetadataRequest) GetId() string {
@@ -2399,7 +2686,7 @@ type ResetStatusRequest struct {
 
 func (x *ResetStatusRequest) Reset() {
 	*x = ResetStatusRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[32]
+	mi := &file_tarn_v1_shares_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2411,7 +2698,7 @@ func (x *ResetStatusRequest) String() string {
 func (*ResetStatusRequest) ProtoMessage() {}
 
 func (x *ResetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[32]
+	mi := &file_tarn_v1_shares_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2424,7 +2711,7 @@ func (x *ResetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetStatusRequest.ProtoReflect.Descriptor instead.
 func (*ResetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{32}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ResetStatusRequest) GetId() string {
@@ -2451,7 +2738,7 @@ type ResetReplicaStateRequest struct {
 
 func (x *ResetReplicaStateRequest) Reset() {
 	*x = ResetReplicaStateRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[33]
+	mi := &file_tarn_v1_shares_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2463,7 +2750,7 @@ func (x *ResetReplicaStateRequest) String() string {
 func (*ResetReplicaStateRequest) ProtoMessage() {}
 
 func (x *ResetReplicaStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[33]
+	mi := &file_tarn_v1_shares_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2476,7 +2763,7 @@ func (x *ResetReplicaStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResetReplicaStateRequest.ProtoReflect.Descriptor instead.
 func (*ResetReplicaStateRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{33}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ResetReplicaStateRequest) GetId() string {
@@ -2502,7 +2789,7 @@ type ListExportLocationsResponse struct {
 
 func (x *ListExportLocationsResponse) Reset() {
 	*x = ListExportLocationsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[34]
+	mi := &file_tarn_v1_shares_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2514,7 +2801,7 @@ func (x *ListExportLocationsResponse) String() string {
 func (*ListExportLocationsResponse) ProtoMessage() {}
 
 func (x *ListExportLocationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[34]
+	mi := &file_tarn_v1_shares_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2527,7 +2814,7 @@ func (x *ListExportLocationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListExportLocationsResponse.ProtoReflect.Descriptor instead.
 func (*ListExportLocationsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{34}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *ListExportLocationsResponse) GetExportLocations() []*ExportLocation {
@@ -2560,7 +2847,7 @@ type CreateReplicaRequest struct {
 
 func (x *CreateReplicaRequest) Reset() {
 	*x = CreateReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[35]
+	mi := &file_tarn_v1_shares_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2572,7 +2859,7 @@ func (x *CreateReplicaRequest) String() string {
 func (*CreateReplicaRequest) ProtoMessage() {}
 
 func (x *CreateReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[35]
+	mi := &file_tarn_v1_shares_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2585,7 +2872,7 @@ func (x *CreateReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateReplicaRequest.ProtoReflect.Descriptor instead.
 func (*CreateReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{35}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *CreateReplicaRequest) GetId() string {
@@ -2662,7 +2949,7 @@ type SetReplicaKeepRequest struct {
 
 func (x *SetReplicaKeepRequest) Reset() {
 	*x = SetReplicaKeepRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[36]
+	mi := &file_tarn_v1_shares_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2674,7 +2961,7 @@ func (x *SetReplicaKeepRequest) String() string {
 func (*SetReplicaKeepRequest) ProtoMessage() {}
 
 func (x *SetReplicaKeepRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[36]
+	mi := &file_tarn_v1_shares_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2687,7 +2974,7 @@ func (x *SetReplicaKeepRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetReplicaKeepRequest.ProtoReflect.Descriptor instead.
 func (*SetReplicaKeepRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{36}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *SetReplicaKeepRequest) GetId() string {
@@ -2722,7 +3009,7 @@ type ListReplicasRequest struct {
 
 func (x *ListReplicasRequest) Reset() {
 	*x = ListReplicasRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[37]
+	mi := &file_tarn_v1_shares_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2734,7 +3021,7 @@ func (x *ListReplicasRequest) String() string {
 func (*ListReplicasRequest) ProtoMessage() {}
 
 func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[37]
+	mi := &file_tarn_v1_shares_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2747,7 +3034,7 @@ func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{37}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ListReplicasRequest) GetLimit() int32 {
@@ -2824,7 +3111,7 @@ type ListReplicasResponse struct {
 
 func (x *ListReplicasResponse) Reset() {
 	*x = ListReplicasResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[38]
+	mi := &file_tarn_v1_shares_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2836,7 +3123,7 @@ func (x *ListReplicasResponse) String() string {
 func (*ListReplicasResponse) ProtoMessage() {}
 
 func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[38]
+	mi := &file_tarn_v1_shares_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2849,7 +3136,7 @@ func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{38}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *ListReplicasResponse) GetReplicas() []*Replica {
@@ -2897,7 +3184,7 @@ type PromoteReplicaRequest struct {
 
 func (x *PromoteReplicaRequest) Reset() {
 	*x = PromoteReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[39]
+	mi := &file_tarn_v1_shares_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2909,7 +3196,7 @@ func (x *PromoteReplicaRequest) String() string {
 func (*PromoteReplicaRequest) ProtoMessage() {}
 
 func (x *PromoteReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[39]
+	mi := &file_tarn_v1_shares_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2922,7 +3209,7 @@ func (x *PromoteReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteReplicaRequest.ProtoReflect.Descriptor instead.
 func (*PromoteReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{39}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *PromoteReplicaRequest) GetId() string {
@@ -2986,7 +3273,7 @@ type PromoteReplicaResponse struct {
 
 func (x *PromoteReplicaResponse) Reset() {
 	*x = PromoteReplicaResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[40]
+	mi := &file_tarn_v1_shares_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2998,7 +3285,7 @@ func (x *PromoteReplicaResponse) String() string {
 func (*PromoteReplicaResponse) ProtoMessage() {}
 
 func (x *PromoteReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[40]
+	mi := &file_tarn_v1_shares_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3011,7 +3298,7 @@ func (x *PromoteReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteReplicaResponse.ProtoReflect.Descriptor instead.
 func (*PromoteReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{40}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PromoteReplicaResponse) GetReplica() *Replica {
@@ -3035,6 +3322,236 @@ func (x *PromoteReplicaResponse) GetOpId() string {
 	return ""
 }
 
+type PromotionPreview struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Why a planned promotion would be refused; empty if it would begin. It loses nothing.
+	Obstacle string `protobuf:"bytes,1,opt,name=obstacle,proto3" json:"obstacle,omitempty"`
+	// Set if the active replica's host does not report or has lost the pool. Only a forced promotion
+	// works then, and this is its forecast.
+	OwnerSilent *OwnerSilent `protobuf:"bytes,2,opt,name=owner_silent,json=ownerSilent,proto3" json:"owner_silent,omitempty"`
+	// Why a forced promotion could not complete; empty if it could.
+	ForcedObstacle string `protobuf:"bytes,3,opt,name=forced_obstacle,json=forcedObstacle,proto3" json:"forced_obstacle,omitempty"`
+	// With owner_silent: the consent to exactly its loss. Add a reason, and send it with force.
+	Consent       *Consent `protobuf:"bytes,4,opt,name=consent,proto3" json:"consent,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PromotionPreview) Reset() {
+	*x = PromotionPreview{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[44]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PromotionPreview) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PromotionPreview) ProtoMessage() {}
+
+func (x *PromotionPreview) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[44]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PromotionPreview.ProtoReflect.Descriptor instead.
+func (*PromotionPreview) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{44}
+}
+
+func (x *PromotionPreview) GetObstacle() string {
+	if x != nil {
+		return x.Obstacle
+	}
+	return ""
+}
+
+func (x *PromotionPreview) GetOwnerSilent() *OwnerSilent {
+	if x != nil {
+		return x.OwnerSilent
+	}
+	return nil
+}
+
+func (x *PromotionPreview) GetForcedObstacle() string {
+	if x != nil {
+		return x.ForcedObstacle
+	}
+	return ""
+}
+
+func (x *PromotionPreview) GetConsent() *Consent {
+	if x != nil {
+		return x.Consent
+	}
+	return nil
+}
+
+type GetPromotionRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	OpId  string                 `protobuf:"bytes,1,opt,name=op_id,json=opId,proto3" json:"op_id,omitempty"`
+	// Optional. It saves the search through all shares.
+	ShareId       string      `protobuf:"bytes,2,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
+	Consistency   Consistency `protobuf:"varint,3,opt,name=consistency,proto3,enum=tarn.v1.Consistency" json:"consistency,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetPromotionRequest) Reset() {
+	*x = GetPromotionRequest{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[45]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetPromotionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetPromotionRequest) ProtoMessage() {}
+
+func (x *GetPromotionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[45]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetPromotionRequest.ProtoReflect.Descriptor instead.
+func (*GetPromotionRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{45}
+}
+
+func (x *GetPromotionRequest) GetOpId() string {
+	if x != nil {
+		return x.OpId
+	}
+	return ""
+}
+
+func (x *GetPromotionRequest) GetShareId() string {
+	if x != nil {
+		return x.ShareId
+	}
+	return ""
+}
+
+func (x *GetPromotionRequest) GetConsistency() Consistency {
+	if x != nil {
+		return x.Consistency
+	}
+	return Consistency_CONSISTENCY_UNSPECIFIED
+}
+
+type ListPromotionsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ShareId       string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
+	Consistency   Consistency            `protobuf:"varint,2,opt,name=consistency,proto3,enum=tarn.v1.Consistency" json:"consistency,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListPromotionsRequest) Reset() {
+	*x = ListPromotionsRequest{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[46]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListPromotionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListPromotionsRequest) ProtoMessage() {}
+
+func (x *ListPromotionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[46]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListPromotionsRequest.ProtoReflect.Descriptor instead.
+func (*ListPromotionsRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{46}
+}
+
+func (x *ListPromotionsRequest) GetShareId() string {
+	if x != nil {
+		return x.ShareId
+	}
+	return ""
+}
+
+func (x *ListPromotionsRequest) GetConsistency() Consistency {
+	if x != nil {
+		return x.Consistency
+	}
+	return Consistency_CONSISTENCY_UNSPECIFIED
+}
+
+type ListPromotionsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Promotions    []*Promotion           `protobuf:"bytes,1,rep,name=promotions,proto3" json:"promotions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListPromotionsResponse) Reset() {
+	*x = ListPromotionsResponse{}
+	mi := &file_tarn_v1_shares_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListPromotionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListPromotionsResponse) ProtoMessage() {}
+
+func (x *ListPromotionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_shares_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListPromotionsResponse.ProtoReflect.Descriptor instead.
+func (*ListPromotionsResponse) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{47}
+}
+
+func (x *ListPromotionsResponse) GetPromotions() []*Promotion {
+	if x != nil {
+		return x.Promotions
+	}
+	return nil
+}
+
 type CancelPromotionRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ShareId       string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
@@ -3045,7 +3562,7 @@ type CancelPromotionRequest struct {
 
 func (x *CancelPromotionRequest) Reset() {
 	*x = CancelPromotionRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[41]
+	mi := &file_tarn_v1_shares_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3057,7 +3574,7 @@ func (x *CancelPromotionRequest) String() string {
 func (*CancelPromotionRequest) ProtoMessage() {}
 
 func (x *CancelPromotionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[41]
+	mi := &file_tarn_v1_shares_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3070,7 +3587,7 @@ func (x *CancelPromotionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelPromotionRequest.ProtoReflect.Descriptor instead.
 func (*CancelPromotionRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{41}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *CancelPromotionRequest) GetShareId() string {
@@ -3098,7 +3615,7 @@ type DeleteReplicaRequest struct {
 
 func (x *DeleteReplicaRequest) Reset() {
 	*x = DeleteReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[42]
+	mi := &file_tarn_v1_shares_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3110,7 +3627,7 @@ func (x *DeleteReplicaRequest) String() string {
 func (*DeleteReplicaRequest) ProtoMessage() {}
 
 func (x *DeleteReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[42]
+	mi := &file_tarn_v1_shares_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3123,7 +3640,7 @@ func (x *DeleteReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteReplicaRequest.ProtoReflect.Descriptor instead.
 func (*DeleteReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{42}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *DeleteReplicaRequest) GetId() string {
@@ -3157,7 +3674,7 @@ type UnmanageReplicaRequest struct {
 
 func (x *UnmanageReplicaRequest) Reset() {
 	*x = UnmanageReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[43]
+	mi := &file_tarn_v1_shares_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3169,7 +3686,7 @@ func (x *UnmanageReplicaRequest) String() string {
 func (*UnmanageReplicaRequest) ProtoMessage() {}
 
 func (x *UnmanageReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[43]
+	mi := &file_tarn_v1_shares_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3182,7 +3699,7 @@ func (x *UnmanageReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmanageReplicaRequest.ProtoReflect.Descriptor instead.
 func (*UnmanageReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *UnmanageReplicaRequest) GetId() string {
@@ -3215,7 +3732,7 @@ type CreateSnapshotRequest struct {
 
 func (x *CreateSnapshotRequest) Reset() {
 	*x = CreateSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[44]
+	mi := &file_tarn_v1_shares_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3227,7 +3744,7 @@ func (x *CreateSnapshotRequest) String() string {
 func (*CreateSnapshotRequest) ProtoMessage() {}
 
 func (x *CreateSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[44]
+	mi := &file_tarn_v1_shares_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3240,7 +3757,7 @@ func (x *CreateSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*CreateSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *CreateSnapshotRequest) GetId() string {
@@ -3300,7 +3817,7 @@ type ManageSnapshotRequest struct {
 
 func (x *ManageSnapshotRequest) Reset() {
 	*x = ManageSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[45]
+	mi := &file_tarn_v1_shares_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3312,7 +3829,7 @@ func (x *ManageSnapshotRequest) String() string {
 func (*ManageSnapshotRequest) ProtoMessage() {}
 
 func (x *ManageSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[45]
+	mi := &file_tarn_v1_shares_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3325,7 +3842,7 @@ func (x *ManageSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManageSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*ManageSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ManageSnapshotRequest) GetId() string {
@@ -3380,7 +3897,7 @@ type UnmanageSnapshotRequest struct {
 
 func (x *UnmanageSnapshotRequest) Reset() {
 	*x = UnmanageSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[46]
+	mi := &file_tarn_v1_shares_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3392,7 +3909,7 @@ func (x *UnmanageSnapshotRequest) String() string {
 func (*UnmanageSnapshotRequest) ProtoMessage() {}
 
 func (x *UnmanageSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[46]
+	mi := &file_tarn_v1_shares_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3405,7 +3922,7 @@ func (x *UnmanageSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnmanageSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*UnmanageSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *UnmanageSnapshotRequest) GetId() string {
@@ -3437,7 +3954,7 @@ type ListSnapshotsRequest struct {
 
 func (x *ListSnapshotsRequest) Reset() {
 	*x = ListSnapshotsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[47]
+	mi := &file_tarn_v1_shares_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3449,7 +3966,7 @@ func (x *ListSnapshotsRequest) String() string {
 func (*ListSnapshotsRequest) ProtoMessage() {}
 
 func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[47]
+	mi := &file_tarn_v1_shares_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3462,7 +3979,7 @@ func (x *ListSnapshotsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListSnapshotsRequest) GetLimit() int32 {
@@ -3525,7 +4042,7 @@ type ListSnapshotsResponse struct {
 
 func (x *ListSnapshotsResponse) Reset() {
 	*x = ListSnapshotsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[48]
+	mi := &file_tarn_v1_shares_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3537,7 +4054,7 @@ func (x *ListSnapshotsResponse) String() string {
 func (*ListSnapshotsResponse) ProtoMessage() {}
 
 func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[48]
+	mi := &file_tarn_v1_shares_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3550,7 +4067,7 @@ func (x *ListSnapshotsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotsResponse.ProtoReflect.Descriptor instead.
 func (*ListSnapshotsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ListSnapshotsResponse) GetSnapshots() []*Snapshot {
@@ -3587,7 +4104,7 @@ type UpdateSnapshotRequest struct {
 
 func (x *UpdateSnapshotRequest) Reset() {
 	*x = UpdateSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[49]
+	mi := &file_tarn_v1_shares_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3599,7 +4116,7 @@ func (x *UpdateSnapshotRequest) String() string {
 func (*UpdateSnapshotRequest) ProtoMessage() {}
 
 func (x *UpdateSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[49]
+	mi := &file_tarn_v1_shares_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3612,7 +4129,7 @@ func (x *UpdateSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*UpdateSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *UpdateSnapshotRequest) GetId() string {
@@ -3661,7 +4178,7 @@ type DeleteSnapshotRequest struct {
 
 func (x *DeleteSnapshotRequest) Reset() {
 	*x = DeleteSnapshotRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[50]
+	mi := &file_tarn_v1_shares_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3673,7 +4190,7 @@ func (x *DeleteSnapshotRequest) String() string {
 func (*DeleteSnapshotRequest) ProtoMessage() {}
 
 func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[50]
+	mi := &file_tarn_v1_shares_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3686,7 +4203,7 @@ func (x *DeleteSnapshotRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSnapshotRequest.ProtoReflect.Descriptor instead.
 func (*DeleteSnapshotRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *DeleteSnapshotRequest) GetId() string {
@@ -3716,7 +4233,7 @@ type ListSnapshotInstancesRequest struct {
 
 func (x *ListSnapshotInstancesRequest) Reset() {
 	*x = ListSnapshotInstancesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[51]
+	mi := &file_tarn_v1_shares_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3728,7 +4245,7 @@ func (x *ListSnapshotInstancesRequest) String() string {
 func (*ListSnapshotInstancesRequest) ProtoMessage() {}
 
 func (x *ListSnapshotInstancesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[51]
+	mi := &file_tarn_v1_shares_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3741,7 +4258,7 @@ func (x *ListSnapshotInstancesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotInstancesRequest.ProtoReflect.Descriptor instead.
 func (*ListSnapshotInstancesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ListSnapshotInstancesRequest) GetLimit() int32 {
@@ -3789,7 +4306,7 @@ type ListSnapshotInstancesResponse struct {
 
 func (x *ListSnapshotInstancesResponse) Reset() {
 	*x = ListSnapshotInstancesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[52]
+	mi := &file_tarn_v1_shares_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3801,7 +4318,7 @@ func (x *ListSnapshotInstancesResponse) String() string {
 func (*ListSnapshotInstancesResponse) ProtoMessage() {}
 
 func (x *ListSnapshotInstancesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[52]
+	mi := &file_tarn_v1_shares_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3814,7 +4331,7 @@ func (x *ListSnapshotInstancesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSnapshotInstancesResponse.ProtoReflect.Descriptor instead.
 func (*ListSnapshotInstancesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ListSnapshotInstancesResponse) GetSnapshotInstances() []*SnapshotInstance {
@@ -3850,7 +4367,7 @@ type AllowAccessRequest struct {
 
 func (x *AllowAccessRequest) Reset() {
 	*x = AllowAccessRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[53]
+	mi := &file_tarn_v1_shares_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3862,7 +4379,7 @@ func (x *AllowAccessRequest) String() string {
 func (*AllowAccessRequest) ProtoMessage() {}
 
 func (x *AllowAccessRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[53]
+	mi := &file_tarn_v1_shares_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3875,7 +4392,7 @@ func (x *AllowAccessRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AllowAccessRequest.ProtoReflect.Descriptor instead.
 func (*AllowAccessRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *AllowAccessRequest) GetId() string {
@@ -3949,7 +4466,7 @@ type CreateLockRequest struct {
 
 func (x *CreateLockRequest) Reset() {
 	*x = CreateLockRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[54]
+	mi := &file_tarn_v1_shares_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3961,7 +4478,7 @@ func (x *CreateLockRequest) String() string {
 func (*CreateLockRequest) ProtoMessage() {}
 
 func (x *CreateLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[54]
+	mi := &file_tarn_v1_shares_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3974,7 +4491,7 @@ func (x *CreateLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateLockRequest.ProtoReflect.Descriptor instead.
 func (*CreateLockRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *CreateLockRequest) GetId() string {
@@ -4026,7 +4543,7 @@ type ListLocksRequest struct {
 
 func (x *ListLocksRequest) Reset() {
 	*x = ListLocksRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[55]
+	mi := &file_tarn_v1_shares_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4038,7 +4555,7 @@ func (x *ListLocksRequest) String() string {
 func (*ListLocksRequest) ProtoMessage() {}
 
 func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[55]
+	mi := &file_tarn_v1_shares_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4051,7 +4568,7 @@ func (x *ListLocksRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocksRequest.ProtoReflect.Descriptor instead.
 func (*ListLocksRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ListLocksRequest) GetLimit() int32 {
@@ -4099,7 +4616,7 @@ type ListLocksResponse struct {
 
 func (x *ListLocksResponse) Reset() {
 	*x = ListLocksResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[56]
+	mi := &file_tarn_v1_shares_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4111,7 +4628,7 @@ func (x *ListLocksResponse) String() string {
 func (*ListLocksResponse) ProtoMessage() {}
 
 func (x *ListLocksResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[56]
+	mi := &file_tarn_v1_shares_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4124,7 +4641,7 @@ func (x *ListLocksResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLocksResponse.ProtoReflect.Descriptor instead.
 func (*ListLocksResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ListLocksResponse) GetLocks() []*Lock {
@@ -4153,7 +4670,7 @@ type UpdateLockRequest struct {
 
 func (x *UpdateLockRequest) Reset() {
 	*x = UpdateLockRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[57]
+	mi := &file_tarn_v1_shares_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4165,7 +4682,7 @@ func (x *UpdateLockRequest) String() string {
 func (*UpdateLockRequest) ProtoMessage() {}
 
 func (x *UpdateLockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[57]
+	mi := &file_tarn_v1_shares_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4178,7 +4695,7 @@ func (x *UpdateLockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateLockRequest.ProtoReflect.Descriptor instead.
 func (*UpdateLockRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *UpdateLockRequest) GetId() string {
@@ -4212,7 +4729,7 @@ type ListAccessRulesRequest struct {
 
 func (x *ListAccessRulesRequest) Reset() {
 	*x = ListAccessRulesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[58]
+	mi := &file_tarn_v1_shares_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4224,7 +4741,7 @@ func (x *ListAccessRulesRequest) String() string {
 func (*ListAccessRulesRequest) ProtoMessage() {}
 
 func (x *ListAccessRulesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[58]
+	mi := &file_tarn_v1_shares_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4237,7 +4754,7 @@ func (x *ListAccessRulesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessRulesRequest.ProtoReflect.Descriptor instead.
 func (*ListAccessRulesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{58}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ListAccessRulesRequest) GetShareId() string {
@@ -4263,7 +4780,7 @@ type ListAccessRulesResponse struct {
 
 func (x *ListAccessRulesResponse) Reset() {
 	*x = ListAccessRulesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[59]
+	mi := &file_tarn_v1_shares_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4275,7 +4792,7 @@ func (x *ListAccessRulesResponse) String() string {
 func (*ListAccessRulesResponse) ProtoMessage() {}
 
 func (x *ListAccessRulesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[59]
+	mi := &file_tarn_v1_shares_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4288,7 +4805,7 @@ func (x *ListAccessRulesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccessRulesResponse.ProtoReflect.Descriptor instead.
 func (*ListAccessRulesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{59}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListAccessRulesResponse) GetAccessRules() []*AccessRule {
@@ -4310,7 +4827,7 @@ type UpdateAccessRuleRequest struct {
 
 func (x *UpdateAccessRuleRequest) Reset() {
 	*x = UpdateAccessRuleRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[60]
+	mi := &file_tarn_v1_shares_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4322,7 +4839,7 @@ func (x *UpdateAccessRuleRequest) String() string {
 func (*UpdateAccessRuleRequest) ProtoMessage() {}
 
 func (x *UpdateAccessRuleRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[60]
+	mi := &file_tarn_v1_shares_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4335,7 +4852,7 @@ func (x *UpdateAccessRuleRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateAccessRuleRequest.ProtoReflect.Descriptor instead.
 func (*UpdateAccessRuleRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{60}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *UpdateAccessRuleRequest) GetId() string {
@@ -4372,7 +4889,7 @@ type GetQuotaRequest struct {
 
 func (x *GetQuotaRequest) Reset() {
 	*x = GetQuotaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[61]
+	mi := &file_tarn_v1_shares_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4384,7 +4901,7 @@ func (x *GetQuotaRequest) String() string {
 func (*GetQuotaRequest) ProtoMessage() {}
 
 func (x *GetQuotaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[61]
+	mi := &file_tarn_v1_shares_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4397,7 +4914,7 @@ func (x *GetQuotaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetQuotaRequest.ProtoReflect.Descriptor instead.
 func (*GetQuotaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{61}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *GetQuotaRequest) GetProjectId() string {
@@ -4433,7 +4950,7 @@ type QuotaSet struct {
 
 func (x *QuotaSet) Reset() {
 	*x = QuotaSet{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[62]
+	mi := &file_tarn_v1_shares_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4445,7 +4962,7 @@ func (x *QuotaSet) String() string {
 func (*QuotaSet) ProtoMessage() {}
 
 func (x *QuotaSet) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[62]
+	mi := &file_tarn_v1_shares_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4458,7 +4975,7 @@ func (x *QuotaSet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaSet.ProtoReflect.Descriptor instead.
 func (*QuotaSet) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{62}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *QuotaSet) GetProjectId() string {
@@ -4505,7 +5022,7 @@ type ListMessagesRequest struct {
 
 func (x *ListMessagesRequest) Reset() {
 	*x = ListMessagesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[63]
+	mi := &file_tarn_v1_shares_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4517,7 +5034,7 @@ func (x *ListMessagesRequest) String() string {
 func (*ListMessagesRequest) ProtoMessage() {}
 
 func (x *ListMessagesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[63]
+	mi := &file_tarn_v1_shares_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4530,7 +5047,7 @@ func (x *ListMessagesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMessagesRequest.ProtoReflect.Descriptor instead.
 func (*ListMessagesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{63}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ListMessagesRequest) GetLimit() int32 {
@@ -4599,7 +5116,7 @@ type ListMessagesResponse struct {
 
 func (x *ListMessagesResponse) Reset() {
 	*x = ListMessagesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[64]
+	mi := &file_tarn_v1_shares_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4611,7 +5128,7 @@ func (x *ListMessagesResponse) String() string {
 func (*ListMessagesResponse) ProtoMessage() {}
 
 func (x *ListMessagesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[64]
+	mi := &file_tarn_v1_shares_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4624,7 +5141,7 @@ func (x *ListMessagesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListMessagesResponse.ProtoReflect.Descriptor instead.
 func (*ListMessagesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{64}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ListMessagesResponse) GetMessages() []*UserMessage {
@@ -4657,7 +5174,7 @@ type ListEventsRequest struct {
 
 func (x *ListEventsRequest) Reset() {
 	*x = ListEventsRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[65]
+	mi := &file_tarn_v1_shares_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4669,7 +5186,7 @@ func (x *ListEventsRequest) String() string {
 func (*ListEventsRequest) ProtoMessage() {}
 
 func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[65]
+	mi := &file_tarn_v1_shares_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4682,7 +5199,7 @@ func (x *ListEventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsRequest.ProtoReflect.Descriptor instead.
 func (*ListEventsRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{65}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ListEventsRequest) GetAfterIndex() uint64 {
@@ -4728,7 +5245,7 @@ type ListEventsResponse struct {
 
 func (x *ListEventsResponse) Reset() {
 	*x = ListEventsResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[66]
+	mi := &file_tarn_v1_shares_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4740,7 +5257,7 @@ func (x *ListEventsResponse) String() string {
 func (*ListEventsResponse) ProtoMessage() {}
 
 func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[66]
+	mi := &file_tarn_v1_shares_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4753,7 +5270,7 @@ func (x *ListEventsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListEventsResponse.ProtoReflect.Descriptor instead.
 func (*ListEventsResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{66}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ListEventsResponse) GetEvents() []*Event {
@@ -4804,7 +5321,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[67]
+	mi := &file_tarn_v1_shares_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4816,7 +5333,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[67]
+	mi := &file_tarn_v1_shares_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4829,7 +5346,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{67}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Event) GetAt() *timestamppb.Timestamp {
@@ -4966,7 +5483,7 @@ type GetShareRetentionRequest struct {
 
 func (x *GetShareRetentionRequest) Reset() {
 	*x = GetShareRetentionRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[68]
+	mi := &file_tarn_v1_shares_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4978,7 +5495,7 @@ func (x *GetShareRetentionRequest) String() string {
 func (*GetShareRetentionRequest) ProtoMessage() {}
 
 func (x *GetShareRetentionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[68]
+	mi := &file_tarn_v1_shares_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4991,7 +5508,7 @@ func (x *GetShareRetentionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShareRetentionRequest.ProtoReflect.Descriptor instead.
 func (*GetShareRetentionRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{68}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *GetShareRetentionRequest) GetId() string {
@@ -5028,7 +5545,7 @@ type ShareRetention struct {
 
 func (x *ShareRetention) Reset() {
 	*x = ShareRetention{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[69]
+	mi := &file_tarn_v1_shares_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5040,7 +5557,7 @@ func (x *ShareRetention) String() string {
 func (*ShareRetention) ProtoMessage() {}
 
 func (x *ShareRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[69]
+	mi := &file_tarn_v1_shares_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5053,7 +5570,7 @@ func (x *ShareRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareRetention.ProtoReflect.Descriptor instead.
 func (*ShareRetention) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{69}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ShareRetention) GetShareId() string {
@@ -5095,7 +5612,7 @@ type ReplicaRetention struct {
 
 func (x *ReplicaRetention) Reset() {
 	*x = ReplicaRetention{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[70]
+	mi := &file_tarn_v1_shares_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5107,7 +5624,7 @@ func (x *ReplicaRetention) String() string {
 func (*ReplicaRetention) ProtoMessage() {}
 
 func (x *ReplicaRetention) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[70]
+	mi := &file_tarn_v1_shares_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5120,7 +5637,7 @@ func (x *ReplicaRetention) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRetention.ProtoReflect.Descriptor instead.
 func (*ReplicaRetention) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{70}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ReplicaRetention) GetReplicaId() string {
@@ -5185,7 +5702,7 @@ type GetShareHistoryRequest struct {
 
 func (x *GetShareHistoryRequest) Reset() {
 	*x = GetShareHistoryRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[71]
+	mi := &file_tarn_v1_shares_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5197,7 +5714,7 @@ func (x *GetShareHistoryRequest) String() string {
 func (*GetShareHistoryRequest) ProtoMessage() {}
 
 func (x *GetShareHistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[71]
+	mi := &file_tarn_v1_shares_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5210,7 +5727,7 @@ func (x *GetShareHistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShareHistoryRequest.ProtoReflect.Descriptor instead.
 func (*GetShareHistoryRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{71}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *GetShareHistoryRequest) GetId() string {
@@ -5247,7 +5764,7 @@ type ShareHistory struct {
 
 func (x *ShareHistory) Reset() {
 	*x = ShareHistory{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[72]
+	mi := &file_tarn_v1_shares_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5259,7 +5776,7 @@ func (x *ShareHistory) String() string {
 func (*ShareHistory) ProtoMessage() {}
 
 func (x *ShareHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[72]
+	mi := &file_tarn_v1_shares_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5272,7 +5789,7 @@ func (x *ShareHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShareHistory.ProtoReflect.Descriptor instead.
 func (*ShareHistory) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{72}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ShareHistory) GetShareId() string {
@@ -5312,7 +5829,7 @@ type HistorySource struct {
 
 func (x *HistorySource) Reset() {
 	*x = HistorySource{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[73]
+	mi := &file_tarn_v1_shares_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5324,7 +5841,7 @@ func (x *HistorySource) String() string {
 func (*HistorySource) ProtoMessage() {}
 
 func (x *HistorySource) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[73]
+	mi := &file_tarn_v1_shares_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5337,7 +5854,7 @@ func (x *HistorySource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistorySource.ProtoReflect.Descriptor instead.
 func (*HistorySource) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{73}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *HistorySource) GetReplicaId() string {
@@ -5388,7 +5905,7 @@ type ListDivergentCopiesRequest struct {
 
 func (x *ListDivergentCopiesRequest) Reset() {
 	*x = ListDivergentCopiesRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[74]
+	mi := &file_tarn_v1_shares_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5400,7 +5917,7 @@ func (x *ListDivergentCopiesRequest) String() string {
 func (*ListDivergentCopiesRequest) ProtoMessage() {}
 
 func (x *ListDivergentCopiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[74]
+	mi := &file_tarn_v1_shares_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5413,7 +5930,7 @@ func (x *ListDivergentCopiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDivergentCopiesRequest.ProtoReflect.Descriptor instead.
 func (*ListDivergentCopiesRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{74}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ListDivergentCopiesRequest) GetShareId() string {
@@ -5455,7 +5972,7 @@ type ListDivergentCopiesResponse struct {
 
 func (x *ListDivergentCopiesResponse) Reset() {
 	*x = ListDivergentCopiesResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[75]
+	mi := &file_tarn_v1_shares_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5467,7 +5984,7 @@ func (x *ListDivergentCopiesResponse) String() string {
 func (*ListDivergentCopiesResponse) ProtoMessage() {}
 
 func (x *ListDivergentCopiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[75]
+	mi := &file_tarn_v1_shares_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5480,7 +5997,7 @@ func (x *ListDivergentCopiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDivergentCopiesResponse.ProtoReflect.Descriptor instead.
 func (*ListDivergentCopiesResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{75}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListDivergentCopiesResponse) GetDivergentCopies() []*DivergentCopy {
@@ -5508,7 +6025,7 @@ type ListUnknownReplicasRequest struct {
 
 func (x *ListUnknownReplicasRequest) Reset() {
 	*x = ListUnknownReplicasRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[76]
+	mi := &file_tarn_v1_shares_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5520,7 +6037,7 @@ func (x *ListUnknownReplicasRequest) String() string {
 func (*ListUnknownReplicasRequest) ProtoMessage() {}
 
 func (x *ListUnknownReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[76]
+	mi := &file_tarn_v1_shares_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5533,7 +6050,7 @@ func (x *ListUnknownReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnknownReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListUnknownReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{76}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ListUnknownReplicasRequest) GetShareId() string {
@@ -5561,7 +6078,7 @@ type ListUnknownReplicasResponse struct {
 
 func (x *ListUnknownReplicasResponse) Reset() {
 	*x = ListUnknownReplicasResponse{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[77]
+	mi := &file_tarn_v1_shares_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5573,7 +6090,7 @@ func (x *ListUnknownReplicasResponse) String() string {
 func (*ListUnknownReplicasResponse) ProtoMessage() {}
 
 func (x *ListUnknownReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[77]
+	mi := &file_tarn_v1_shares_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5586,7 +6103,7 @@ func (x *ListUnknownReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListUnknownReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListUnknownReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{77}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ListUnknownReplicasResponse) GetUnknownReplicas() []*UnknownReplica {
@@ -5613,7 +6130,7 @@ type UnknownReplicaRequest struct {
 
 func (x *UnknownReplicaRequest) Reset() {
 	*x = UnknownReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[78]
+	mi := &file_tarn_v1_shares_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5625,7 +6142,7 @@ func (x *UnknownReplicaRequest) String() string {
 func (*UnknownReplicaRequest) ProtoMessage() {}
 
 func (x *UnknownReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[78]
+	mi := &file_tarn_v1_shares_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5638,7 +6155,7 @@ func (x *UnknownReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UnknownReplicaRequest.ProtoReflect.Descriptor instead.
 func (*UnknownReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{78}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *UnknownReplicaRequest) GetReplicaId() string {
@@ -5660,7 +6177,7 @@ type PurgeUnknownReplicaRequest struct {
 
 func (x *PurgeUnknownReplicaRequest) Reset() {
 	*x = PurgeUnknownReplicaRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[79]
+	mi := &file_tarn_v1_shares_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5672,7 +6189,7 @@ func (x *PurgeUnknownReplicaRequest) String() string {
 func (*PurgeUnknownReplicaRequest) ProtoMessage() {}
 
 func (x *PurgeUnknownReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[79]
+	mi := &file_tarn_v1_shares_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5685,7 +6202,7 @@ func (x *PurgeUnknownReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeUnknownReplicaRequest.ProtoReflect.Descriptor instead.
 func (*PurgeUnknownReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{79}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *PurgeUnknownReplicaRequest) GetReplicaId() string {
@@ -5715,7 +6232,7 @@ type GetDivergentCopyRequest struct {
 
 func (x *GetDivergentCopyRequest) Reset() {
 	*x = GetDivergentCopyRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[80]
+	mi := &file_tarn_v1_shares_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5727,7 +6244,7 @@ func (x *GetDivergentCopyRequest) String() string {
 func (*GetDivergentCopyRequest) ProtoMessage() {}
 
 func (x *GetDivergentCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[80]
+	mi := &file_tarn_v1_shares_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5740,7 +6257,7 @@ func (x *GetDivergentCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetDivergentCopyRequest.ProtoReflect.Descriptor instead.
 func (*GetDivergentCopyRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{80}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *GetDivergentCopyRequest) GetGuid() uint64 {
@@ -5776,7 +6293,7 @@ type PurgeDivergentCopyRequest struct {
 
 func (x *PurgeDivergentCopyRequest) Reset() {
 	*x = PurgeDivergentCopyRequest{}
-	mi := &file_tarn_v1_shares_proto_msgTypes[81]
+	mi := &file_tarn_v1_shares_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5788,7 +6305,7 @@ func (x *PurgeDivergentCopyRequest) String() string {
 func (*PurgeDivergentCopyRequest) ProtoMessage() {}
 
 func (x *PurgeDivergentCopyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_shares_proto_msgTypes[81]
+	mi := &file_tarn_v1_shares_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5801,7 +6318,7 @@ func (x *PurgeDivergentCopyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PurgeDivergentCopyRequest.ProtoReflect.Descriptor instead.
 func (*PurgeDivergentCopyRequest) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{81}
+	return file_tarn_v1_shares_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *PurgeDivergentCopyRequest) GetGuid() uint64 {
@@ -5947,7 +6464,34 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\adataset\x18\x02 \x01(\tR\adataset\x120\n" +
 	"\afinding\x18\x03 \x01(\v2\x16.tarn.v1.ManageFindingR\afinding\x12(\n" +
 	"\x04base\x18\x04 \x01(\v2\x14.tarn.v1.BaseFindingR\x04base\x12+\n" +
-	"\x04copy\x18\xf0\x01 \x01(\v2\x16.tarn.v1.ManageFindingR\x04copy\"B\n" +
+	"\x04copy\x18\xf0\x01 \x01(\v2\x16.tarn.v1.ManageFindingR\x04copy\"\xe5\x02\n" +
+	"\x17ReplicateDatasetRequest\x12\x18\n" +
+	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1b\n" +
+	"\tfrom_host\x18\x02 \x01(\tR\bfromHost\x12\x17\n" +
+	"\ato_host\x18\x03 \x01(\tR\x06toHost\x12\x14\n" +
+	"\x05allow\x18\x04 \x03(\tR\x05allow\x12\x12\n" +
+	"\x04copy\x18\x05 \x01(\tR\x04copy\x12\x12\n" +
+	"\x04name\x18\x06 \x01(\tR\x04name\x12\x1d\n" +
+	"\n" +
+	"share_type\x18\a \x01(\tR\tshareType\x12\x12\n" +
+	"\x04keep\x18\b \x01(\tR\x04keep\x12\x1b\n" +
+	"\tkeep_copy\x18\t \x01(\tR\bkeepCopy\x12\x1d\n" +
+	"\n" +
+	"no_history\x18\n" +
+	" \x01(\bR\tnoHistory\x12\x17\n" +
+	"\adry_run\x18\v \x01(\bR\x06dryRun\x124\n" +
+	"\bmax_wait\x18\f \x01(\v2\x19.google.protobuf.DurationR\amaxWait\"\x8c\x02\n" +
+	"\x18ReplicateDatasetResponse\x12:\n" +
+	"\arequest\x18\x01 \x01(\v2 .tarn.v1.ReplicateDatasetRequestR\arequest\x12*\n" +
+	"\x04plan\x18\x02 \x01(\v2\x16.tarn.v1.ReplicatePlanR\x04plan\x12$\n" +
+	"\x05share\x18\x03 \x01(\v2\x0e.tarn.v1.ShareR\x05share\x126\n" +
+	"\faccess_rules\x18\x04 \x03(\v2\x13.tarn.v1.AccessRuleR\vaccessRules\x12*\n" +
+	"\areplica\x18\x05 \x01(\v2\x10.tarn.v1.ReplicaR\areplica\"t\n" +
+	"\rReplicatePlan\x12\x1d\n" +
+	"\n" +
+	"share_type\x18\x01 \x01(\tR\tshareType\x12\x12\n" +
+	"\x04keep\x18\x02 \x01(\tR\x04keep\x120\n" +
+	"\apreview\x18\x03 \x01(\v2\x16.tarn.v1.ManagePreviewR\apreview\"B\n" +
 	"\x14UnmanageShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\"\xeb\x04\n" +
@@ -6120,7 +6664,23 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x16PromoteReplicaResponse\x12*\n" +
 	"\areplica\x18\x01 \x01(\v2\x10.tarn.v1.ReplicaR\areplica\x12\x18\n" +
 	"\astarted\x18\x02 \x01(\bR\astarted\x12\x13\n" +
-	"\x05op_id\x18\x03 \x01(\tR\x04opId\"H\n" +
+	"\x05op_id\x18\x03 \x01(\tR\x04opId\"\xbc\x01\n" +
+	"\x10PromotionPreview\x12\x1a\n" +
+	"\bobstacle\x18\x01 \x01(\tR\bobstacle\x127\n" +
+	"\fowner_silent\x18\x02 \x01(\v2\x14.tarn.v1.OwnerSilentR\vownerSilent\x12'\n" +
+	"\x0fforced_obstacle\x18\x03 \x01(\tR\x0eforcedObstacle\x12*\n" +
+	"\aconsent\x18\x04 \x01(\v2\x10.tarn.v1.ConsentR\aconsent\"}\n" +
+	"\x13GetPromotionRequest\x12\x13\n" +
+	"\x05op_id\x18\x01 \x01(\tR\x04opId\x12\x19\n" +
+	"\bshare_id\x18\x02 \x01(\tR\ashareId\x126\n" +
+	"\vconsistency\x18\x03 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\"j\n" +
+	"\x15ListPromotionsRequest\x12\x19\n" +
+	"\bshare_id\x18\x01 \x01(\tR\ashareId\x126\n" +
+	"\vconsistency\x18\x02 \x01(\x0e2\x14.tarn.v1.ConsistencyR\vconsistency\"L\n" +
+	"\x16ListPromotionsResponse\x122\n" +
+	"\n" +
+	"promotions\x18\x01 \x03(\v2\x12.tarn.v1.PromotionR\n" +
+	"promotions\"H\n" +
 	"\x16CancelPromotionRequest\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x13\n" +
 	"\x05op_id\x18\x02 \x01(\tR\x04opId\"X\n" +
@@ -6353,7 +6913,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\vConsistency\x12\x1b\n" +
 	"\x17CONSISTENCY_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18CONSISTENCY_LINEARIZABLE\x10\x01\x12\x15\n" +
-	"\x11CONSISTENCY_STALE\x10\x022\xeb\x05\n" +
+	"\x11CONSISTENCY_STALE\x10\x022\xcc\x06\n" +
 	"\x10ShareTypeService\x12F\n" +
 	"\x0fCreateShareType\x12\x1f.tarn.v1.CreateShareTypeRequest\x1a\x12.tarn.v1.ShareType\x127\n" +
 	"\fGetShareType\x12\x13.tarn.v1.GetRequest\x1a\x12.tarn.v1.ShareType\x12Q\n" +
@@ -6364,7 +6924,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x0fUnsetExtraSpecs\x12\x1f.tarn.v1.UnsetExtraSpecsRequest\x1a\x12.tarn.v1.ShareType\x12E\n" +
 	"\x10AddProjectAccess\x12\x1d.tarn.v1.ProjectAccessRequest\x1a\x12.tarn.v1.ShareType\x12H\n" +
 	"\x13RemoveProjectAccess\x12\x1d.tarn.v1.ProjectAccessRequest\x1a\x12.tarn.v1.ShareType\x12f\n" +
-	"\x15ApplyShareTypePreview\x12%.tarn.v1.ApplyShareTypePreviewRequest\x1a&.tarn.v1.ApplyShareTypePreviewResponse2\x83\v\n" +
+	"\x15ApplyShareTypePreview\x12%.tarn.v1.ApplyShareTypePreviewRequest\x1a&.tarn.v1.ApplyShareTypePreviewResponse\x12_\n" +
+	"\x0eApplyShareType\x12%.tarn.v1.ApplyShareTypePreviewRequest\x1a&.tarn.v1.ApplyShareTypePreviewResponse2\xdc\v\n" +
 	"\fShareService\x12:\n" +
 	"\vCreateShare\x12\x1b.tarn.v1.CreateShareRequest\x1a\x0e.tarn.v1.Share\x12/\n" +
 	"\bGetShare\x12\x13.tarn.v1.GetRequest\x1a\x0e.tarn.v1.Share\x12E\n" +
@@ -6381,19 +6942,23 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x10SetShareMetadata\x12\x1b.tarn.v1.SetMetadataRequest\x1a\x0e.tarn.v1.Share\x12C\n" +
 	"\x12UnsetShareMetadata\x12\x1d.tarn.v1.UnsetMetadataRequest\x1a\x0e.tarn.v1.Share\x12:\n" +
 	"\vManageShare\x12\x1b.tarn.v1.ManageShareRequest\x1a\x0e.tarn.v1.Share\x12P\n" +
-	"\x12ManageSharePreview\x12\".tarn.v1.ManageSharePreviewRequest\x1a\x16.tarn.v1.ManagePreview\x12>\n" +
+	"\x12ManageSharePreview\x12\".tarn.v1.ManageSharePreviewRequest\x1a\x16.tarn.v1.ManagePreview\x12W\n" +
+	"\x10ReplicateDataset\x12 .tarn.v1.ReplicateDatasetRequest\x1a!.tarn.v1.ReplicateDatasetResponse\x12>\n" +
 	"\rUnmanageShare\x12\x1d.tarn.v1.UnmanageShareRequest\x1a\x0e.tarn.v1.Share\x12?\n" +
 	"\x10ResetShareStatus\x12\x1b.tarn.v1.ResetStatusRequest\x1a\x0e.tarn.v1.Share\x12B\n" +
 	"\x0fAcknowledgeLoss\x12\x1f.tarn.v1.AcknowledgeLossRequest\x1a\x0e.tarn.v1.Share\x12U\n" +
 	"\x18ListShareExportLocations\x12\x13.tarn.v1.GetRequest\x1a$.tarn.v1.ListExportLocationsResponse\x12O\n" +
 	"\x11GetShareRetention\x12!.tarn.v1.GetShareRetentionRequest\x1a\x17.tarn.v1.ShareRetention\x12I\n" +
-	"\x0fGetShareHistory\x12\x1f.tarn.v1.GetShareHistoryRequest\x1a\x15.tarn.v1.ShareHistory2\x88\r\n" +
+	"\x0fGetShareHistory\x12\x1f.tarn.v1.GetShareHistoryRequest\x1a\x15.tarn.v1.ShareHistory2\xe1\x0e\n" +
 	"\x0eReplicaService\x12@\n" +
 	"\rCreateReplica\x12\x1d.tarn.v1.CreateReplicaRequest\x1a\x10.tarn.v1.Replica\x123\n" +
 	"\n" +
 	"GetReplica\x12\x13.tarn.v1.GetRequest\x1a\x10.tarn.v1.Replica\x12K\n" +
 	"\fListReplicas\x12\x1c.tarn.v1.ListReplicasRequest\x1a\x1d.tarn.v1.ListReplicasResponse\x12Q\n" +
-	"\x0ePromoteReplica\x12\x1e.tarn.v1.PromoteReplicaRequest\x1a\x1f.tarn.v1.PromoteReplicaResponse\x12D\n" +
+	"\x0ePromoteReplica\x12\x1e.tarn.v1.PromoteReplicaRequest\x1a\x1f.tarn.v1.PromoteReplicaResponse\x12B\n" +
+	"\x10PreviewPromotion\x12\x13.tarn.v1.GetRequest\x1a\x19.tarn.v1.PromotionPreview\x12@\n" +
+	"\fGetPromotion\x12\x1c.tarn.v1.GetPromotionRequest\x1a\x12.tarn.v1.Promotion\x12Q\n" +
+	"\x0eListPromotions\x12\x1e.tarn.v1.ListPromotionsRequest\x1a\x1f.tarn.v1.ListPromotionsResponse\x12D\n" +
 	"\x0fCancelPromotion\x12\x1f.tarn.v1.CancelPromotionRequest\x1a\x10.tarn.v1.Replica\x126\n" +
 	"\rResyncReplica\x12\x13.tarn.v1.GetRequest\x1a\x10.tarn.v1.Replica\x12C\n" +
 	"\x12ResetReplicaStatus\x12\x1b.tarn.v1.ResetStatusRequest\x1a\x10.tarn.v1.Replica\x12H\n" +
@@ -6465,7 +7030,7 @@ func file_tarn_v1_shares_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_shares_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 96)
+var file_tarn_v1_shares_proto_msgTypes = make([]protoimpl.MessageInfo, 103)
 var file_tarn_v1_shares_proto_goTypes = []any{
 	(Consistency)(0),                      // 0: tarn.v1.Consistency
 	(*Empty)(nil),                         // 1: tarn.v1.Empty
@@ -6482,369 +7047,400 @@ var file_tarn_v1_shares_proto_goTypes = []any{
 	(*ManageSharePreviewRequest)(nil),     // 12: tarn.v1.ManageSharePreviewRequest
 	(*ManageReplicaPreviewRequest)(nil),   // 13: tarn.v1.ManageReplicaPreviewRequest
 	(*ManagePreview)(nil),                 // 14: tarn.v1.ManagePreview
-	(*UnmanageShareRequest)(nil),          // 15: tarn.v1.UnmanageShareRequest
-	(*ListSharesRequest)(nil),             // 16: tarn.v1.ListSharesRequest
-	(*ListSharesResponse)(nil),            // 17: tarn.v1.ListSharesResponse
-	(*UpdateShareRequest)(nil),            // 18: tarn.v1.UpdateShareRequest
-	(*SetShareSpecsRequest)(nil),          // 19: tarn.v1.SetShareSpecsRequest
-	(*SetShareSpecsResponse)(nil),         // 20: tarn.v1.SetShareSpecsResponse
-	(*ShareSpecsChange)(nil),              // 21: tarn.v1.ShareSpecsChange
-	(*SpecChange)(nil),                    // 22: tarn.v1.SpecChange
-	(*UnmetPromise)(nil),                  // 23: tarn.v1.UnmetPromise
-	(*ApplyShareTypePreviewRequest)(nil),  // 24: tarn.v1.ApplyShareTypePreviewRequest
-	(*ApplyShareTypePreviewResponse)(nil), // 25: tarn.v1.ApplyShareTypePreviewResponse
-	(*DeleteShareRequest)(nil),            // 26: tarn.v1.DeleteShareRequest
-	(*SoftDeleteShareRequest)(nil),        // 27: tarn.v1.SoftDeleteShareRequest
-	(*RevertShareRequest)(nil),            // 28: tarn.v1.RevertShareRequest
-	(*ResizeShareRequest)(nil),            // 29: tarn.v1.ResizeShareRequest
-	(*AcknowledgeLossRequest)(nil),        // 30: tarn.v1.AcknowledgeLossRequest
-	(*SetMetadataRequest)(nil),            // 31: tarn.v1.SetMetadataRequest
-	(*UnsetMetadataRequest)(nil),          // 32: tarn.v1.UnsetMetadataRequest
-	(*ResetStatusRequest)(nil),            // 33: tarn.v1.ResetStatusRequest
-	(*ResetReplicaStateRequest)(nil),      // 34: tarn.v1.ResetReplicaStateRequest
-	(*ListExportLocationsResponse)(nil),   // 35: tarn.v1.ListExportLocationsResponse
-	(*CreateReplicaRequest)(nil),          // 36: tarn.v1.CreateReplicaRequest
-	(*SetReplicaKeepRequest)(nil),         // 37: tarn.v1.SetReplicaKeepRequest
-	(*ListReplicasRequest)(nil),           // 38: tarn.v1.ListReplicasRequest
-	(*ListReplicasResponse)(nil),          // 39: tarn.v1.ListReplicasResponse
-	(*PromoteReplicaRequest)(nil),         // 40: tarn.v1.PromoteReplicaRequest
-	(*PromoteReplicaResponse)(nil),        // 41: tarn.v1.PromoteReplicaResponse
-	(*CancelPromotionRequest)(nil),        // 42: tarn.v1.CancelPromotionRequest
-	(*DeleteReplicaRequest)(nil),          // 43: tarn.v1.DeleteReplicaRequest
-	(*UnmanageReplicaRequest)(nil),        // 44: tarn.v1.UnmanageReplicaRequest
-	(*CreateSnapshotRequest)(nil),         // 45: tarn.v1.CreateSnapshotRequest
-	(*ManageSnapshotRequest)(nil),         // 46: tarn.v1.ManageSnapshotRequest
-	(*UnmanageSnapshotRequest)(nil),       // 47: tarn.v1.UnmanageSnapshotRequest
-	(*ListSnapshotsRequest)(nil),          // 48: tarn.v1.ListSnapshotsRequest
-	(*ListSnapshotsResponse)(nil),         // 49: tarn.v1.ListSnapshotsResponse
-	(*UpdateSnapshotRequest)(nil),         // 50: tarn.v1.UpdateSnapshotRequest
-	(*DeleteSnapshotRequest)(nil),         // 51: tarn.v1.DeleteSnapshotRequest
-	(*ListSnapshotInstancesRequest)(nil),  // 52: tarn.v1.ListSnapshotInstancesRequest
-	(*ListSnapshotInstancesResponse)(nil), // 53: tarn.v1.ListSnapshotInstancesResponse
-	(*AllowAccessRequest)(nil),            // 54: tarn.v1.AllowAccessRequest
-	(*CreateLockRequest)(nil),             // 55: tarn.v1.CreateLockRequest
-	(*ListLocksRequest)(nil),              // 56: tarn.v1.ListLocksRequest
-	(*ListLocksResponse)(nil),             // 57: tarn.v1.ListLocksResponse
-	(*UpdateLockRequest)(nil),             // 58: tarn.v1.UpdateLockRequest
-	(*ListAccessRulesRequest)(nil),        // 59: tarn.v1.ListAccessRulesRequest
-	(*ListAccessRulesResponse)(nil),       // 60: tarn.v1.ListAccessRulesResponse
-	(*UpdateAccessRuleRequest)(nil),       // 61: tarn.v1.UpdateAccessRuleRequest
-	(*GetQuotaRequest)(nil),               // 62: tarn.v1.GetQuotaRequest
-	(*QuotaSet)(nil),                      // 63: tarn.v1.QuotaSet
-	(*ListMessagesRequest)(nil),           // 64: tarn.v1.ListMessagesRequest
-	(*ListMessagesResponse)(nil),          // 65: tarn.v1.ListMessagesResponse
-	(*ListEventsRequest)(nil),             // 66: tarn.v1.ListEventsRequest
-	(*ListEventsResponse)(nil),            // 67: tarn.v1.ListEventsResponse
-	(*Event)(nil),                         // 68: tarn.v1.Event
-	(*GetShareRetentionRequest)(nil),      // 69: tarn.v1.GetShareRetentionRequest
-	(*ShareRetention)(nil),                // 70: tarn.v1.ShareRetention
-	(*ReplicaRetention)(nil),              // 71: tarn.v1.ReplicaRetention
-	(*GetShareHistoryRequest)(nil),        // 72: tarn.v1.GetShareHistoryRequest
-	(*ShareHistory)(nil),                  // 73: tarn.v1.ShareHistory
-	(*HistorySource)(nil),                 // 74: tarn.v1.HistorySource
-	(*ListDivergentCopiesRequest)(nil),    // 75: tarn.v1.ListDivergentCopiesRequest
-	(*ListDivergentCopiesResponse)(nil),   // 76: tarn.v1.ListDivergentCopiesResponse
-	(*ListUnknownReplicasRequest)(nil),    // 77: tarn.v1.ListUnknownReplicasRequest
-	(*ListUnknownReplicasResponse)(nil),   // 78: tarn.v1.ListUnknownReplicasResponse
-	(*UnknownReplicaRequest)(nil),         // 79: tarn.v1.UnknownReplicaRequest
-	(*PurgeUnknownReplicaRequest)(nil),    // 80: tarn.v1.PurgeUnknownReplicaRequest
-	(*GetDivergentCopyRequest)(nil),       // 81: tarn.v1.GetDivergentCopyRequest
-	(*PurgeDivergentCopyRequest)(nil),     // 82: tarn.v1.PurgeDivergentCopyRequest
-	nil,                                   // 83: tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
-	nil,                                   // 84: tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 85: tarn.v1.CreateShareRequest.MetadataEntry
-	nil,                                   // 86: tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	nil,                                   // 87: tarn.v1.ManageShareRequest.MetadataEntry
-	nil,                                   // 88: tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	nil,                                   // 89: tarn.v1.ListSharesRequest.MetadataEntry
-	nil,                                   // 90: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	nil,                                   // 91: tarn.v1.SetMetadataRequest.MetadataEntry
-	nil,                                   // 92: tarn.v1.CreateReplicaRequest.MetadataEntry
-	nil,                                   // 93: tarn.v1.CreateSnapshotRequest.MetadataEntry
-	nil,                                   // 94: tarn.v1.ManageSnapshotRequest.MetadataEntry
-	nil,                                   // 95: tarn.v1.AllowAccessRequest.MetadataEntry
-	nil,                                   // 96: tarn.v1.QuotaSet.QuotasEntry
-	(*ShareType)(nil),                     // 97: tarn.v1.ShareType
-	(*timestamppb.Timestamp)(nil),         // 98: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),           // 99: google.protobuf.Duration
-	(*ManageFinding)(nil),                 // 100: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),                   // 101: tarn.v1.BaseFinding
-	(Status)(0),                           // 102: tarn.v1.Status
-	(*Share)(nil),                         // 103: tarn.v1.Share
-	(*FieldViolation)(nil),                // 104: tarn.v1.FieldViolation
-	(ReplicaState)(0),                     // 105: tarn.v1.ReplicaState
-	(*ExportLocation)(nil),                // 106: tarn.v1.ExportLocation
-	(*Replica)(nil),                       // 107: tarn.v1.Replica
-	(*Consent)(nil),                       // 108: tarn.v1.Consent
-	(*Snapshot)(nil),                      // 109: tarn.v1.Snapshot
-	(*MetadataChange)(nil),                // 110: tarn.v1.MetadataChange
-	(*SnapshotInstance)(nil),              // 111: tarn.v1.SnapshotInstance
-	(AccessLevel)(0),                      // 112: tarn.v1.AccessLevel
-	(LockAction)(0),                       // 113: tarn.v1.LockAction
-	(*Lock)(nil),                          // 114: tarn.v1.Lock
-	(*AccessRule)(nil),                    // 115: tarn.v1.AccessRule
-	(*UserMessage)(nil),                   // 116: tarn.v1.UserMessage
-	(*Host)(nil),                          // 117: tarn.v1.Host
-	(*RetentionPreview)(nil),              // 118: tarn.v1.RetentionPreview
-	(*HistoryState)(nil),                  // 119: tarn.v1.HistoryState
-	(*DivergentCopy)(nil),                 // 120: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),                // 121: tarn.v1.UnknownReplica
-	(*QuotaUsage)(nil),                    // 122: tarn.v1.QuotaUsage
-	(*QuotaLimits)(nil),                   // 123: tarn.v1.QuotaLimits
-	(*DivergentDetail)(nil),               // 124: tarn.v1.DivergentDetail
+	(*ReplicateDatasetRequest)(nil),       // 15: tarn.v1.ReplicateDatasetRequest
+	(*ReplicateDatasetResponse)(nil),      // 16: tarn.v1.ReplicateDatasetResponse
+	(*ReplicatePlan)(nil),                 // 17: tarn.v1.ReplicatePlan
+	(*UnmanageShareRequest)(nil),          // 18: tarn.v1.UnmanageShareRequest
+	(*ListSharesRequest)(nil),             // 19: tarn.v1.ListSharesRequest
+	(*ListSharesResponse)(nil),            // 20: tarn.v1.ListSharesResponse
+	(*UpdateShareRequest)(nil),            // 21: tarn.v1.UpdateShareRequest
+	(*SetShareSpecsRequest)(nil),          // 22: tarn.v1.SetShareSpecsRequest
+	(*SetShareSpecsResponse)(nil),         // 23: tarn.v1.SetShareSpecsResponse
+	(*ShareSpecsChange)(nil),              // 24: tarn.v1.ShareSpecsChange
+	(*SpecChange)(nil),                    // 25: tarn.v1.SpecChange
+	(*UnmetPromise)(nil),                  // 26: tarn.v1.UnmetPromise
+	(*ApplyShareTypePreviewRequest)(nil),  // 27: tarn.v1.ApplyShareTypePreviewRequest
+	(*ApplyShareTypePreviewResponse)(nil), // 28: tarn.v1.ApplyShareTypePreviewResponse
+	(*DeleteShareRequest)(nil),            // 29: tarn.v1.DeleteShareRequest
+	(*SoftDeleteShareRequest)(nil),        // 30: tarn.v1.SoftDeleteShareRequest
+	(*RevertShareRequest)(nil),            // 31: tarn.v1.RevertShareRequest
+	(*ResizeShareRequest)(nil),            // 32: tarn.v1.ResizeShareRequest
+	(*AcknowledgeLossRequest)(nil),        // 33: tarn.v1.AcknowledgeLossRequest
+	(*SetMetadataRequest)(nil),            // 34: tarn.v1.SetMetadataRequest
+	(*UnsetMetadataRequest)(nil),          // 35: tarn.v1.UnsetMetadataRequest
+	(*ResetStatusRequest)(nil),            // 36: tarn.v1.ResetStatusRequest
+	(*ResetReplicaStateRequest)(nil),      // 37: tarn.v1.ResetReplicaStateRequest
+	(*ListExportLocationsResponse)(nil),   // 38: tarn.v1.ListExportLocationsResponse
+	(*CreateReplicaRequest)(nil),          // 39: tarn.v1.CreateReplicaRequest
+	(*SetReplicaKeepRequest)(nil),         // 40: tarn.v1.SetReplicaKeepRequest
+	(*ListReplicasRequest)(nil),           // 41: tarn.v1.ListReplicasRequest
+	(*ListReplicasResponse)(nil),          // 42: tarn.v1.ListReplicasResponse
+	(*PromoteReplicaRequest)(nil),         // 43: tarn.v1.PromoteReplicaRequest
+	(*PromoteReplicaResponse)(nil),        // 44: tarn.v1.PromoteReplicaResponse
+	(*PromotionPreview)(nil),              // 45: tarn.v1.PromotionPreview
+	(*GetPromotionRequest)(nil),           // 46: tarn.v1.GetPromotionRequest
+	(*ListPromotionsRequest)(nil),         // 47: tarn.v1.ListPromotionsRequest
+	(*ListPromotionsResponse)(nil),        // 48: tarn.v1.ListPromotionsResponse
+	(*CancelPromotionRequest)(nil),        // 49: tarn.v1.CancelPromotionRequest
+	(*DeleteReplicaRequest)(nil),          // 50: tarn.v1.DeleteReplicaRequest
+	(*UnmanageReplicaRequest)(nil),        // 51: tarn.v1.UnmanageReplicaRequest
+	(*CreateSnapshotRequest)(nil),         // 52: tarn.v1.CreateSnapshotRequest
+	(*ManageSnapshotRequest)(nil),         // 53: tarn.v1.ManageSnapshotRequest
+	(*UnmanageSnapshotRequest)(nil),       // 54: tarn.v1.UnmanageSnapshotRequest
+	(*ListSnapshotsRequest)(nil),          // 55: tarn.v1.ListSnapshotsRequest
+	(*ListSnapshotsResponse)(nil),         // 56: tarn.v1.ListSnapshotsResponse
+	(*UpdateSnapshotRequest)(nil),         // 57: tarn.v1.UpdateSnapshotRequest
+	(*DeleteSnapshotRequest)(nil),         // 58: tarn.v1.DeleteSnapshotRequest
+	(*ListSnapshotInstancesRequest)(nil),  // 59: tarn.v1.ListSnapshotInstancesRequest
+	(*ListSnapshotInstancesResponse)(nil), // 60: tarn.v1.ListSnapshotInstancesResponse
+	(*AllowAccessRequest)(nil),            // 61: tarn.v1.AllowAccessRequest
+	(*CreateLockRequest)(nil),             // 62: tarn.v1.CreateLockRequest
+	(*ListLocksRequest)(nil),              // 63: tarn.v1.ListLocksRequest
+	(*ListLocksResponse)(nil),             // 64: tarn.v1.ListLocksResponse
+	(*UpdateLockRequest)(nil),             // 65: tarn.v1.UpdateLockRequest
+	(*ListAccessRulesRequest)(nil),        // 66: tarn.v1.ListAccessRulesRequest
+	(*ListAccessRulesResponse)(nil),       // 67: tarn.v1.ListAccessRulesResponse
+	(*UpdateAccessRuleRequest)(nil),       // 68: tarn.v1.UpdateAccessRuleRequest
+	(*GetQuotaRequest)(nil),               // 69: tarn.v1.GetQuotaRequest
+	(*QuotaSet)(nil),                      // 70: tarn.v1.QuotaSet
+	(*ListMessagesRequest)(nil),           // 71: tarn.v1.ListMessagesRequest
+	(*ListMessagesResponse)(nil),          // 72: tarn.v1.ListMessagesResponse
+	(*ListEventsRequest)(nil),             // 73: tarn.v1.ListEventsRequest
+	(*ListEventsResponse)(nil),            // 74: tarn.v1.ListEventsResponse
+	(*Event)(nil),                         // 75: tarn.v1.Event
+	(*GetShareRetentionRequest)(nil),      // 76: tarn.v1.GetShareRetentionRequest
+	(*ShareRetention)(nil),                // 77: tarn.v1.ShareRetention
+	(*ReplicaRetention)(nil),              // 78: tarn.v1.ReplicaRetention
+	(*GetShareHistoryRequest)(nil),        // 79: tarn.v1.GetShareHistoryRequest
+	(*ShareHistory)(nil),                  // 80: tarn.v1.ShareHistory
+	(*HistorySource)(nil),                 // 81: tarn.v1.HistorySource
+	(*ListDivergentCopiesRequest)(nil),    // 82: tarn.v1.ListDivergentCopiesRequest
+	(*ListDivergentCopiesResponse)(nil),   // 83: tarn.v1.ListDivergentCopiesResponse
+	(*ListUnknownReplicasRequest)(nil),    // 84: tarn.v1.ListUnknownReplicasRequest
+	(*ListUnknownReplicasResponse)(nil),   // 85: tarn.v1.ListUnknownReplicasResponse
+	(*UnknownReplicaRequest)(nil),         // 86: tarn.v1.UnknownReplicaRequest
+	(*PurgeUnknownReplicaRequest)(nil),    // 87: tarn.v1.PurgeUnknownReplicaRequest
+	(*GetDivergentCopyRequest)(nil),       // 88: tarn.v1.GetDivergentCopyRequest
+	(*PurgeDivergentCopyRequest)(nil),     // 89: tarn.v1.PurgeDivergentCopyRequest
+	nil,                                   // 90: tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
+	nil,                                   // 91: tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 92: tarn.v1.CreateShareRequest.MetadataEntry
+	nil,                                   // 93: tarn.v1.CreateShareRequest.ExtraSpecsEntry
+	nil,                                   // 94: tarn.v1.ManageShareRequest.MetadataEntry
+	nil,                                   // 95: tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	nil,                                   // 96: tarn.v1.ListSharesRequest.MetadataEntry
+	nil,                                   // 97: tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	nil,                                   // 98: tarn.v1.SetMetadataRequest.MetadataEntry
+	nil,                                   // 99: tarn.v1.CreateReplicaRequest.MetadataEntry
+	nil,                                   // 100: tarn.v1.CreateSnapshotRequest.MetadataEntry
+	nil,                                   // 101: tarn.v1.ManageSnapshotRequest.MetadataEntry
+	nil,                                   // 102: tarn.v1.AllowAccessRequest.MetadataEntry
+	nil,                                   // 103: tarn.v1.QuotaSet.QuotasEntry
+	(*ShareType)(nil),                     // 104: tarn.v1.ShareType
+	(*timestamppb.Timestamp)(nil),         // 105: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),           // 106: google.protobuf.Duration
+	(*ManageFinding)(nil),                 // 107: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),                   // 108: tarn.v1.BaseFinding
+	(*Share)(nil),                         // 109: tarn.v1.Share
+	(*AccessRule)(nil),                    // 110: tarn.v1.AccessRule
+	(*Replica)(nil),                       // 111: tarn.v1.Replica
+	(Status)(0),                           // 112: tarn.v1.Status
+	(*FieldViolation)(nil),                // 113: tarn.v1.FieldViolation
+	(ReplicaState)(0),                     // 114: tarn.v1.ReplicaState
+	(*ExportLocation)(nil),                // 115: tarn.v1.ExportLocation
+	(*Consent)(nil),                       // 116: tarn.v1.Consent
+	(*OwnerSilent)(nil),                   // 117: tarn.v1.OwnerSilent
+	(*Promotion)(nil),                     // 118: tarn.v1.Promotion
+	(*Snapshot)(nil),                      // 119: tarn.v1.Snapshot
+	(*MetadataChange)(nil),                // 120: tarn.v1.MetadataChange
+	(*SnapshotInstance)(nil),              // 121: tarn.v1.SnapshotInstance
+	(AccessLevel)(0),                      // 122: tarn.v1.AccessLevel
+	(LockAction)(0),                       // 123: tarn.v1.LockAction
+	(*Lock)(nil),                          // 124: tarn.v1.Lock
+	(*UserMessage)(nil),                   // 125: tarn.v1.UserMessage
+	(*Host)(nil),                          // 126: tarn.v1.Host
+	(*RetentionPreview)(nil),              // 127: tarn.v1.RetentionPreview
+	(*HistoryState)(nil),                  // 128: tarn.v1.HistoryState
+	(*DivergentCopy)(nil),                 // 129: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),                // 130: tarn.v1.UnknownReplica
+	(*QuotaUsage)(nil),                    // 131: tarn.v1.QuotaUsage
+	(*QuotaLimits)(nil),                   // 132: tarn.v1.QuotaLimits
+	(*DivergentDetail)(nil),               // 133: tarn.v1.DivergentDetail
 }
 var file_tarn_v1_shares_proto_depIdxs = []int32{
 	0,   // 0: tarn.v1.GetRequest.consistency:type_name -> tarn.v1.Consistency
-	83,  // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
+	90,  // 1: tarn.v1.CreateShareTypeRequest.extra_specs:type_name -> tarn.v1.CreateShareTypeRequest.ExtraSpecsEntry
 	0,   // 2: tarn.v1.ListShareTypesRequest.consistency:type_name -> tarn.v1.Consistency
-	97,  // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
-	84,  // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
-	85,  // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
-	86,  // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
-	98,  // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
-	87,  // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
+	104, // 3: tarn.v1.ListShareTypesResponse.share_types:type_name -> tarn.v1.ShareType
+	91,  // 4: tarn.v1.SetExtraSpecsRequest.extra_specs:type_name -> tarn.v1.SetExtraSpecsRequest.ExtraSpecsEntry
+	92,  // 5: tarn.v1.CreateShareRequest.metadata:type_name -> tarn.v1.CreateShareRequest.MetadataEntry
+	93,  // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
+	105, // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
+	94,  // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
 	11,  // 9: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
-	99,  // 10: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	88,  // 11: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	99,  // 12: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	100, // 13: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
-	101, // 14: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
-	100, // 15: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
-	0,   // 16: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
-	102, // 17: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
-	89,  // 18: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
-	103, // 19: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
-	90,  // 20: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	103, // 21: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
-	21,  // 22: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
-	22,  // 23: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
-	104, // 24: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
-	23,  // 25: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
-	0,   // 26: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
-	21,  // 27: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
-	98,  // 28: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
-	91,  // 29: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
-	102, // 30: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
-	105, // 31: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	106, // 32: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
-	92,  // 33: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
-	0,   // 34: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	105, // 35: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	102, // 36: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
-	107, // 37: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
-	108, // 38: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
-	99,  // 39: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
-	107, // 40: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
-	93,  // 41: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
-	98,  // 42: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
-	94,  // 43: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
-	0,   // 44: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
-	102, // 45: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
-	109, // 46: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
-	110, // 47: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
-	0,   // 48: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
-	111, // 49: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
-	112, // 50: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
-	95,  // 51: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
-	113, // 52: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
-	113, // 53: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 54: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
-	114, // 55: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
-	113, // 56: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 57: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
-	115, // 58: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
-	112, // 59: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
-	110, // 60: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
-	96,  // 61: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
-	0,   // 62: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
-	116, // 63: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
-	99,  // 64: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
-	68,  // 65: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
-	98,  // 66: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
-	103, // 67: tarn.v1.Event.share:type_name -> tarn.v1.Share
-	107, // 68: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
-	109, // 69: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
-	116, // 70: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
-	117, // 71: tarn.v1.Event.host:type_name -> tarn.v1.Host
-	99,  // 72: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
-	71,  // 73: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
-	105, // 74: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
-	118, // 75: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
-	98,  // 76: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
-	99,  // 77: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
-	119, // 78: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
-	74,  // 79: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
-	0,   // 80: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
-	120, // 81: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	0,   // 82: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	121, // 83: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	99,  // 84: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
-	122, // 85: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
-	3,   // 86: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
-	2,   // 87: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
-	4,   // 88: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
-	6,   // 89: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
-	2,   // 90: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
-	7,   // 91: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
-	8,   // 92: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
-	9,   // 93: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	9,   // 94: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	24,  // 95: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	10,  // 96: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
-	2,   // 97: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
-	16,  // 98: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
-	18,  // 99: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
-	19,  // 100: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
-	26,  // 101: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
-	27,  // 102: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
-	2,   // 103: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
-	28,  // 104: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
-	29,  // 105: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
-	29,  // 106: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
-	31,  // 107: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
-	32,  // 108: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	11,  // 109: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
-	12,  // 110: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
-	15,  // 111: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
-	33,  // 112: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
-	30,  // 113: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
-	2,   // 114: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
-	69,  // 115: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
-	72,  // 116: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
-	36,  // 117: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
-	2,   // 118: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
-	38,  // 119: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
-	40,  // 120: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
-	42,  // 121: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
-	2,   // 122: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
-	33,  // 123: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
-	34,  // 124: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
-	43,  // 125: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
-	13,  // 126: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
-	44,  // 127: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
-	31,  // 128: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
-	32,  // 129: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	37,  // 130: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
-	2,   // 131: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
-	75,  // 132: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
-	81,  // 133: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
-	82,  // 134: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
-	77,  // 135: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
-	79,  // 136: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	79,  // 137: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	80,  // 138: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
-	45,  // 139: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
-	2,   // 140: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
-	48,  // 141: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
-	50,  // 142: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
-	51,  // 143: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
-	46,  // 144: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
-	47,  // 145: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
-	33,  // 146: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
-	2,   // 147: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
-	52,  // 148: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
-	54,  // 149: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
-	2,   // 150: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
-	59,  // 151: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
-	61,  // 152: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
-	2,   // 153: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
-	55,  // 154: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
-	2,   // 155: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
-	56,  // 156: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
-	58,  // 157: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
-	2,   // 158: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
-	62,  // 159: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
-	123, // 160: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
-	62,  // 161: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
-	2,   // 162: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
-	64,  // 163: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
-	2,   // 164: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
-	66,  // 165: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
-	97,  // 166: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
-	97,  // 167: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
-	5,   // 168: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
-	97,  // 169: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
-	1,   // 170: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
-	97,  // 171: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
-	97,  // 172: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
-	97,  // 173: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
-	97,  // 174: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
-	25,  // 175: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	103, // 176: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
-	103, // 177: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
-	17,  // 178: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
-	103, // 179: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
-	20,  // 180: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
-	1,   // 181: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
-	103, // 182: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
-	103, // 183: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
-	103, // 184: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
-	103, // 185: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
-	103, // 186: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
-	103, // 187: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
-	103, // 188: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
-	103, // 189: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
-	14,  // 190: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
-	103, // 191: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
-	103, // 192: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
-	103, // 193: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
-	35,  // 194: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	70,  // 195: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
-	73,  // 196: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
-	107, // 197: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
-	107, // 198: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
-	39,  // 199: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
-	41,  // 200: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
-	107, // 201: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
-	107, // 202: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
-	107, // 203: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
-	107, // 204: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
-	1,   // 205: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
-	14,  // 206: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
-	107, // 207: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
-	107, // 208: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
-	107, // 209: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
-	107, // 210: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
-	35,  // 211: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	76,  // 212: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
-	124, // 213: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
-	120, // 214: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
-	78,  // 215: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
-	107, // 216: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
-	103, // 217: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
-	121, // 218: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
-	109, // 219: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
-	109, // 220: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
-	49,  // 221: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
-	109, // 222: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
-	1,   // 223: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
-	109, // 224: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
-	109, // 225: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
-	109, // 226: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
-	111, // 227: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
-	53,  // 228: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
-	115, // 229: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
-	115, // 230: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
-	60,  // 231: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
-	115, // 232: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
-	1,   // 233: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
-	114, // 234: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
-	114, // 235: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
-	57,  // 236: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
-	114, // 237: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
-	1,   // 238: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
-	63,  // 239: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
-	63,  // 240: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
-	1,   // 241: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
-	116, // 242: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
-	65,  // 243: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
-	1,   // 244: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
-	67,  // 245: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
-	166, // [166:246] is the sub-list for method output_type
-	86,  // [86:166] is the sub-list for method input_type
-	86,  // [86:86] is the sub-list for extension type_name
-	86,  // [86:86] is the sub-list for extension extendee
-	0,   // [0:86] is the sub-list for field type_name
+	106, // 10: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	95,  // 11: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	106, // 12: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	107, // 13: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
+	108, // 14: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
+	107, // 15: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
+	106, // 16: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
+	15,  // 17: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
+	17,  // 18: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
+	109, // 19: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
+	110, // 20: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
+	111, // 21: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
+	14,  // 22: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
+	0,   // 23: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
+	112, // 24: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
+	96,  // 25: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
+	109, // 26: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
+	97,  // 27: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	109, // 28: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
+	24,  // 29: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
+	25,  // 30: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
+	113, // 31: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
+	26,  // 32: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
+	0,   // 33: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
+	24,  // 34: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
+	105, // 35: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
+	98,  // 36: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
+	112, // 37: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
+	114, // 38: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	115, // 39: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
+	99,  // 40: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
+	0,   // 41: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	114, // 42: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	112, // 43: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
+	111, // 44: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
+	116, // 45: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
+	106, // 46: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
+	111, // 47: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
+	117, // 48: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
+	116, // 49: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
+	0,   // 50: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
+	0,   // 51: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
+	118, // 52: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
+	100, // 53: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
+	105, // 54: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
+	101, // 55: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
+	0,   // 56: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
+	112, // 57: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
+	119, // 58: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
+	120, // 59: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
+	0,   // 60: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
+	121, // 61: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
+	122, // 62: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
+	102, // 63: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
+	123, // 64: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
+	123, // 65: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 66: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
+	124, // 67: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
+	123, // 68: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 69: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
+	110, // 70: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
+	122, // 71: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
+	120, // 72: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
+	103, // 73: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
+	0,   // 74: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
+	125, // 75: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
+	106, // 76: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
+	75,  // 77: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
+	105, // 78: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
+	109, // 79: tarn.v1.Event.share:type_name -> tarn.v1.Share
+	111, // 80: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
+	119, // 81: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
+	125, // 82: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
+	126, // 83: tarn.v1.Event.host:type_name -> tarn.v1.Host
+	106, // 84: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
+	78,  // 85: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
+	114, // 86: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
+	127, // 87: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
+	105, // 88: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
+	106, // 89: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
+	128, // 90: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
+	81,  // 91: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
+	0,   // 92: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
+	129, // 93: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	0,   // 94: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	130, // 95: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	106, // 96: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
+	131, // 97: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
+	3,   // 98: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
+	2,   // 99: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
+	4,   // 100: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
+	6,   // 101: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
+	2,   // 102: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
+	7,   // 103: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
+	8,   // 104: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
+	9,   // 105: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	9,   // 106: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	27,  // 107: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	27,  // 108: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	10,  // 109: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
+	2,   // 110: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
+	19,  // 111: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
+	21,  // 112: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
+	22,  // 113: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
+	29,  // 114: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
+	30,  // 115: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
+	2,   // 116: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
+	31,  // 117: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
+	32,  // 118: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
+	32,  // 119: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
+	34,  // 120: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
+	35,  // 121: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	11,  // 122: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
+	12,  // 123: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
+	15,  // 124: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
+	18,  // 125: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
+	36,  // 126: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
+	33,  // 127: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
+	2,   // 128: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
+	76,  // 129: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
+	79,  // 130: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
+	39,  // 131: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
+	2,   // 132: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
+	41,  // 133: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
+	43,  // 134: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
+	2,   // 135: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
+	46,  // 136: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
+	47,  // 137: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
+	49,  // 138: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
+	2,   // 139: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
+	36,  // 140: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
+	37,  // 141: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
+	50,  // 142: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
+	13,  // 143: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
+	51,  // 144: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
+	34,  // 145: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
+	35,  // 146: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	40,  // 147: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
+	2,   // 148: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
+	82,  // 149: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
+	88,  // 150: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
+	89,  // 151: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
+	84,  // 152: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
+	86,  // 153: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	86,  // 154: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	87,  // 155: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
+	52,  // 156: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
+	2,   // 157: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
+	55,  // 158: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
+	57,  // 159: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
+	58,  // 160: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
+	53,  // 161: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
+	54,  // 162: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
+	36,  // 163: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
+	2,   // 164: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
+	59,  // 165: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
+	61,  // 166: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
+	2,   // 167: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
+	66,  // 168: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
+	68,  // 169: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
+	2,   // 170: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
+	62,  // 171: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
+	2,   // 172: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
+	63,  // 173: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
+	65,  // 174: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
+	2,   // 175: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
+	69,  // 176: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
+	132, // 177: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
+	69,  // 178: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
+	2,   // 179: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
+	71,  // 180: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
+	2,   // 181: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
+	73,  // 182: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
+	104, // 183: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
+	104, // 184: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
+	5,   // 185: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
+	104, // 186: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
+	1,   // 187: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
+	104, // 188: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
+	104, // 189: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
+	104, // 190: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
+	104, // 191: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
+	28,  // 192: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	28,  // 193: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	109, // 194: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
+	109, // 195: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
+	20,  // 196: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
+	109, // 197: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
+	23,  // 198: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
+	1,   // 199: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
+	109, // 200: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
+	109, // 201: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
+	109, // 202: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
+	109, // 203: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
+	109, // 204: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
+	109, // 205: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
+	109, // 206: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
+	109, // 207: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
+	14,  // 208: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
+	16,  // 209: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
+	109, // 210: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
+	109, // 211: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
+	109, // 212: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
+	38,  // 213: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	77,  // 214: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
+	80,  // 215: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
+	111, // 216: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
+	111, // 217: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
+	42,  // 218: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
+	44,  // 219: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
+	45,  // 220: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
+	118, // 221: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
+	48,  // 222: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
+	111, // 223: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
+	111, // 224: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
+	111, // 225: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
+	111, // 226: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
+	1,   // 227: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
+	14,  // 228: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
+	111, // 229: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
+	111, // 230: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
+	111, // 231: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
+	111, // 232: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
+	38,  // 233: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	83,  // 234: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
+	133, // 235: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
+	129, // 236: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
+	85,  // 237: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
+	111, // 238: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
+	109, // 239: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
+	130, // 240: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
+	119, // 241: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
+	119, // 242: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
+	56,  // 243: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
+	119, // 244: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
+	1,   // 245: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
+	119, // 246: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
+	119, // 247: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
+	119, // 248: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
+	121, // 249: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
+	60,  // 250: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
+	110, // 251: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
+	110, // 252: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
+	67,  // 253: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
+	110, // 254: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
+	1,   // 255: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
+	124, // 256: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
+	124, // 257: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
+	64,  // 258: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
+	124, // 259: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
+	1,   // 260: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
+	70,  // 261: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
+	70,  // 262: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
+	1,   // 263: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
+	125, // 264: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
+	72,  // 265: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
+	1,   // 266: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
+	74,  // 267: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
+	183, // [183:268] is the sub-list for method output_type
+	98,  // [98:183] is the sub-list for method input_type
+	98,  // [98:98] is the sub-list for extension type_name
+	98,  // [98:98] is the sub-list for extension extendee
+	0,   // [0:98] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_shares_proto_init() }
@@ -6855,24 +7451,24 @@ func file_tarn_v1_shares_proto_init() {
 	file_tarn_v1_types_proto_init()
 	file_tarn_v1_shares_proto_msgTypes[2].OneofWrappers = []any{}
 	file_tarn_v1_shares_proto_msgTypes[5].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[17].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[49].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[57].OneofWrappers = []any{}
-	file_tarn_v1_shares_proto_msgTypes[67].OneofWrappers = []any{
+	file_tarn_v1_shares_proto_msgTypes[20].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[56].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[64].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[74].OneofWrappers = []any{
 		(*Event_Share)(nil),
 		(*Event_Replica)(nil),
 		(*Event_Snapshot)(nil),
 		(*Event_Message)(nil),
 		(*Event_Host)(nil),
 	}
-	file_tarn_v1_shares_proto_msgTypes[68].OneofWrappers = []any{}
+	file_tarn_v1_shares_proto_msgTypes[75].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_shares_proto_rawDesc), len(file_tarn_v1_shares_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   96,
+			NumMessages:   103,
 			NumExtensions: 0,
 			NumServices:   8,
 		},

@@ -1635,6 +1635,123 @@ func (OnIsolation) EnumDescriptor() ([]byte, []int) {
 	return file_tarn_v1_types_proto_rawDescGZIP(), []int{24}
 }
 
+type PromotionStepKind int32
+
+const (
+	PromotionStepKind_PROMOTION_STEP_KIND_UNSPECIFIED PromotionStepKind = 0
+	// The target catches up, and the active replica still takes writes.
+	PromotionStepKind_PROMOTION_STEP_KIND_CATCH_UP PromotionStepKind = 1
+	// The active replica stops taking writes.
+	PromotionStepKind_PROMOTION_STEP_KIND_STOP_OWNER PromotionStepKind = 2
+	// Forced only: the target stops receiving.
+	PromotionStepKind_PROMOTION_STEP_KIND_SEAL PromotionStepKind = 3
+	// Forced only: the leader waits for a proof that the active replica has stopped.
+	PromotionStepKind_PROMOTION_STEP_KIND_AWAIT_PROOF PromotionStepKind = 4
+	// The active replica has stopped, and the target confirms the last snapshot.
+	PromotionStepKind_PROMOTION_STEP_KIND_LAST_SNAPSHOT PromotionStepKind = 5
+)
+
+// Enum value maps for PromotionStepKind.
+var (
+	PromotionStepKind_name = map[int32]string{
+		0: "PROMOTION_STEP_KIND_UNSPECIFIED",
+		1: "PROMOTION_STEP_KIND_CATCH_UP",
+		2: "PROMOTION_STEP_KIND_STOP_OWNER",
+		3: "PROMOTION_STEP_KIND_SEAL",
+		4: "PROMOTION_STEP_KIND_AWAIT_PROOF",
+		5: "PROMOTION_STEP_KIND_LAST_SNAPSHOT",
+	}
+	PromotionStepKind_value = map[string]int32{
+		"PROMOTION_STEP_KIND_UNSPECIFIED":   0,
+		"PROMOTION_STEP_KIND_CATCH_UP":      1,
+		"PROMOTION_STEP_KIND_STOP_OWNER":    2,
+		"PROMOTION_STEP_KIND_SEAL":          3,
+		"PROMOTION_STEP_KIND_AWAIT_PROOF":   4,
+		"PROMOTION_STEP_KIND_LAST_SNAPSHOT": 5,
+	}
+)
+
+func (x PromotionStepKind) Enum() *PromotionStepKind {
+	p := new(PromotionStepKind)
+	*p = x
+	return p
+}
+
+func (x PromotionStepKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (PromotionStepKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_tarn_v1_types_proto_enumTypes[25].Descriptor()
+}
+
+func (PromotionStepKind) Type() protoreflect.EnumType {
+	return &file_tarn_v1_types_proto_enumTypes[25]
+}
+
+func (x PromotionStepKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use PromotionStepKind.Descriptor instead.
+func (PromotionStepKind) EnumDescriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{25}
+}
+
+type PromotionOutcome int32
+
+const (
+	PromotionOutcome_PROMOTION_OUTCOME_UNSPECIFIED PromotionOutcome = 0
+	PromotionOutcome_PROMOTION_OUTCOME_RUNNING     PromotionOutcome = 1
+	// The target has become the active replica. It serves clients once its status is AVAILABLE.
+	PromotionOutcome_PROMOTION_OUTCOME_COMPLETED PromotionOutcome = 2
+	// It ended without changing the owner. If the leader ended it, a message of the target says why.
+	PromotionOutcome_PROMOTION_OUTCOME_CANCELLED PromotionOutcome = 3
+)
+
+// Enum value maps for PromotionOutcome.
+var (
+	PromotionOutcome_name = map[int32]string{
+		0: "PROMOTION_OUTCOME_UNSPECIFIED",
+		1: "PROMOTION_OUTCOME_RUNNING",
+		2: "PROMOTION_OUTCOME_COMPLETED",
+		3: "PROMOTION_OUTCOME_CANCELLED",
+	}
+	PromotionOutcome_value = map[string]int32{
+		"PROMOTION_OUTCOME_UNSPECIFIED": 0,
+		"PROMOTION_OUTCOME_RUNNING":     1,
+		"PROMOTION_OUTCOME_COMPLETED":   2,
+		"PROMOTION_OUTCOME_CANCELLED":   3,
+	}
+)
+
+func (x PromotionOutcome) Enum() *PromotionOutcome {
+	p := new(PromotionOutcome)
+	*p = x
+	return p
+}
+
+func (x PromotionOutcome) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (PromotionOutcome) Descriptor() protoreflect.EnumDescriptor {
+	return file_tarn_v1_types_proto_enumTypes[26].Descriptor()
+}
+
+func (PromotionOutcome) Type() protoreflect.EnumType {
+	return &file_tarn_v1_types_proto_enumTypes[26]
+}
+
+func (x PromotionOutcome) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use PromotionOutcome.Descriptor instead.
+func (PromotionOutcome) EnumDescriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{26}
+}
+
 // ShareType is a named set of extra specs that the scheduler and the share follow.
 type ShareType struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1839,7 +1956,9 @@ type Share struct {
 	// shows it in place of availability_zone.
 	HomeZone string `protobuf:"bytes,270,opt,name=home_zone,json=homeZone,proto3" json:"home_zone,omitempty"`
 	// The members of a writable share. Unset for other replication types.
-	Mirror        *Mirror `protobuf:"bytes,300,opt,name=mirror,proto3" json:"mirror,omitempty"`
+	Mirror *Mirror `protobuf:"bytes,300,opt,name=mirror,proto3" json:"mirror,omitempty"`
+	// Stored only: the newest promotions, oldest first. ListPromotions returns them.
+	Promotions    []*Promotion `protobuf:"bytes,310,rep,name=promotions,proto3" json:"promotions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2192,6 +2311,13 @@ func (x *Share) GetHomeZone() string {
 func (x *Share) GetMirror() *Mirror {
 	if x != nil {
 		return x.Mirror
+	}
+	return nil
+}
+
+func (x *Share) GetPromotions() []*Promotion {
+	if x != nil {
+		return x.Promotions
 	}
 	return nil
 }
@@ -6572,8 +6698,12 @@ type Host struct {
 	HeldSettings []*HeldSetting `protobuf:"bytes,140,rep,name=held_settings,json=heldSettings,proto3" json:"held_settings,omitempty"`
 	// An operator has agreed that the drain moves shares away from their service addresses.
 	DrainEndsAddresses bool `protobuf:"varint,270,opt,name=drain_ends_addresses,json=drainEndsAddresses,proto3" json:"drain_ends_addresses,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// Set while ReplaceHost drains the host.
+	DrainTarget *DrainTarget `protobuf:"bytes,310,opt,name=drain_target,json=drainTarget,proto3" json:"drain_target,omitempty"`
+	// Output only: those of drain_blockers that do not end without an operator.
+	DrainObstacles []string `protobuf:"bytes,311,rep,name=drain_obstacles,json=drainObstacles,proto3" json:"drain_obstacles,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Host) Reset() {
@@ -6809,6 +6939,85 @@ func (x *Host) GetDrainEndsAddresses() bool {
 	return false
 }
 
+func (x *Host) GetDrainTarget() *DrainTarget {
+	if x != nil {
+		return x.DrainTarget
+	}
+	return nil
+}
+
+func (x *Host) GetDrainObstacles() []string {
+	if x != nil {
+		return x.DrainObstacles
+	}
+	return nil
+}
+
+// DrainTarget is the host to which a drain moves all replicas. A replica that it has already takes
+// the place of the drained one. Only a writable share, which needs three hosts, gets a replica elsewhere.
+type DrainTarget struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	HostId string                 `protobuf:"bytes,1,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
+	// Empty for any pool.
+	Pool string `protobuf:"bytes,2,opt,name=pool,proto3" json:"pool,omitempty"`
+	// The drained host is lost: while it is silent, its replaced replicas are deleted without it, even
+	// if they had a longer history.
+	Force         bool `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DrainTarget) Reset() {
+	*x = DrainTarget{}
+	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DrainTarget) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DrainTarget) ProtoMessage() {}
+
+func (x *DrainTarget) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DrainTarget.ProtoReflect.Descriptor instead.
+func (*DrainTarget) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *DrainTarget) GetHostId() string {
+	if x != nil {
+		return x.HostId
+	}
+	return ""
+}
+
+func (x *DrainTarget) GetPool() string {
+	if x != nil {
+		return x.Pool
+	}
+	return ""
+}
+
+func (x *DrainTarget) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
 // HeldSetting is a setting of a host whose configured value is not in force yet.
 type HeldSetting struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -6824,7 +7033,7 @@ type HeldSetting struct {
 
 func (x *HeldSetting) Reset() {
 	*x = HeldSetting{}
-	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	mi := &file_tarn_v1_types_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6836,7 +7045,7 @@ func (x *HeldSetting) String() string {
 func (*HeldSetting) ProtoMessage() {}
 
 func (x *HeldSetting) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[43]
+	mi := &file_tarn_v1_types_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6849,7 +7058,7 @@ func (x *HeldSetting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldSetting.ProtoReflect.Descriptor instead.
 func (*HeldSetting) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{43}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *HeldSetting) GetKey() string {
@@ -6914,7 +7123,7 @@ type Pool struct {
 
 func (x *Pool) Reset() {
 	*x = Pool{}
-	mi := &file_tarn_v1_types_proto_msgTypes[44]
+	mi := &file_tarn_v1_types_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6926,7 +7135,7 @@ func (x *Pool) String() string {
 func (*Pool) ProtoMessage() {}
 
 func (x *Pool) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[44]
+	mi := &file_tarn_v1_types_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6939,7 +7148,7 @@ func (x *Pool) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Pool.ProtoReflect.Descriptor instead.
 func (*Pool) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{44}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Pool) GetName() string {
@@ -7065,7 +7274,7 @@ type AvailabilityZone struct {
 
 func (x *AvailabilityZone) Reset() {
 	*x = AvailabilityZone{}
-	mi := &file_tarn_v1_types_proto_msgTypes[45]
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7077,7 +7286,7 @@ func (x *AvailabilityZone) String() string {
 func (*AvailabilityZone) ProtoMessage() {}
 
 func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[45]
+	mi := &file_tarn_v1_types_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7090,7 +7299,7 @@ func (x *AvailabilityZone) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AvailabilityZone.ProtoReflect.Descriptor instead.
 func (*AvailabilityZone) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{45}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *AvailabilityZone) GetName() string {
@@ -7134,7 +7343,7 @@ type QuotaLimits struct {
 
 func (x *QuotaLimits) Reset() {
 	*x = QuotaLimits{}
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7146,7 +7355,7 @@ func (x *QuotaLimits) String() string {
 func (*QuotaLimits) ProtoMessage() {}
 
 func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[46]
+	mi := &file_tarn_v1_types_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7159,7 +7368,7 @@ func (x *QuotaLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaLimits.ProtoReflect.Descriptor instead.
 func (*QuotaLimits) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{46}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *QuotaLimits) GetProjectId() string {
@@ -7214,7 +7423,7 @@ type QuotaUsage struct {
 
 func (x *QuotaUsage) Reset() {
 	*x = QuotaUsage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7226,7 +7435,7 @@ func (x *QuotaUsage) String() string {
 func (*QuotaUsage) ProtoMessage() {}
 
 func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[47]
+	mi := &file_tarn_v1_types_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7239,7 +7448,7 @@ func (x *QuotaUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaUsage.ProtoReflect.Descriptor instead.
 func (*QuotaUsage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{47}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *QuotaUsage) GetLimit() int64 {
@@ -7281,7 +7490,7 @@ type UserMessage struct {
 
 func (x *UserMessage) Reset() {
 	*x = UserMessage{}
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7293,7 +7502,7 @@ func (x *UserMessage) String() string {
 func (*UserMessage) ProtoMessage() {}
 
 func (x *UserMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[48]
+	mi := &file_tarn_v1_types_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7306,7 +7515,7 @@ func (x *UserMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserMessage.ProtoReflect.Descriptor instead.
 func (*UserMessage) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{48}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *UserMessage) GetId() string {
@@ -7404,7 +7613,7 @@ type FieldViolation struct {
 
 func (x *FieldViolation) Reset() {
 	*x = FieldViolation{}
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7416,7 +7625,7 @@ func (x *FieldViolation) String() string {
 func (*FieldViolation) ProtoMessage() {}
 
 func (x *FieldViolation) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[49]
+	mi := &file_tarn_v1_types_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7429,7 +7638,7 @@ func (x *FieldViolation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FieldViolation.ProtoReflect.Descriptor instead.
 func (*FieldViolation) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{49}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *FieldViolation) GetField() string {
@@ -7458,7 +7667,7 @@ type NotLeader struct {
 
 func (x *NotLeader) Reset() {
 	*x = NotLeader{}
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7470,7 +7679,7 @@ func (x *NotLeader) String() string {
 func (*NotLeader) ProtoMessage() {}
 
 func (x *NotLeader) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[50]
+	mi := &file_tarn_v1_types_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7483,7 +7692,7 @@ func (x *NotLeader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NotLeader.ProtoReflect.Descriptor instead.
 func (*NotLeader) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{50}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *NotLeader) GetLeaderId() string {
@@ -7516,7 +7725,7 @@ type IdentityRevoked struct {
 
 func (x *IdentityRevoked) Reset() {
 	*x = IdentityRevoked{}
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7528,7 +7737,7 @@ func (x *IdentityRevoked) String() string {
 func (*IdentityRevoked) ProtoMessage() {}
 
 func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[51]
+	mi := &file_tarn_v1_types_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7541,7 +7750,7 @@ func (x *IdentityRevoked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IdentityRevoked.ProtoReflect.Descriptor instead.
 func (*IdentityRevoked) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{51}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
 }
 
 // OwnerSilent is attached when a planned promotion is refused because the active replica's host sends
@@ -7566,7 +7775,7 @@ type OwnerSilent struct {
 
 func (x *OwnerSilent) Reset() {
 	*x = OwnerSilent{}
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7578,7 +7787,7 @@ func (x *OwnerSilent) String() string {
 func (*OwnerSilent) ProtoMessage() {}
 
 func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[52]
+	mi := &file_tarn_v1_types_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7591,7 +7800,7 @@ func (x *OwnerSilent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerSilent.ProtoReflect.Descriptor instead.
 func (*OwnerSilent) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{52}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *OwnerSilent) GetHost() string {
@@ -7649,7 +7858,7 @@ type PlacementFailure struct {
 
 func (x *PlacementFailure) Reset() {
 	*x = PlacementFailure{}
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7661,7 +7870,7 @@ func (x *PlacementFailure) String() string {
 func (*PlacementFailure) ProtoMessage() {}
 
 func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[53]
+	mi := &file_tarn_v1_types_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7674,7 +7883,7 @@ func (x *PlacementFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlacementFailure.ProtoReflect.Descriptor instead.
 func (*PlacementFailure) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{53}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *PlacementFailure) GetRefusals() []*PoolRefusal {
@@ -7704,7 +7913,7 @@ type PoolRefusal struct {
 
 func (x *PoolRefusal) Reset() {
 	*x = PoolRefusal{}
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7716,7 +7925,7 @@ func (x *PoolRefusal) String() string {
 func (*PoolRefusal) ProtoMessage() {}
 
 func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[54]
+	mi := &file_tarn_v1_types_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7729,7 +7938,7 @@ func (x *PoolRefusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PoolRefusal.ProtoReflect.Descriptor instead.
 func (*PoolRefusal) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{54}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *PoolRefusal) GetPool() string {
@@ -7766,7 +7975,7 @@ type QuotaExceeded struct {
 
 func (x *QuotaExceeded) Reset() {
 	*x = QuotaExceeded{}
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7778,7 +7987,7 @@ func (x *QuotaExceeded) String() string {
 func (*QuotaExceeded) ProtoMessage() {}
 
 func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[55]
+	mi := &file_tarn_v1_types_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7791,7 +8000,7 @@ func (x *QuotaExceeded) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QuotaExceeded.ProtoReflect.Descriptor instead.
 func (*QuotaExceeded) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{55}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *QuotaExceeded) GetKey() string {
@@ -7860,7 +8069,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7872,7 +8081,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[56]
+	mi := &file_tarn_v1_types_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7885,7 +8094,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{56}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *AuditRecord) GetSeq() uint64 {
@@ -8030,7 +8239,7 @@ type AuditLink struct {
 
 func (x *AuditLink) Reset() {
 	*x = AuditLink{}
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8042,7 +8251,7 @@ func (x *AuditLink) String() string {
 func (*AuditLink) ProtoMessage() {}
 
 func (x *AuditLink) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[57]
+	mi := &file_tarn_v1_types_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8055,7 +8264,7 @@ func (x *AuditLink) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLink.ProtoReflect.Descriptor instead.
 func (*AuditLink) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{57}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *AuditLink) GetSeq() uint64 {
@@ -8109,7 +8318,7 @@ type User struct {
 
 func (x *User) Reset() {
 	*x = User{}
-	mi := &file_tarn_v1_types_proto_msgTypes[58]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8121,7 +8330,7 @@ func (x *User) String() string {
 func (*User) ProtoMessage() {}
 
 func (x *User) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[58]
+	mi := &file_tarn_v1_types_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8134,7 +8343,7 @@ func (x *User) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use User.ProtoReflect.Descriptor instead.
 func (*User) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{58}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *User) GetId() string {
@@ -8237,7 +8446,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_tarn_v1_types_proto_msgTypes[59]
+	mi := &file_tarn_v1_types_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8249,7 +8458,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[59]
+	mi := &file_tarn_v1_types_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8262,7 +8471,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{59}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Lock) GetId() string {
@@ -8348,7 +8557,7 @@ type ServiceAddress struct {
 
 func (x *ServiceAddress) Reset() {
 	*x = ServiceAddress{}
-	mi := &file_tarn_v1_types_proto_msgTypes[60]
+	mi := &file_tarn_v1_types_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8360,7 +8569,7 @@ func (x *ServiceAddress) String() string {
 func (*ServiceAddress) ProtoMessage() {}
 
 func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[60]
+	mi := &file_tarn_v1_types_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8373,7 +8582,7 @@ func (x *ServiceAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceAddress.ProtoReflect.Descriptor instead.
 func (*ServiceAddress) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{60}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ServiceAddress) GetPoolId() string {
@@ -8412,7 +8621,7 @@ type ReplicaServer struct {
 
 func (x *ReplicaServer) Reset() {
 	*x = ReplicaServer{}
-	mi := &file_tarn_v1_types_proto_msgTypes[61]
+	mi := &file_tarn_v1_types_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8424,7 +8633,7 @@ func (x *ReplicaServer) String() string {
 func (*ReplicaServer) ProtoMessage() {}
 
 func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
-	mi := &file_tarn_v1_types_proto_msgTypes[61]
+	mi := &file_tarn_v1_types_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8437,7 +8646,7 @@ func (x *ReplicaServer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaServer.ProtoReflect.Descriptor instead.
 func (*ReplicaServer) Descriptor() ([]byte, []int) {
-	return file_tarn_v1_types_proto_rawDescGZIP(), []int{61}
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ReplicaServer) GetId() string {
@@ -8475,6 +8684,268 @@ func (x *ReplicaServer) GetCreatedAt() *timestamppb.Timestamp {
 	return nil
 }
 
+// Promotion is the course of one promotion.
+type Promotion struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	OpId    string                 `protobuf:"bytes,1,opt,name=op_id,json=opId,proto3" json:"op_id,omitempty"`
+	ShareId string                 `protobuf:"bytes,2,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
+	// The replica that was active when it began, and the one that is promoted.
+	FromReplicaId string `protobuf:"bytes,3,opt,name=from_replica_id,json=fromReplicaId,proto3" json:"from_replica_id,omitempty"`
+	ToReplicaId   string `protobuf:"bytes,4,opt,name=to_replica_id,json=toReplicaId,proto3" json:"to_replica_id,omitempty"`
+	// A promotion with force is planned for as long as the active replica may still send its last writes.
+	Mode PromotionMode `protobuf:"varint,5,opt,name=mode,proto3,enum=tarn.v1.PromotionMode" json:"mode,omitempty"`
+	// See Fencing.automatic.
+	Automatic bool `protobuf:"varint,6,opt,name=automatic,proto3" json:"automatic,omitempty"`
+	// The reason that was given with the consent.
+	Reason string `protobuf:"bytes,7,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The steps that have begun, in their order. While the promotion runs, it is at the last one.
+	Steps   []*PromotionStep       `protobuf:"bytes,8,rep,name=steps,proto3" json:"steps,omitempty"`
+	Outcome PromotionOutcome       `protobuf:"varint,9,opt,name=outcome,proto3,enum=tarn.v1.PromotionOutcome" json:"outcome,omitempty"`
+	EndedAt *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=ended_at,json=endedAt,proto3" json:"ended_at,omitempty"`
+	// The share's epoch after the promotion has ended.
+	Epoch uint64 `protobuf:"varint,11,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// Of a completed promotion: the proof that the former owner had stopped, and the loss if it was forced.
+	Proof FencingProof `protobuf:"varint,12,opt,name=proof,proto3,enum=tarn.v1.FencingProof" json:"proof,omitempty"`
+	Loss  *LossReport  `protobuf:"bytes,13,opt,name=loss,proto3" json:"loss,omitempty"`
+	// Output only, while it runs: see WriteRight.waiting_for.
+	WaitingFor    string     `protobuf:"bytes,40,opt,name=waiting_for,json=waitingFor,proto3" json:"waiting_for,omitempty"`
+	WaitReason    WaitReason `protobuf:"varint,41,opt,name=wait_reason,json=waitReason,proto3,enum=tarn.v1.WaitReason" json:"wait_reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Promotion) Reset() {
+	*x = Promotion{}
+	mi := &file_tarn_v1_types_proto_msgTypes[63]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Promotion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Promotion) ProtoMessage() {}
+
+func (x *Promotion) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[63]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Promotion.ProtoReflect.Descriptor instead.
+func (*Promotion) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{63}
+}
+
+func (x *Promotion) GetOpId() string {
+	if x != nil {
+		return x.OpId
+	}
+	return ""
+}
+
+func (x *Promotion) GetShareId() string {
+	if x != nil {
+		return x.ShareId
+	}
+	return ""
+}
+
+func (x *Promotion) GetFromReplicaId() string {
+	if x != nil {
+		return x.FromReplicaId
+	}
+	return ""
+}
+
+func (x *Promotion) GetToReplicaId() string {
+	if x != nil {
+		return x.ToReplicaId
+	}
+	return ""
+}
+
+func (x *Promotion) GetMode() PromotionMode {
+	if x != nil {
+		return x.Mode
+	}
+	return PromotionMode_PROMOTION_MODE_UNSPECIFIED
+}
+
+func (x *Promotion) GetAutomatic() bool {
+	if x != nil {
+		return x.Automatic
+	}
+	return false
+}
+
+func (x *Promotion) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Promotion) GetSteps() []*PromotionStep {
+	if x != nil {
+		return x.Steps
+	}
+	return nil
+}
+
+func (x *Promotion) GetOutcome() PromotionOutcome {
+	if x != nil {
+		return x.Outcome
+	}
+	return PromotionOutcome_PROMOTION_OUTCOME_UNSPECIFIED
+}
+
+func (x *Promotion) GetEndedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.EndedAt
+	}
+	return nil
+}
+
+func (x *Promotion) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *Promotion) GetProof() FencingProof {
+	if x != nil {
+		return x.Proof
+	}
+	return FencingProof_FENCING_PROOF_UNSPECIFIED
+}
+
+func (x *Promotion) GetLoss() *LossReport {
+	if x != nil {
+		return x.Loss
+	}
+	return nil
+}
+
+func (x *Promotion) GetWaitingFor() string {
+	if x != nil {
+		return x.WaitingFor
+	}
+	return ""
+}
+
+func (x *Promotion) GetWaitReason() WaitReason {
+	if x != nil {
+		return x.WaitReason
+	}
+	return WaitReason_WAIT_REASON_UNSPECIFIED
+}
+
+type PromotionStep struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          PromotionStepKind      `protobuf:"varint,1,opt,name=kind,proto3,enum=tarn.v1.PromotionStepKind" json:"kind,omitempty"`
+	StartedAt     *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=started_at,json=startedAt,proto3" json:"started_at,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PromotionStep) Reset() {
+	*x = PromotionStep{}
+	mi := &file_tarn_v1_types_proto_msgTypes[64]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PromotionStep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PromotionStep) ProtoMessage() {}
+
+func (x *PromotionStep) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[64]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PromotionStep.ProtoReflect.Descriptor instead.
+func (*PromotionStep) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{64}
+}
+
+func (x *PromotionStep) GetKind() PromotionStepKind {
+	if x != nil {
+		return x.Kind
+	}
+	return PromotionStepKind_PROMOTION_STEP_KIND_UNSPECIFIED
+}
+
+func (x *PromotionStep) GetStartedAt() *timestamppb.Timestamp {
+	if x != nil {
+		return x.StartedAt
+	}
+	return nil
+}
+
+// NextStep is an error detail that tells a person how to go on.
+type NextStep struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Text          string                 `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NextStep) Reset() {
+	*x = NextStep{}
+	mi := &file_tarn_v1_types_proto_msgTypes[65]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NextStep) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NextStep) ProtoMessage() {}
+
+func (x *NextStep) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[65]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NextStep.ProtoReflect.Descriptor instead.
+func (*NextStep) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{65}
+}
+
+func (x *NextStep) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
 var File_tarn_v1_types_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_types_proto_rawDesc = "" +
@@ -8498,7 +8969,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	" \x01(\x04R\brevision\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfb\x10\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb0\x11\n" +
 	"\x05Share\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
@@ -8552,7 +9023,10 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x06origin\x18\x84\x02 \x01(\v2\x14.tarn.v1.ShareOriginR\x06origin\x126\n" +
 	"\thistories\x18\x85\x02 \x03(\v2\x17.tarn.v1.ReplicaHistoryR\thistories\x12\x1c\n" +
 	"\thome_zone\x18\x8e\x02 \x01(\tR\bhomeZone\x12(\n" +
-	"\x06mirror\x18\xac\x02 \x01(\v2\x0f.tarn.v1.MirrorR\x06mirror\x1a;\n" +
+	"\x06mirror\x18\xac\x02 \x01(\v2\x0f.tarn.v1.MirrorR\x06mirror\x123\n" +
+	"\n" +
+	"promotions\x18\xb6\x02 \x03(\v2\x12.tarn.v1.PromotionR\n" +
+	"promotions\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
@@ -9017,8 +9491,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x13RefusedRegistration\x12*\n" +
 	"\x02at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x02at\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
-	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xd1\n" +
-	"\n" +
+	"\aaddress\x18\x03 \x01(\tR\aaddress\"\xb5\v\n" +
 	"\x04Host\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
@@ -9054,10 +9527,16 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\arefused\x18\x96\x01 \x01(\v2\x1c.tarn.v1.RefusedRegistrationR\arefused\x12A\n" +
 	"\x0eunreachable_at\x18. \x01(\v2\x1a.google.protobuf.TimestampR\runreachableAt\x12:\n" +
 	"\rheld_settings\x18\x8c\x01 \x03(\v2\x14.tarn.v1.HeldSettingR\fheldSettings\x121\n" +
-	"\x14drain_ends_addresses\x18\x8e\x02 \x01(\bR\x12drainEndsAddresses\x1a?\n" +
+	"\x14drain_ends_addresses\x18\x8e\x02 \x01(\bR\x12drainEndsAddresses\x128\n" +
+	"\fdrain_target\x18\xb6\x02 \x01(\v2\x14.tarn.v1.DrainTargetR\vdrainTarget\x12(\n" +
+	"\x0fdrain_obstacles\x18\xb7\x02 \x03(\tR\x0edrainObstacles\x1a?\n" +
 	"\x11CapabilitiesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"p\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"P\n" +
+	"\vDrainTarget\x12\x17\n" +
+	"\ahost_id\x18\x01 \x01(\tR\x06hostId\x12\x12\n" +
+	"\x04pool\x18\x02 \x01(\tR\x04pool\x12\x14\n" +
+	"\x05force\x18\x03 \x01(\bR\x05force\"p\n" +
 	"\vHeldSetting\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x19\n" +
 	"\bin_force\x18\x02 \x01(\tR\ainForce\x12\x1e\n" +
@@ -9232,7 +9711,32 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\tsubnet_id\x18\x03 \x01(\tR\bsubnetId\x12\x18\n" +
 	"\aaddress\x18\x04 \x01(\tR\aaddress\x129\n" +
 	"\n" +
-	"created_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt*\xf9\x04\n" +
+	"created_at\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\"\xc6\x04\n" +
+	"\tPromotion\x12\x13\n" +
+	"\x05op_id\x18\x01 \x01(\tR\x04opId\x12\x19\n" +
+	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12&\n" +
+	"\x0ffrom_replica_id\x18\x03 \x01(\tR\rfromReplicaId\x12\"\n" +
+	"\rto_replica_id\x18\x04 \x01(\tR\vtoReplicaId\x12*\n" +
+	"\x04mode\x18\x05 \x01(\x0e2\x16.tarn.v1.PromotionModeR\x04mode\x12\x1c\n" +
+	"\tautomatic\x18\x06 \x01(\bR\tautomatic\x12\x16\n" +
+	"\x06reason\x18\a \x01(\tR\x06reason\x12,\n" +
+	"\x05steps\x18\b \x03(\v2\x16.tarn.v1.PromotionStepR\x05steps\x123\n" +
+	"\aoutcome\x18\t \x01(\x0e2\x19.tarn.v1.PromotionOutcomeR\aoutcome\x125\n" +
+	"\bended_at\x18\n" +
+	" \x01(\v2\x1a.google.protobuf.TimestampR\aendedAt\x12\x14\n" +
+	"\x05epoch\x18\v \x01(\x04R\x05epoch\x12+\n" +
+	"\x05proof\x18\f \x01(\x0e2\x15.tarn.v1.FencingProofR\x05proof\x12'\n" +
+	"\x04loss\x18\r \x01(\v2\x13.tarn.v1.LossReportR\x04loss\x12\x1f\n" +
+	"\vwaiting_for\x18( \x01(\tR\n" +
+	"waitingFor\x124\n" +
+	"\vwait_reason\x18) \x01(\x0e2\x13.tarn.v1.WaitReasonR\n" +
+	"waitReason\"z\n" +
+	"\rPromotionStep\x12.\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x1a.tarn.v1.PromotionStepKindR\x04kind\x129\n" +
+	"\n" +
+	"started_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\tstartedAt\"\x1e\n" +
+	"\bNextStep\x12\x12\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text*\xf9\x04\n" +
 	"\x06Status\x12\x16\n" +
 	"\x12STATUS_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fSTATUS_CREATING\x10\x01\x12!\n" +
@@ -9434,7 +9938,19 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vOnIsolation\x12\x1c\n" +
 	"\x18ON_ISOLATION_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12ON_ISOLATION_SERVE\x10\x01\x12\x17\n" +
-	"\x13ON_ISOLATION_ENDING\x10\x02B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	"\x13ON_ISOLATION_ENDING\x10\x02*\xe8\x01\n" +
+	"\x11PromotionStepKind\x12#\n" +
+	"\x1fPROMOTION_STEP_KIND_UNSPECIFIED\x10\x00\x12 \n" +
+	"\x1cPROMOTION_STEP_KIND_CATCH_UP\x10\x01\x12\"\n" +
+	"\x1ePROMOTION_STEP_KIND_STOP_OWNER\x10\x02\x12\x1c\n" +
+	"\x18PROMOTION_STEP_KIND_SEAL\x10\x03\x12#\n" +
+	"\x1fPROMOTION_STEP_KIND_AWAIT_PROOF\x10\x04\x12%\n" +
+	"!PROMOTION_STEP_KIND_LAST_SNAPSHOT\x10\x05*\x96\x01\n" +
+	"\x10PromotionOutcome\x12!\n" +
+	"\x1dPROMOTION_OUTCOME_UNSPECIFIED\x10\x00\x12\x1d\n" +
+	"\x19PROMOTION_OUTCOME_RUNNING\x10\x01\x12\x1f\n" +
+	"\x1bPROMOTION_OUTCOME_COMPLETED\x10\x02\x12\x1f\n" +
+	"\x1bPROMOTION_OUTCOME_CANCELLED\x10\x03B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_types_proto_rawDescOnce sync.Once
@@ -9448,8 +9964,8 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 	return file_tarn_v1_types_proto_rawDescData
 }
 
-var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 25)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 73)
+var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 27)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 77)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -9476,255 +9992,272 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(MissingProof)(0),             // 22: tarn.v1.MissingProof
 	(LockAction)(0),               // 23: tarn.v1.LockAction
 	(OnIsolation)(0),              // 24: tarn.v1.OnIsolation
-	(*ShareType)(nil),             // 25: tarn.v1.ShareType
-	(*Share)(nil),                 // 26: tarn.v1.Share
-	(*Mirror)(nil),                // 27: tarn.v1.Mirror
-	(*MirrorSlot)(nil),            // 28: tarn.v1.MirrorSlot
-	(*ShareOrigin)(nil),           // 29: tarn.v1.ShareOrigin
-	(*ReplicaHistory)(nil),        // 30: tarn.v1.ReplicaHistory
-	(*HistoryExtent)(nil),         // 31: tarn.v1.HistoryExtent
-	(*HistoryState)(nil),          // 32: tarn.v1.HistoryState
-	(*Serving)(nil),               // 33: tarn.v1.Serving
-	(*Fencing)(nil),               // 34: tarn.v1.Fencing
-	(*UnknownReplica)(nil),        // 35: tarn.v1.UnknownReplica
-	(*SecondConsent)(nil),         // 36: tarn.v1.SecondConsent
-	(*Preparation)(nil),           // 37: tarn.v1.Preparation
-	(*WriteRight)(nil),            // 38: tarn.v1.WriteRight
-	(*LineageEntry)(nil),          // 39: tarn.v1.LineageEntry
-	(*Consent)(nil),               // 40: tarn.v1.Consent
-	(*LossReport)(nil),            // 41: tarn.v1.LossReport
-	(*Loss)(nil),                  // 42: tarn.v1.Loss
-	(*LostSnapshot)(nil),          // 43: tarn.v1.LostSnapshot
-	(*Replica)(nil),               // 44: tarn.v1.Replica
-	(*ManualReset)(nil),           // 45: tarn.v1.ManualReset
-	(*ReplicaObservation)(nil),    // 46: tarn.v1.ReplicaObservation
-	(*TransferProgress)(nil),      // 47: tarn.v1.TransferProgress
-	(*ReplicaError)(nil),          // 48: tarn.v1.ReplicaError
-	(*KeepPolicy)(nil),            // 49: tarn.v1.KeepPolicy
-	(*KeepRule)(nil),              // 50: tarn.v1.KeepRule
-	(*RetentionCause)(nil),        // 51: tarn.v1.RetentionCause
-	(*RetentionVerdict)(nil),      // 52: tarn.v1.RetentionVerdict
-	(*RetentionPreview)(nil),      // 53: tarn.v1.RetentionPreview
-	(*DivergentCopy)(nil),         // 54: tarn.v1.DivergentCopy
-	(*PurgeOrder)(nil),            // 55: tarn.v1.PurgeOrder
-	(*DivergentDetail)(nil),       // 56: tarn.v1.DivergentDetail
-	(*DivergentSnapshot)(nil),     // 57: tarn.v1.DivergentSnapshot
-	(*ManageFinding)(nil),         // 58: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 59: tarn.v1.BaseFinding
-	(*ExportLocation)(nil),        // 60: tarn.v1.ExportLocation
-	(*Snapshot)(nil),              // 61: tarn.v1.Snapshot
-	(*SnapshotInstance)(nil),      // 62: tarn.v1.SnapshotInstance
-	(*AccessRule)(nil),            // 63: tarn.v1.AccessRule
-	(*MetadataChange)(nil),        // 64: tarn.v1.MetadataChange
-	(*RuleError)(nil),             // 65: tarn.v1.RuleError
-	(*RefusedRegistration)(nil),   // 66: tarn.v1.RefusedRegistration
-	(*Host)(nil),                  // 67: tarn.v1.Host
-	(*HeldSetting)(nil),           // 68: tarn.v1.HeldSetting
-	(*Pool)(nil),                  // 69: tarn.v1.Pool
-	(*AvailabilityZone)(nil),      // 70: tarn.v1.AvailabilityZone
-	(*QuotaLimits)(nil),           // 71: tarn.v1.QuotaLimits
-	(*QuotaUsage)(nil),            // 72: tarn.v1.QuotaUsage
-	(*UserMessage)(nil),           // 73: tarn.v1.UserMessage
-	(*FieldViolation)(nil),        // 74: tarn.v1.FieldViolation
-	(*NotLeader)(nil),             // 75: tarn.v1.NotLeader
-	(*IdentityRevoked)(nil),       // 76: tarn.v1.IdentityRevoked
-	(*OwnerSilent)(nil),           // 77: tarn.v1.OwnerSilent
-	(*PlacementFailure)(nil),      // 78: tarn.v1.PlacementFailure
-	(*PoolRefusal)(nil),           // 79: tarn.v1.PoolRefusal
-	(*QuotaExceeded)(nil),         // 80: tarn.v1.QuotaExceeded
-	(*AuditRecord)(nil),           // 81: tarn.v1.AuditRecord
-	(*AuditLink)(nil),             // 82: tarn.v1.AuditLink
-	(*User)(nil),                  // 83: tarn.v1.User
-	(*Lock)(nil),                  // 84: tarn.v1.Lock
-	(*ServiceAddress)(nil),        // 85: tarn.v1.ServiceAddress
-	(*ReplicaServer)(nil),         // 86: tarn.v1.ReplicaServer
-	nil,                           // 87: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 88: tarn.v1.Share.MetadataEntry
-	nil,                           // 89: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 90: tarn.v1.Replica.MetadataEntry
-	nil,                           // 91: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 92: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 93: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 94: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 95: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 96: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 97: tarn.v1.PlacementFailure.RefusedByEntry
-	(*timestamppb.Timestamp)(nil), // 98: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 99: google.protobuf.Duration
+	(PromotionStepKind)(0),        // 25: tarn.v1.PromotionStepKind
+	(PromotionOutcome)(0),         // 26: tarn.v1.PromotionOutcome
+	(*ShareType)(nil),             // 27: tarn.v1.ShareType
+	(*Share)(nil),                 // 28: tarn.v1.Share
+	(*Mirror)(nil),                // 29: tarn.v1.Mirror
+	(*MirrorSlot)(nil),            // 30: tarn.v1.MirrorSlot
+	(*ShareOrigin)(nil),           // 31: tarn.v1.ShareOrigin
+	(*ReplicaHistory)(nil),        // 32: tarn.v1.ReplicaHistory
+	(*HistoryExtent)(nil),         // 33: tarn.v1.HistoryExtent
+	(*HistoryState)(nil),          // 34: tarn.v1.HistoryState
+	(*Serving)(nil),               // 35: tarn.v1.Serving
+	(*Fencing)(nil),               // 36: tarn.v1.Fencing
+	(*UnknownReplica)(nil),        // 37: tarn.v1.UnknownReplica
+	(*SecondConsent)(nil),         // 38: tarn.v1.SecondConsent
+	(*Preparation)(nil),           // 39: tarn.v1.Preparation
+	(*WriteRight)(nil),            // 40: tarn.v1.WriteRight
+	(*LineageEntry)(nil),          // 41: tarn.v1.LineageEntry
+	(*Consent)(nil),               // 42: tarn.v1.Consent
+	(*LossReport)(nil),            // 43: tarn.v1.LossReport
+	(*Loss)(nil),                  // 44: tarn.v1.Loss
+	(*LostSnapshot)(nil),          // 45: tarn.v1.LostSnapshot
+	(*Replica)(nil),               // 46: tarn.v1.Replica
+	(*ManualReset)(nil),           // 47: tarn.v1.ManualReset
+	(*ReplicaObservation)(nil),    // 48: tarn.v1.ReplicaObservation
+	(*TransferProgress)(nil),      // 49: tarn.v1.TransferProgress
+	(*ReplicaError)(nil),          // 50: tarn.v1.ReplicaError
+	(*KeepPolicy)(nil),            // 51: tarn.v1.KeepPolicy
+	(*KeepRule)(nil),              // 52: tarn.v1.KeepRule
+	(*RetentionCause)(nil),        // 53: tarn.v1.RetentionCause
+	(*RetentionVerdict)(nil),      // 54: tarn.v1.RetentionVerdict
+	(*RetentionPreview)(nil),      // 55: tarn.v1.RetentionPreview
+	(*DivergentCopy)(nil),         // 56: tarn.v1.DivergentCopy
+	(*PurgeOrder)(nil),            // 57: tarn.v1.PurgeOrder
+	(*DivergentDetail)(nil),       // 58: tarn.v1.DivergentDetail
+	(*DivergentSnapshot)(nil),     // 59: tarn.v1.DivergentSnapshot
+	(*ManageFinding)(nil),         // 60: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 61: tarn.v1.BaseFinding
+	(*ExportLocation)(nil),        // 62: tarn.v1.ExportLocation
+	(*Snapshot)(nil),              // 63: tarn.v1.Snapshot
+	(*SnapshotInstance)(nil),      // 64: tarn.v1.SnapshotInstance
+	(*AccessRule)(nil),            // 65: tarn.v1.AccessRule
+	(*MetadataChange)(nil),        // 66: tarn.v1.MetadataChange
+	(*RuleError)(nil),             // 67: tarn.v1.RuleError
+	(*RefusedRegistration)(nil),   // 68: tarn.v1.RefusedRegistration
+	(*Host)(nil),                  // 69: tarn.v1.Host
+	(*DrainTarget)(nil),           // 70: tarn.v1.DrainTarget
+	(*HeldSetting)(nil),           // 71: tarn.v1.HeldSetting
+	(*Pool)(nil),                  // 72: tarn.v1.Pool
+	(*AvailabilityZone)(nil),      // 73: tarn.v1.AvailabilityZone
+	(*QuotaLimits)(nil),           // 74: tarn.v1.QuotaLimits
+	(*QuotaUsage)(nil),            // 75: tarn.v1.QuotaUsage
+	(*UserMessage)(nil),           // 76: tarn.v1.UserMessage
+	(*FieldViolation)(nil),        // 77: tarn.v1.FieldViolation
+	(*NotLeader)(nil),             // 78: tarn.v1.NotLeader
+	(*IdentityRevoked)(nil),       // 79: tarn.v1.IdentityRevoked
+	(*OwnerSilent)(nil),           // 80: tarn.v1.OwnerSilent
+	(*PlacementFailure)(nil),      // 81: tarn.v1.PlacementFailure
+	(*PoolRefusal)(nil),           // 82: tarn.v1.PoolRefusal
+	(*QuotaExceeded)(nil),         // 83: tarn.v1.QuotaExceeded
+	(*AuditRecord)(nil),           // 84: tarn.v1.AuditRecord
+	(*AuditLink)(nil),             // 85: tarn.v1.AuditLink
+	(*User)(nil),                  // 86: tarn.v1.User
+	(*Lock)(nil),                  // 87: tarn.v1.Lock
+	(*ServiceAddress)(nil),        // 88: tarn.v1.ServiceAddress
+	(*ReplicaServer)(nil),         // 89: tarn.v1.ReplicaServer
+	(*Promotion)(nil),             // 90: tarn.v1.Promotion
+	(*PromotionStep)(nil),         // 91: tarn.v1.PromotionStep
+	(*NextStep)(nil),              // 92: tarn.v1.NextStep
+	nil,                           // 93: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 94: tarn.v1.Share.MetadataEntry
+	nil,                           // 95: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 96: tarn.v1.Replica.MetadataEntry
+	nil,                           // 97: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 98: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 99: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 100: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 101: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 102: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 103: tarn.v1.PlacementFailure.RefusedByEntry
+	(*timestamppb.Timestamp)(nil), // 104: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 105: google.protobuf.Duration
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	87,  // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	98,  // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	98,  // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	93,  // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	104, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	104, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	88,  // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	99,  // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	98,  // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	98,  // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
-	34,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
+	94,  // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	105, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	104, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	104, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	36,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	89,  // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
-	42,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	98,  // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	95,  // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	44,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
+	104, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	17,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
-	60,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
-	33,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
-	85,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
-	29,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
-	30,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
-	27,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
-	28,  // 21: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
-	3,   // 22: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	98,  // 23: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
-	31,  // 24: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
-	98,  // 25: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	98,  // 26: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
-	4,   // 27: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
-	5,   // 28: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
-	6,   // 29: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	98,  // 30: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
-	7,   // 31: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
-	8,   // 32: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
-	9,   // 33: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	40,  // 34: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	41,  // 35: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	98,  // 36: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	39,  // 37: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	37,  // 38: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	36,  // 39: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	98,  // 40: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	35,  // 41: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	38,  // 42: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
-	24,  // 43: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	98,  // 44: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	55,  // 45: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	98,  // 46: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	98,  // 47: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	98,  // 48: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	40,  // 49: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	36,  // 50: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
-	9,   // 51: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	98,  // 52: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
-	11,  // 53: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
-	10,  // 54: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
-	21,  // 55: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	98,  // 56: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	98,  // 57: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	99,  // 58: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	98,  // 59: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	99,  // 60: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	43,  // 61: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	98,  // 62: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	98,  // 63: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	41,  // 64: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	54,  // 65: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
-	0,   // 66: tarn.v1.Replica.status:type_name -> tarn.v1.Status
-	1,   // 67: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	98,  // 68: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	98,  // 69: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	98,  // 70: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	90,  // 71: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	60,  // 72: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	65,  // 73: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	98,  // 74: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	48,  // 75: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	54,  // 76: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	46,  // 77: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	86,  // 78: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	98,  // 79: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	45,  // 80: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	0,   // 81: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
-	1,   // 82: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	98,  // 83: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	98,  // 84: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	99,  // 85: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	47,  // 86: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	18,  // 87: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	98,  // 88: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	48,  // 89: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	12,  // 90: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	31,  // 91: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	99,  // 92: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	99,  // 93: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	13,  // 94: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	98,  // 95: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	50,  // 96: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	99,  // 97: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	99,  // 98: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	14,  // 99: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	98,  // 100: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	51,  // 101: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	98,  // 102: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	52,  // 103: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	98,  // 104: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	98,  // 105: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	55,  // 106: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	98,  // 107: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	54,  // 108: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	57,  // 109: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	98,  // 110: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	98,  // 111: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	98,  // 112: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	98,  // 113: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	98,  // 114: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 115: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	91,  // 116: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	98,  // 117: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	98,  // 118: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	98,  // 119: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 120: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 121: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 122: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	98,  // 123: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	98,  // 124: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	15,  // 125: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	92,  // 126: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	98,  // 127: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	98,  // 128: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	16,  // 129: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	93,  // 130: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	98,  // 131: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	69,  // 132: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	21,  // 133: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	19,  // 134: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	20,  // 135: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	98,  // 136: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	98,  // 137: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	94,  // 138: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	55,  // 139: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	98,  // 140: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	21,  // 141: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	98,  // 142: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	66,  // 143: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	98,  // 144: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	68,  // 145: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	2,   // 146: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	95,  // 147: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	98,  // 148: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	96,  // 149: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	98,  // 150: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	98,  // 151: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	99,  // 152: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	99,  // 153: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	22,  // 154: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	99,  // 155: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	41,  // 156: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	79,  // 157: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	97,  // 158: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	98,  // 159: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	98,  // 160: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	98,  // 161: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	98,  // 162: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	23,  // 163: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	98,  // 164: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	98,  // 165: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	98,  // 166: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	167, // [167:167] is the sub-list for method output_type
-	167, // [167:167] is the sub-list for method input_type
-	167, // [167:167] is the sub-list for extension type_name
-	167, // [167:167] is the sub-list for extension extendee
-	0,   // [0:167] is the sub-list for field type_name
+	62,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
+	35,  // 16: tarn.v1.Share.serving:type_name -> tarn.v1.Serving
+	88,  // 17: tarn.v1.Share.service_address:type_name -> tarn.v1.ServiceAddress
+	31,  // 18: tarn.v1.Share.origin:type_name -> tarn.v1.ShareOrigin
+	32,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
+	29,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
+	90,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
+	30,  // 22: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
+	3,   // 23: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
+	104, // 24: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	33,  // 25: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
+	104, // 26: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	104, // 27: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	4,   // 28: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
+	5,   // 29: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
+	6,   // 30: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
+	104, // 31: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	7,   // 32: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
+	8,   // 33: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
+	9,   // 34: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
+	42,  // 35: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	43,  // 36: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	104, // 37: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	41,  // 38: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	39,  // 39: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	38,  // 40: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	104, // 41: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	37,  // 42: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	40,  // 43: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	24,  // 44: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
+	104, // 45: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	57,  // 46: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	104, // 47: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	104, // 48: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	104, // 49: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	42,  // 50: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	38,  // 51: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	9,   // 52: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
+	104, // 53: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	11,  // 54: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
+	10,  // 55: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
+	21,  // 56: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
+	104, // 57: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	104, // 58: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	105, // 59: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	104, // 60: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	105, // 61: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	45,  // 62: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	104, // 63: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	104, // 64: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	43,  // 65: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	56,  // 66: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	0,   // 67: tarn.v1.Replica.status:type_name -> tarn.v1.Status
+	1,   // 68: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
+	104, // 69: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	104, // 70: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	104, // 71: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	96,  // 72: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	62,  // 73: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	67,  // 74: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	104, // 75: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	50,  // 76: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	56,  // 77: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	48,  // 78: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	89,  // 79: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	104, // 80: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	47,  // 81: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	0,   // 82: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
+	1,   // 83: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
+	104, // 84: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	104, // 85: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	105, // 86: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	49,  // 87: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	18,  // 88: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	104, // 89: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	50,  // 90: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	12,  // 91: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	33,  // 92: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	105, // 93: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	105, // 94: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	13,  // 95: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	104, // 96: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	52,  // 97: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	105, // 98: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	105, // 99: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	14,  // 100: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	104, // 101: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	53,  // 102: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	104, // 103: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	54,  // 104: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	104, // 105: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	104, // 106: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	57,  // 107: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	104, // 108: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	56,  // 109: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	59,  // 110: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	104, // 111: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	104, // 112: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	104, // 113: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	104, // 114: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	104, // 115: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 116: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	97,  // 117: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	104, // 118: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	104, // 119: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	104, // 120: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 121: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 122: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 123: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	104, // 124: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	104, // 125: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	15,  // 126: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	98,  // 127: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	104, // 128: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	104, // 129: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	16,  // 130: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	99,  // 131: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	104, // 132: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	72,  // 133: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	21,  // 134: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	19,  // 135: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	20,  // 136: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	104, // 137: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	104, // 138: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	100, // 139: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	57,  // 140: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	104, // 141: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	21,  // 142: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	104, // 143: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	68,  // 144: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	104, // 145: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	71,  // 146: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	70,  // 147: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	2,   // 148: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	101, // 149: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	104, // 150: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	102, // 151: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	104, // 152: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	104, // 153: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	105, // 154: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	105, // 155: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	22,  // 156: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	105, // 157: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	43,  // 158: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	82,  // 159: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	103, // 160: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	104, // 161: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	104, // 162: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	104, // 163: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	104, // 164: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	23,  // 165: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	104, // 166: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	104, // 167: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	104, // 168: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 169: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	91,  // 170: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	26,  // 171: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	104, // 172: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 173: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	43,  // 174: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 175: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	25,  // 176: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	104, // 177: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	178, // [178:178] is the sub-list for method output_type
+	178, // [178:178] is the sub-list for method input_type
+	178, // [178:178] is the sub-list for extension type_name
+	178, // [178:178] is the sub-list for extension extendee
+	0,   // [0:178] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -9738,8 +10271,8 @@ func file_tarn_v1_types_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
-			NumEnums:      25,
-			NumMessages:   73,
+			NumEnums:      27,
+			NumMessages:   77,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

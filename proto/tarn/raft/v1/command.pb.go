@@ -4014,7 +4014,9 @@ type SetHostAdminState struct {
 	AdminState v1.HostAdminState      `protobuf:"varint,2,opt,name=admin_state,json=adminState,proto3,enum=tarn.v1.HostAdminState" json:"admin_state,omitempty"`
 	Reason     string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
 	// Host.drain_ends_addresses. From command version 8 on.
-	EndAddresses  bool `protobuf:"varint,4,opt,name=end_addresses,json=endAddresses,proto3" json:"end_addresses,omitempty"`
+	EndAddresses bool `protobuf:"varint,4,opt,name=end_addresses,json=endAddresses,proto3" json:"end_addresses,omitempty"`
+	// Host.drain_target. From command version 8 on.
+	Target        *v1.DrainTarget `protobuf:"bytes,5,opt,name=target,proto3" json:"target,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4075,6 +4077,13 @@ func (x *SetHostAdminState) GetEndAddresses() bool {
 		return x.EndAddresses
 	}
 	return false
+}
+
+func (x *SetHostAdminState) GetTarget() *v1.DrainTarget {
+	if x != nil {
+		return x.Target
+	}
+	return nil
 }
 
 type RemoveHost struct {
@@ -7014,13 +7023,14 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\rDeleteMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"1\n" +
 	"\fRegisterHost\x12!\n" +
-	"\x04host\x18\x01 \x01(\v2\r.tarn.v1.HostR\x04host\"\x9a\x01\n" +
+	"\x04host\x18\x01 \x01(\v2\r.tarn.v1.HostR\x04host\"\xc8\x01\n" +
 	"\x11SetHostAdminState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x128\n" +
 	"\vadmin_state\x18\x02 \x01(\x0e2\x17.tarn.v1.HostAdminStateR\n" +
 	"adminState\x12\x16\n" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\x12#\n" +
-	"\rend_addresses\x18\x04 \x01(\bR\fendAddresses\"\x1c\n" +
+	"\rend_addresses\x18\x04 \x01(\bR\fendAddresses\x12,\n" +
+	"\x06target\x18\x05 \x01(\v2\x14.tarn.v1.DrainTargetR\x06target\"\x1c\n" +
 	"\n" +
 	"RemoveHost\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"?\n" +
@@ -7369,19 +7379,20 @@ var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(v1.AccessLevel)(0),           // 103: tarn.v1.AccessLevel
 	(v1.LockAction)(0),            // 104: tarn.v1.LockAction
 	(v1.HostAdminState)(0),        // 105: tarn.v1.HostAdminState
-	(*v1.UserMessage)(nil),        // 106: tarn.v1.UserMessage
-	(*v1.ExportLocation)(nil),     // 107: tarn.v1.ExportLocation
-	(*v1.RuleError)(nil),          // 108: tarn.v1.RuleError
-	(*v1.ReplicaError)(nil),       // 109: tarn.v1.ReplicaError
-	(*v1.DivergentCopy)(nil),      // 110: tarn.v1.DivergentCopy
-	(v1.HostState)(0),             // 111: tarn.v1.HostState
-	(*v1.UnknownReplica)(nil),     // 112: tarn.v1.UnknownReplica
-	(v1.FencingProof)(0),          // 113: tarn.v1.FencingProof
-	(*v1.LossReport)(nil),         // 114: tarn.v1.LossReport
-	(*v1.SnapshotInstance)(nil),   // 115: tarn.v1.SnapshotInstance
-	(*v1.AuditRecord)(nil),        // 116: tarn.v1.AuditRecord
-	(*v1.AuditLink)(nil),          // 117: tarn.v1.AuditLink
-	(v1.OnIsolation)(0),           // 118: tarn.v1.OnIsolation
+	(*v1.DrainTarget)(nil),        // 106: tarn.v1.DrainTarget
+	(*v1.UserMessage)(nil),        // 107: tarn.v1.UserMessage
+	(*v1.ExportLocation)(nil),     // 108: tarn.v1.ExportLocation
+	(*v1.RuleError)(nil),          // 109: tarn.v1.RuleError
+	(*v1.ReplicaError)(nil),       // 110: tarn.v1.ReplicaError
+	(*v1.DivergentCopy)(nil),      // 111: tarn.v1.DivergentCopy
+	(v1.HostState)(0),             // 112: tarn.v1.HostState
+	(*v1.UnknownReplica)(nil),     // 113: tarn.v1.UnknownReplica
+	(v1.FencingProof)(0),          // 114: tarn.v1.FencingProof
+	(*v1.LossReport)(nil),         // 115: tarn.v1.LossReport
+	(*v1.SnapshotInstance)(nil),   // 116: tarn.v1.SnapshotInstance
+	(*v1.AuditRecord)(nil),        // 117: tarn.v1.AuditRecord
+	(*v1.AuditLink)(nil),          // 118: tarn.v1.AuditLink
+	(v1.OnIsolation)(0),           // 119: tarn.v1.OnIsolation
 }
 var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	83,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
@@ -7496,72 +7507,73 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	91,  // 109: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
 	92,  // 110: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
 	105, // 111: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
-	93,  // 112: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
-	83,  // 113: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	83,  // 114: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	94,  // 115: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
-	94,  // 116: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
-	47,  // 117: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
-	55,  // 118: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
-	56,  // 119: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
-	57,  // 120: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
-	60,  // 121: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
-	106, // 122: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
-	58,  // 123: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
-	59,  // 124: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
-	98,  // 125: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
-	101, // 126: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
-	107, // 127: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
-	108, // 128: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
-	83,  // 129: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
-	109, // 130: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
-	110, // 131: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	83,  // 132: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
-	98,  // 133: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
-	83,  // 134: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
-	111, // 135: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
-	111, // 136: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
-	98,  // 137: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
-	62,  // 138: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
-	77,  // 139: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
-	61,  // 140: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
-	0,   // 141: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
-	112, // 142: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	83,  // 143: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	83,  // 144: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	113, // 145: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	114, // 146: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	106, // 147: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
-	97,  // 148: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	83,  // 149: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	97,  // 150: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	86,  // 151: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	87,  // 152: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	88,  // 153: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	89,  // 154: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	115, // 155: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	90,  // 156: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	91,  // 157: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	106, // 158: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	92,  // 159: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
-	47,  // 160: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	116, // 161: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
-	49,  // 162: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
-	3,   // 163: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
-	75,  // 164: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	93,  // 165: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	95,  // 166: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
-	84,  // 167: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
-	85,  // 168: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
-	116, // 169: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	117, // 170: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	93,  // 171: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	118, // 172: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
-	173, // [173:173] is the sub-list for method output_type
-	173, // [173:173] is the sub-list for method input_type
-	173, // [173:173] is the sub-list for extension type_name
-	173, // [173:173] is the sub-list for extension extendee
-	0,   // [0:173] is the sub-list for field type_name
+	106, // 112: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
+	93,  // 113: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
+	83,  // 114: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	83,  // 115: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	94,  // 116: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
+	94,  // 117: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
+	47,  // 118: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
+	55,  // 119: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
+	56,  // 120: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
+	57,  // 121: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
+	60,  // 122: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
+	107, // 123: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
+	58,  // 124: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
+	59,  // 125: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
+	98,  // 126: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
+	101, // 127: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
+	108, // 128: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
+	109, // 129: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
+	83,  // 130: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
+	110, // 131: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
+	111, // 132: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	83,  // 133: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
+	98,  // 134: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
+	83,  // 135: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
+	112, // 136: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
+	112, // 137: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
+	98,  // 138: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
+	62,  // 139: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
+	77,  // 140: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
+	61,  // 141: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
+	0,   // 142: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
+	113, // 143: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
+	83,  // 144: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	83,  // 145: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	114, // 146: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	115, // 147: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	107, // 148: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	97,  // 149: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	83,  // 150: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	97,  // 151: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	86,  // 152: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	87,  // 153: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	88,  // 154: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	89,  // 155: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	116, // 156: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	90,  // 157: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	91,  // 158: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	107, // 159: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	92,  // 160: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	47,  // 161: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
+	117, // 162: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	49,  // 163: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
+	3,   // 164: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
+	75,  // 165: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
+	93,  // 166: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	95,  // 167: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	84,  // 168: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
+	85,  // 169: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
+	117, // 170: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	118, // 171: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	93,  // 172: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	119, // 173: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
+	174, // [174:174] is the sub-list for method output_type
+	174, // [174:174] is the sub-list for method input_type
+	174, // [174:174] is the sub-list for extension type_name
+	174, // [174:174] is the sub-list for extension extendee
+	0,   // [0:174] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }

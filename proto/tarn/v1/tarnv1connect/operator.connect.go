@@ -50,6 +50,11 @@ const (
 	// HostServicePreviewFailoverProcedure is the fully-qualified name of the HostService's
 	// PreviewFailover RPC.
 	HostServicePreviewFailoverProcedure = "/tarn.v1.HostService/PreviewFailover"
+	// HostServiceFailOverHostProcedure is the fully-qualified name of the HostService's FailOverHost
+	// RPC.
+	HostServiceFailOverHostProcedure = "/tarn.v1.HostService/FailOverHost"
+	// HostServiceReplaceHostProcedure is the fully-qualified name of the HostService's ReplaceHost RPC.
+	HostServiceReplaceHostProcedure = "/tarn.v1.HostService/ReplaceHost"
 	// HostServiceRemoveHostProcedure is the fully-qualified name of the HostService's RemoveHost RPC.
 	HostServiceRemoveHostProcedure = "/tarn.v1.HostService/RemoveHost"
 	// HostServiceListPoolsProcedure is the fully-qualified name of the HostService's ListPools RPC.
@@ -136,8 +141,16 @@ type HostServiceClient interface {
 	// by planned promotion.
 	DrainHost(context.Context, *v1.DisableHostRequest) (*v1.Host, error)
 	// Returns, for each share that the host serves, the expected result of a forced failover. It changes
-	// nothing; call PromoteReplica for each share to fail over.
+	// nothing.
 	PreviewFailover(context.Context, *v1.PreviewFailoverRequest) (*v1.PreviewFailoverResponse, error)
+	// Fails the shares of a lost host over. Call it with dry_run for the plan, and then with the plan's
+	// consents. It begins one forced promotion for each consent, with the caller's rights, and does not
+	// wait for them; see GetPromotion. FAILED_PRECONDITION while the host reports and has its pools.
+	FailOverHost(context.Context, *v1.FailOverHostRequest) (*v1.FailOverHostResponse, error)
+	// Drains the host to one other host. The leader does the work; GetHost shows how far it is, and
+	// EnableHost stops it. The host stays in the cluster until RemoveHost. UNIMPLEMENTED until all
+	// control-plane nodes know this method.
+	ReplaceHost(context.Context, *v1.ReplaceHostRequest) (*v1.Host, error)
 	// Removes a host that has no replicas and will not come back.
 	RemoveHost(context.Context, *v1.GetRequest) (*v1.Empty, error)
 	ListPools(context.Context, *v1.ListPoolsRequest) (*v1.ListPoolsResponse, error)
@@ -191,6 +204,18 @@ func NewHostServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 			connect.WithSchema(hostServiceMethods.ByName("PreviewFailover")),
 			connect.WithClientOptions(opts...),
 		),
+		failOverHost: connect.NewClient[v1.FailOverHostRequest, v1.FailOverHostResponse](
+			httpClient,
+			baseURL+HostServiceFailOverHostProcedure,
+			connect.WithSchema(hostServiceMethods.ByName("FailOverHost")),
+			connect.WithClientOptions(opts...),
+		),
+		replaceHost: connect.NewClient[v1.ReplaceHostRequest, v1.Host](
+			httpClient,
+			baseURL+HostServiceReplaceHostProcedure,
+			connect.WithSchema(hostServiceMethods.ByName("ReplaceHost")),
+			connect.WithClientOptions(opts...),
+		),
 		removeHost: connect.NewClient[v1.GetRequest, v1.Empty](
 			httpClient,
 			baseURL+HostServiceRemoveHostProcedure,
@@ -220,6 +245,8 @@ type hostServiceClient struct {
 	disableHost           *connect.Client[v1.DisableHostRequest, v1.Host]
 	drainHost             *connect.Client[v1.DisableHostRequest, v1.Host]
 	previewFailover       *connect.Client[v1.PreviewFailoverRequest, v1.PreviewFailoverResponse]
+	failOverHost          *connect.Client[v1.FailOverHostRequest, v1.FailOverHostResponse]
+	replaceHost           *connect.Client[v1.ReplaceHostRequest, v1.Host]
 	removeHost            *connect.Client[v1.GetRequest, v1.Empty]
 	listPools             *connect.Client[v1.ListPoolsRequest, v1.ListPoolsResponse]
 	listAvailabilityZones *connect.Client[v1.ListAvailabilityZonesRequest, v1.ListAvailabilityZonesResponse]
@@ -279,6 +306,24 @@ func (c *hostServiceClient) PreviewFailover(ctx context.Context, req *v1.Preview
 	return nil, err
 }
 
+// FailOverHost calls tarn.v1.HostService.FailOverHost.
+func (c *hostServiceClient) FailOverHost(ctx context.Context, req *v1.FailOverHostRequest) (*v1.FailOverHostResponse, error) {
+	response, err := c.failOverHost.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ReplaceHost calls tarn.v1.HostService.ReplaceHost.
+func (c *hostServiceClient) ReplaceHost(ctx context.Context, req *v1.ReplaceHostRequest) (*v1.Host, error) {
+	response, err := c.replaceHost.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // RemoveHost calls tarn.v1.HostService.RemoveHost.
 func (c *hostServiceClient) RemoveHost(ctx context.Context, req *v1.GetRequest) (*v1.Empty, error) {
 	response, err := c.removeHost.CallUnary(ctx, connect.NewRequest(req))
@@ -318,8 +363,16 @@ type HostServiceHandler interface {
 	// by planned promotion.
 	DrainHost(context.Context, *v1.DisableHostRequest) (*v1.Host, error)
 	// Returns, for each share that the host serves, the expected result of a forced failover. It changes
-	// nothing; call PromoteReplica for each share to fail over.
+	// nothing.
 	PreviewFailover(context.Context, *v1.PreviewFailoverRequest) (*v1.PreviewFailoverResponse, error)
+	// Fails the shares of a lost host over. Call it with dry_run for the plan, and then with the plan's
+	// consents. It begins one forced promotion for each consent, with the caller's rights, and does not
+	// wait for them; see GetPromotion. FAILED_PRECONDITION while the host reports and has its pools.
+	FailOverHost(context.Context, *v1.FailOverHostRequest) (*v1.FailOverHostResponse, error)
+	// Drains the host to one other host. The leader does the work; GetHost shows how far it is, and
+	// EnableHost stops it. The host stays in the cluster until RemoveHost. UNIMPLEMENTED until all
+	// control-plane nodes know this method.
+	ReplaceHost(context.Context, *v1.ReplaceHostRequest) (*v1.Host, error)
 	// Removes a host that has no replicas and will not come back.
 	RemoveHost(context.Context, *v1.GetRequest) (*v1.Empty, error)
 	ListPools(context.Context, *v1.ListPoolsRequest) (*v1.ListPoolsResponse, error)
@@ -369,6 +422,18 @@ func NewHostServiceHandler(svc HostServiceHandler, opts ...connect.HandlerOption
 		connect.WithSchema(hostServiceMethods.ByName("PreviewFailover")),
 		connect.WithHandlerOptions(opts...),
 	)
+	hostServiceFailOverHostHandler := connect.NewUnaryHandlerSimple(
+		HostServiceFailOverHostProcedure,
+		svc.FailOverHost,
+		connect.WithSchema(hostServiceMethods.ByName("FailOverHost")),
+		connect.WithHandlerOptions(opts...),
+	)
+	hostServiceReplaceHostHandler := connect.NewUnaryHandlerSimple(
+		HostServiceReplaceHostProcedure,
+		svc.ReplaceHost,
+		connect.WithSchema(hostServiceMethods.ByName("ReplaceHost")),
+		connect.WithHandlerOptions(opts...),
+	)
 	hostServiceRemoveHostHandler := connect.NewUnaryHandlerSimple(
 		HostServiceRemoveHostProcedure,
 		svc.RemoveHost,
@@ -401,6 +466,10 @@ func NewHostServiceHandler(svc HostServiceHandler, opts ...connect.HandlerOption
 			hostServiceDrainHostHandler.ServeHTTP(w, r)
 		case HostServicePreviewFailoverProcedure:
 			hostServicePreviewFailoverHandler.ServeHTTP(w, r)
+		case HostServiceFailOverHostProcedure:
+			hostServiceFailOverHostHandler.ServeHTTP(w, r)
+		case HostServiceReplaceHostProcedure:
+			hostServiceReplaceHostHandler.ServeHTTP(w, r)
 		case HostServiceRemoveHostProcedure:
 			hostServiceRemoveHostHandler.ServeHTTP(w, r)
 		case HostServiceListPoolsProcedure:
@@ -438,6 +507,14 @@ func (UnimplementedHostServiceHandler) DrainHost(context.Context, *v1.DisableHos
 
 func (UnimplementedHostServiceHandler) PreviewFailover(context.Context, *v1.PreviewFailoverRequest) (*v1.PreviewFailoverResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.HostService.PreviewFailover is not implemented"))
+}
+
+func (UnimplementedHostServiceHandler) FailOverHost(context.Context, *v1.FailOverHostRequest) (*v1.FailOverHostResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.HostService.FailOverHost is not implemented"))
+}
+
+func (UnimplementedHostServiceHandler) ReplaceHost(context.Context, *v1.ReplaceHostRequest) (*v1.Host, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.HostService.ReplaceHost is not implemented"))
 }
 
 func (UnimplementedHostServiceHandler) RemoveHost(context.Context, *v1.GetRequest) (*v1.Empty, error) {

@@ -77,6 +77,9 @@ const (
 	// ShareTypeServiceApplyShareTypePreviewProcedure is the fully-qualified name of the
 	// ShareTypeService's ApplyShareTypePreview RPC.
 	ShareTypeServiceApplyShareTypePreviewProcedure = "/tarn.v1.ShareTypeService/ApplyShareTypePreview"
+	// ShareTypeServiceApplyShareTypeProcedure is the fully-qualified name of the ShareTypeService's
+	// ApplyShareType RPC.
+	ShareTypeServiceApplyShareTypeProcedure = "/tarn.v1.ShareTypeService/ApplyShareType"
 	// ShareServiceCreateShareProcedure is the fully-qualified name of the ShareService's CreateShare
 	// RPC.
 	ShareServiceCreateShareProcedure = "/tarn.v1.ShareService/CreateShare"
@@ -120,6 +123,9 @@ const (
 	// ShareServiceManageSharePreviewProcedure is the fully-qualified name of the ShareService's
 	// ManageSharePreview RPC.
 	ShareServiceManageSharePreviewProcedure = "/tarn.v1.ShareService/ManageSharePreview"
+	// ShareServiceReplicateDatasetProcedure is the fully-qualified name of the ShareService's
+	// ReplicateDataset RPC.
+	ShareServiceReplicateDatasetProcedure = "/tarn.v1.ShareService/ReplicateDataset"
 	// ShareServiceUnmanageShareProcedure is the fully-qualified name of the ShareService's
 	// UnmanageShare RPC.
 	ShareServiceUnmanageShareProcedure = "/tarn.v1.ShareService/UnmanageShare"
@@ -150,6 +156,15 @@ const (
 	// ReplicaServicePromoteReplicaProcedure is the fully-qualified name of the ReplicaService's
 	// PromoteReplica RPC.
 	ReplicaServicePromoteReplicaProcedure = "/tarn.v1.ReplicaService/PromoteReplica"
+	// ReplicaServicePreviewPromotionProcedure is the fully-qualified name of the ReplicaService's
+	// PreviewPromotion RPC.
+	ReplicaServicePreviewPromotionProcedure = "/tarn.v1.ReplicaService/PreviewPromotion"
+	// ReplicaServiceGetPromotionProcedure is the fully-qualified name of the ReplicaService's
+	// GetPromotion RPC.
+	ReplicaServiceGetPromotionProcedure = "/tarn.v1.ReplicaService/GetPromotion"
+	// ReplicaServiceListPromotionsProcedure is the fully-qualified name of the ReplicaService's
+	// ListPromotions RPC.
+	ReplicaServiceListPromotionsProcedure = "/tarn.v1.ReplicaService/ListPromotions"
 	// ReplicaServiceCancelPromotionProcedure is the fully-qualified name of the ReplicaService's
 	// CancelPromotion RPC.
 	ReplicaServiceCancelPromotionProcedure = "/tarn.v1.ReplicaService/CancelPromotion"
@@ -297,6 +312,9 @@ type ShareTypeServiceClient interface {
 	// Operators only. Returns the changes that SetShareSpecs with follow_type would make to the type's
 	// shares, and the obstacles to them.
 	ApplyShareTypePreview(context.Context, *v1.ApplyShareTypePreviewRequest) (*v1.ApplyShareTypePreviewResponse, error)
+	// Operators only. Makes the changes of one page of ApplyShareTypePreview, and returns them. A share
+	// that refuses has an obstacle, and does not stop the others.
+	ApplyShareType(context.Context, *v1.ApplyShareTypePreviewRequest) (*v1.ApplyShareTypePreviewResponse, error)
 }
 
 // NewShareTypeServiceClient constructs a client for the tarn.v1.ShareTypeService service. By
@@ -370,6 +388,12 @@ func NewShareTypeServiceClient(httpClient connect.HTTPClient, baseURL string, op
 			connect.WithSchema(shareTypeServiceMethods.ByName("ApplyShareTypePreview")),
 			connect.WithClientOptions(opts...),
 		),
+		applyShareType: connect.NewClient[v1.ApplyShareTypePreviewRequest, v1.ApplyShareTypePreviewResponse](
+			httpClient,
+			baseURL+ShareTypeServiceApplyShareTypeProcedure,
+			connect.WithSchema(shareTypeServiceMethods.ByName("ApplyShareType")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
@@ -385,6 +409,7 @@ type shareTypeServiceClient struct {
 	addProjectAccess      *connect.Client[v1.ProjectAccessRequest, v1.ShareType]
 	removeProjectAccess   *connect.Client[v1.ProjectAccessRequest, v1.ShareType]
 	applyShareTypePreview *connect.Client[v1.ApplyShareTypePreviewRequest, v1.ApplyShareTypePreviewResponse]
+	applyShareType        *connect.Client[v1.ApplyShareTypePreviewRequest, v1.ApplyShareTypePreviewResponse]
 }
 
 // CreateShareType calls tarn.v1.ShareTypeService.CreateShareType.
@@ -477,6 +502,15 @@ func (c *shareTypeServiceClient) ApplyShareTypePreview(ctx context.Context, req 
 	return nil, err
 }
 
+// ApplyShareType calls tarn.v1.ShareTypeService.ApplyShareType.
+func (c *shareTypeServiceClient) ApplyShareType(ctx context.Context, req *v1.ApplyShareTypePreviewRequest) (*v1.ApplyShareTypePreviewResponse, error) {
+	response, err := c.applyShareType.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // ShareTypeServiceHandler is an implementation of the tarn.v1.ShareTypeService service.
 type ShareTypeServiceHandler interface {
 	// Operators only. driver_handles_share_servers is required among the extra specs.
@@ -494,6 +528,9 @@ type ShareTypeServiceHandler interface {
 	// Operators only. Returns the changes that SetShareSpecs with follow_type would make to the type's
 	// shares, and the obstacles to them.
 	ApplyShareTypePreview(context.Context, *v1.ApplyShareTypePreviewRequest) (*v1.ApplyShareTypePreviewResponse, error)
+	// Operators only. Makes the changes of one page of ApplyShareTypePreview, and returns them. A share
+	// that refuses has an obstacle, and does not stop the others.
+	ApplyShareType(context.Context, *v1.ApplyShareTypePreviewRequest) (*v1.ApplyShareTypePreviewResponse, error)
 }
 
 // NewShareTypeServiceHandler builds an HTTP handler from the service implementation. It returns the
@@ -563,6 +600,12 @@ func NewShareTypeServiceHandler(svc ShareTypeServiceHandler, opts ...connect.Han
 		connect.WithSchema(shareTypeServiceMethods.ByName("ApplyShareTypePreview")),
 		connect.WithHandlerOptions(opts...),
 	)
+	shareTypeServiceApplyShareTypeHandler := connect.NewUnaryHandlerSimple(
+		ShareTypeServiceApplyShareTypeProcedure,
+		svc.ApplyShareType,
+		connect.WithSchema(shareTypeServiceMethods.ByName("ApplyShareType")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/tarn.v1.ShareTypeService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case ShareTypeServiceCreateShareTypeProcedure:
@@ -585,6 +628,8 @@ func NewShareTypeServiceHandler(svc ShareTypeServiceHandler, opts ...connect.Han
 			shareTypeServiceRemoveProjectAccessHandler.ServeHTTP(w, r)
 		case ShareTypeServiceApplyShareTypePreviewProcedure:
 			shareTypeServiceApplyShareTypePreviewHandler.ServeHTTP(w, r)
+		case ShareTypeServiceApplyShareTypeProcedure:
+			shareTypeServiceApplyShareTypeHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -634,6 +679,10 @@ func (UnimplementedShareTypeServiceHandler) ApplyShareTypePreview(context.Contex
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ShareTypeService.ApplyShareTypePreview is not implemented"))
 }
 
+func (UnimplementedShareTypeServiceHandler) ApplyShareType(context.Context, *v1.ApplyShareTypePreviewRequest) (*v1.ApplyShareTypePreviewResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ShareTypeService.ApplyShareType is not implemented"))
+}
+
 // ShareServiceClient is a client for the tarn.v1.ShareService service.
 type ShareServiceClient interface {
 	// Places the first replica at once; FAILED_PRECONDITION with PlacementFailure when no pool fits.
@@ -666,6 +715,10 @@ type ShareServiceClient interface {
 	// Operators only. Returns the expected result of ManageShare. It queries the dataset's host and
 	// changes nothing.
 	ManageSharePreview(context.Context, *v1.ManageSharePreviewRequest) (*v1.ManagePreview, error)
+	// Operators only. Adopts a dataset as a share, sets its retention policy, lets clients in, and makes
+	// a copy on another host. Each call takes the steps that are possible now, with the caller's rights:
+	// repeat it with the response's request until the response has a replica.
+	ReplicateDataset(context.Context, *v1.ReplicateDatasetRequest) (*v1.ReplicateDatasetResponse, error)
 	// Operators only. Releases the dataset from tarn: it gets its former name back, and tarn's metadata
 	// are removed from it. FAILED_PRECONDITION while the share has other replicas or snapshots.
 	UnmanageShare(context.Context, *v1.UnmanageShareRequest) (*v1.Share, error)
@@ -783,6 +836,12 @@ func NewShareServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithSchema(shareServiceMethods.ByName("ManageSharePreview")),
 			connect.WithClientOptions(opts...),
 		),
+		replicateDataset: connect.NewClient[v1.ReplicateDatasetRequest, v1.ReplicateDatasetResponse](
+			httpClient,
+			baseURL+ShareServiceReplicateDatasetProcedure,
+			connect.WithSchema(shareServiceMethods.ByName("ReplicateDataset")),
+			connect.WithClientOptions(opts...),
+		),
 		unmanageShare: connect.NewClient[v1.UnmanageShareRequest, v1.Share](
 			httpClient,
 			baseURL+ShareServiceUnmanageShareProcedure,
@@ -839,6 +898,7 @@ type shareServiceClient struct {
 	unsetShareMetadata       *connect.Client[v1.UnsetMetadataRequest, v1.Share]
 	manageShare              *connect.Client[v1.ManageShareRequest, v1.Share]
 	manageSharePreview       *connect.Client[v1.ManageSharePreviewRequest, v1.ManagePreview]
+	replicateDataset         *connect.Client[v1.ReplicateDatasetRequest, v1.ReplicateDatasetResponse]
 	unmanageShare            *connect.Client[v1.UnmanageShareRequest, v1.Share]
 	resetShareStatus         *connect.Client[v1.ResetStatusRequest, v1.Share]
 	acknowledgeLoss          *connect.Client[v1.AcknowledgeLossRequest, v1.Share]
@@ -982,6 +1042,15 @@ func (c *shareServiceClient) ManageSharePreview(ctx context.Context, req *v1.Man
 	return nil, err
 }
 
+// ReplicateDataset calls tarn.v1.ShareService.ReplicateDataset.
+func (c *shareServiceClient) ReplicateDataset(ctx context.Context, req *v1.ReplicateDatasetRequest) (*v1.ReplicateDatasetResponse, error) {
+	response, err := c.replicateDataset.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // UnmanageShare calls tarn.v1.ShareService.UnmanageShare.
 func (c *shareServiceClient) UnmanageShare(ctx context.Context, req *v1.UnmanageShareRequest) (*v1.Share, error) {
 	response, err := c.unmanageShare.CallUnary(ctx, connect.NewRequest(req))
@@ -1068,6 +1137,10 @@ type ShareServiceHandler interface {
 	// Operators only. Returns the expected result of ManageShare. It queries the dataset's host and
 	// changes nothing.
 	ManageSharePreview(context.Context, *v1.ManageSharePreviewRequest) (*v1.ManagePreview, error)
+	// Operators only. Adopts a dataset as a share, sets its retention policy, lets clients in, and makes
+	// a copy on another host. Each call takes the steps that are possible now, with the caller's rights:
+	// repeat it with the response's request until the response has a replica.
+	ReplicateDataset(context.Context, *v1.ReplicateDatasetRequest) (*v1.ReplicateDatasetResponse, error)
 	// Operators only. Releases the dataset from tarn: it gets its former name back, and tarn's metadata
 	// are removed from it. FAILED_PRECONDITION while the share has other replicas or snapshots.
 	UnmanageShare(context.Context, *v1.UnmanageShareRequest) (*v1.Share, error)
@@ -1181,6 +1254,12 @@ func NewShareServiceHandler(svc ShareServiceHandler, opts ...connect.HandlerOpti
 		connect.WithSchema(shareServiceMethods.ByName("ManageSharePreview")),
 		connect.WithHandlerOptions(opts...),
 	)
+	shareServiceReplicateDatasetHandler := connect.NewUnaryHandlerSimple(
+		ShareServiceReplicateDatasetProcedure,
+		svc.ReplicateDataset,
+		connect.WithSchema(shareServiceMethods.ByName("ReplicateDataset")),
+		connect.WithHandlerOptions(opts...),
+	)
 	shareServiceUnmanageShareHandler := connect.NewUnaryHandlerSimple(
 		ShareServiceUnmanageShareProcedure,
 		svc.UnmanageShare,
@@ -1249,6 +1328,8 @@ func NewShareServiceHandler(svc ShareServiceHandler, opts ...connect.HandlerOpti
 			shareServiceManageShareHandler.ServeHTTP(w, r)
 		case ShareServiceManageSharePreviewProcedure:
 			shareServiceManageSharePreviewHandler.ServeHTTP(w, r)
+		case ShareServiceReplicateDatasetProcedure:
+			shareServiceReplicateDatasetHandler.ServeHTTP(w, r)
 		case ShareServiceUnmanageShareProcedure:
 			shareServiceUnmanageShareHandler.ServeHTTP(w, r)
 		case ShareServiceResetShareStatusProcedure:
@@ -1330,6 +1411,10 @@ func (UnimplementedShareServiceHandler) ManageSharePreview(context.Context, *v1.
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ShareService.ManageSharePreview is not implemented"))
 }
 
+func (UnimplementedShareServiceHandler) ReplicateDataset(context.Context, *v1.ReplicateDatasetRequest) (*v1.ReplicateDatasetResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ShareService.ReplicateDataset is not implemented"))
+}
+
 func (UnimplementedShareServiceHandler) UnmanageShare(context.Context, *v1.UnmanageShareRequest) (*v1.Share, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ShareService.UnmanageShare is not implemented"))
 }
@@ -1365,6 +1450,14 @@ type ReplicaServiceClient interface {
 	// If the consent does not cover the expected loss, the call fails with FAILED_PRECONDITION and
 	// nothing is stopped. A replica that is already active is returned unchanged.
 	PromoteReplica(context.Context, *v1.PromoteReplicaRequest) (*v1.PromoteReplicaResponse, error)
+	// Returns the expected results of a planned and of a forced promotion of the replica. It changes
+	// nothing.
+	PreviewPromotion(context.Context, *v1.GetRequest) (*v1.PromotionPreview, error)
+	// Returns the steps and the outcome of a promotion. UNIMPLEMENTED until all control-plane nodes know
+	// this method; promotions that began before then are NOT_FOUND.
+	GetPromotion(context.Context, *v1.GetPromotionRequest) (*v1.Promotion, error)
+	// Lists the newest 16 promotions of a share, the newest first.
+	ListPromotions(context.Context, *v1.ListPromotionsRequest) (*v1.ListPromotionsResponse, error)
 	// Cancels a promotion whose demotion has not been acknowledged yet. The same owner accepts writes
 	// again under a new epoch.
 	CancelPromotion(context.Context, *v1.CancelPromotionRequest) (*v1.Replica, error)
@@ -1437,6 +1530,24 @@ func NewReplicaServiceClient(httpClient connect.HTTPClient, baseURL string, opts
 			httpClient,
 			baseURL+ReplicaServicePromoteReplicaProcedure,
 			connect.WithSchema(replicaServiceMethods.ByName("PromoteReplica")),
+			connect.WithClientOptions(opts...),
+		),
+		previewPromotion: connect.NewClient[v1.GetRequest, v1.PromotionPreview](
+			httpClient,
+			baseURL+ReplicaServicePreviewPromotionProcedure,
+			connect.WithSchema(replicaServiceMethods.ByName("PreviewPromotion")),
+			connect.WithClientOptions(opts...),
+		),
+		getPromotion: connect.NewClient[v1.GetPromotionRequest, v1.Promotion](
+			httpClient,
+			baseURL+ReplicaServiceGetPromotionProcedure,
+			connect.WithSchema(replicaServiceMethods.ByName("GetPromotion")),
+			connect.WithClientOptions(opts...),
+		),
+		listPromotions: connect.NewClient[v1.ListPromotionsRequest, v1.ListPromotionsResponse](
+			httpClient,
+			baseURL+ReplicaServiceListPromotionsProcedure,
+			connect.WithSchema(replicaServiceMethods.ByName("ListPromotions")),
 			connect.WithClientOptions(opts...),
 		),
 		cancelPromotion: connect.NewClient[v1.CancelPromotionRequest, v1.Replica](
@@ -1556,6 +1667,9 @@ type replicaServiceClient struct {
 	getReplica                 *connect.Client[v1.GetRequest, v1.Replica]
 	listReplicas               *connect.Client[v1.ListReplicasRequest, v1.ListReplicasResponse]
 	promoteReplica             *connect.Client[v1.PromoteReplicaRequest, v1.PromoteReplicaResponse]
+	previewPromotion           *connect.Client[v1.GetRequest, v1.PromotionPreview]
+	getPromotion               *connect.Client[v1.GetPromotionRequest, v1.Promotion]
+	listPromotions             *connect.Client[v1.ListPromotionsRequest, v1.ListPromotionsResponse]
 	cancelPromotion            *connect.Client[v1.CancelPromotionRequest, v1.Replica]
 	resyncReplica              *connect.Client[v1.GetRequest, v1.Replica]
 	resetReplicaStatus         *connect.Client[v1.ResetStatusRequest, v1.Replica]
@@ -1606,6 +1720,33 @@ func (c *replicaServiceClient) ListReplicas(ctx context.Context, req *v1.ListRep
 // PromoteReplica calls tarn.v1.ReplicaService.PromoteReplica.
 func (c *replicaServiceClient) PromoteReplica(ctx context.Context, req *v1.PromoteReplicaRequest) (*v1.PromoteReplicaResponse, error) {
 	response, err := c.promoteReplica.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// PreviewPromotion calls tarn.v1.ReplicaService.PreviewPromotion.
+func (c *replicaServiceClient) PreviewPromotion(ctx context.Context, req *v1.GetRequest) (*v1.PromotionPreview, error) {
+	response, err := c.previewPromotion.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// GetPromotion calls tarn.v1.ReplicaService.GetPromotion.
+func (c *replicaServiceClient) GetPromotion(ctx context.Context, req *v1.GetPromotionRequest) (*v1.Promotion, error) {
+	response, err := c.getPromotion.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// ListPromotions calls tarn.v1.ReplicaService.ListPromotions.
+func (c *replicaServiceClient) ListPromotions(ctx context.Context, req *v1.ListPromotionsRequest) (*v1.ListPromotionsResponse, error) {
+	response, err := c.listPromotions.CallUnary(ctx, connect.NewRequest(req))
 	if response != nil {
 		return response.Msg, err
 	}
@@ -1785,6 +1926,14 @@ type ReplicaServiceHandler interface {
 	// If the consent does not cover the expected loss, the call fails with FAILED_PRECONDITION and
 	// nothing is stopped. A replica that is already active is returned unchanged.
 	PromoteReplica(context.Context, *v1.PromoteReplicaRequest) (*v1.PromoteReplicaResponse, error)
+	// Returns the expected results of a planned and of a forced promotion of the replica. It changes
+	// nothing.
+	PreviewPromotion(context.Context, *v1.GetRequest) (*v1.PromotionPreview, error)
+	// Returns the steps and the outcome of a promotion. UNIMPLEMENTED until all control-plane nodes know
+	// this method; promotions that began before then are NOT_FOUND.
+	GetPromotion(context.Context, *v1.GetPromotionRequest) (*v1.Promotion, error)
+	// Lists the newest 16 promotions of a share, the newest first.
+	ListPromotions(context.Context, *v1.ListPromotionsRequest) (*v1.ListPromotionsResponse, error)
 	// Cancels a promotion whose demotion has not been acknowledged yet. The same owner accepts writes
 	// again under a new epoch.
 	CancelPromotion(context.Context, *v1.CancelPromotionRequest) (*v1.Replica, error)
@@ -1853,6 +2002,24 @@ func NewReplicaServiceHandler(svc ReplicaServiceHandler, opts ...connect.Handler
 		ReplicaServicePromoteReplicaProcedure,
 		svc.PromoteReplica,
 		connect.WithSchema(replicaServiceMethods.ByName("PromoteReplica")),
+		connect.WithHandlerOptions(opts...),
+	)
+	replicaServicePreviewPromotionHandler := connect.NewUnaryHandlerSimple(
+		ReplicaServicePreviewPromotionProcedure,
+		svc.PreviewPromotion,
+		connect.WithSchema(replicaServiceMethods.ByName("PreviewPromotion")),
+		connect.WithHandlerOptions(opts...),
+	)
+	replicaServiceGetPromotionHandler := connect.NewUnaryHandlerSimple(
+		ReplicaServiceGetPromotionProcedure,
+		svc.GetPromotion,
+		connect.WithSchema(replicaServiceMethods.ByName("GetPromotion")),
+		connect.WithHandlerOptions(opts...),
+	)
+	replicaServiceListPromotionsHandler := connect.NewUnaryHandlerSimple(
+		ReplicaServiceListPromotionsProcedure,
+		svc.ListPromotions,
+		connect.WithSchema(replicaServiceMethods.ByName("ListPromotions")),
 		connect.WithHandlerOptions(opts...),
 	)
 	replicaServiceCancelPromotionHandler := connect.NewUnaryHandlerSimple(
@@ -1973,6 +2140,12 @@ func NewReplicaServiceHandler(svc ReplicaServiceHandler, opts ...connect.Handler
 			replicaServiceListReplicasHandler.ServeHTTP(w, r)
 		case ReplicaServicePromoteReplicaProcedure:
 			replicaServicePromoteReplicaHandler.ServeHTTP(w, r)
+		case ReplicaServicePreviewPromotionProcedure:
+			replicaServicePreviewPromotionHandler.ServeHTTP(w, r)
+		case ReplicaServiceGetPromotionProcedure:
+			replicaServiceGetPromotionHandler.ServeHTTP(w, r)
+		case ReplicaServiceListPromotionsProcedure:
+			replicaServiceListPromotionsHandler.ServeHTTP(w, r)
 		case ReplicaServiceCancelPromotionProcedure:
 			replicaServiceCancelPromotionHandler.ServeHTTP(w, r)
 		case ReplicaServiceResyncReplicaProcedure:
@@ -2032,6 +2205,18 @@ func (UnimplementedReplicaServiceHandler) ListReplicas(context.Context, *v1.List
 
 func (UnimplementedReplicaServiceHandler) PromoteReplica(context.Context, *v1.PromoteReplicaRequest) (*v1.PromoteReplicaResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.PromoteReplica is not implemented"))
+}
+
+func (UnimplementedReplicaServiceHandler) PreviewPromotion(context.Context, *v1.GetRequest) (*v1.PromotionPreview, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.PreviewPromotion is not implemented"))
+}
+
+func (UnimplementedReplicaServiceHandler) GetPromotion(context.Context, *v1.GetPromotionRequest) (*v1.Promotion, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.GetPromotion is not implemented"))
+}
+
+func (UnimplementedReplicaServiceHandler) ListPromotions(context.Context, *v1.ListPromotionsRequest) (*v1.ListPromotionsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.ReplicaService.ListPromotions is not implemented"))
 }
 
 func (UnimplementedReplicaServiceHandler) CancelPromotion(context.Context, *v1.CancelPromotionRequest) (*v1.Replica, error) {

@@ -1,0 +1,52 @@
+package gate
+
+import (
+	"fmt"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// addWorkflowRules adds the rules for the methods that take several steps, and for reading promotions.
+func addWorkflowRules(r rules) {
+	on(r, (*checker).failover)
+	on(r, func(c *checker, m *tarnv1.ReplaceHostRequest) {
+		c.name("id", m.GetId())
+		c.name("by", m.GetBy())
+	})
+	on(r, func(c *checker, m *tarnv1.ReplicateDatasetRequest) {
+		c.required("dataset", m.GetDataset())
+		c.name("to_host", m.GetToHost())
+		c.maxWait(m.GetMaxWait())
+	})
+	on(r, func(c *checker, m *tarnv1.GetPromotionRequest) {
+		c.id("op_id", m.GetOpId())
+		c.optionalID("share_id", m.GetShareId())
+	})
+	on(r, func(c *checker, m *tarnv1.ListPromotionsRequest) { c.id("share_id", m.GetShareId()) })
+}
+
+func (c *checker) failover(m *tarnv1.FailOverHostRequest) {
+	c.name("id", m.GetId())
+	if m.GetDryRun() {
+		return
+	}
+	c.required("reason", m.GetReason())
+	if m.GetMaxLoss() != nil {
+		c.fail("max_loss", "is for dry_run: the consents limit the loss")
+	}
+	if len(m.GetConsents()) == 0 {
+		c.fail("consents", "is required: dry_run returns them")
+	}
+	for i, consent := range m.GetConsents() {
+		if len(c.violations) >= maxPairs {
+			return
+		}
+		at := fmt.Sprintf("consents[%d].", i)
+		c.id(at+"share_id", consent.GetShareId())
+		c.id(at+"replica_id", consent.GetReplicaId())
+		c.id(at+"op_id", consent.GetOpId())
+		if consent.GetHeadGuid() == 0 {
+			c.fail(at+"head_guid", "is required: without it the loss has no limit")
+		}
+	}
+}

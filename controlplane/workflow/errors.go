@@ -1,0 +1,49 @@
+package workflow
+
+import (
+	"errors"
+	"fmt"
+
+	"connectrpc.com/connect"
+
+	"tarn/controlplane/client"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// refusal is an error of a workflow, to which next adds the advice on how to go on.
+type refusal struct{ err *connect.Error }
+
+func refuse(code connect.Code, format string, args ...any) refusal {
+	return refusal{connect.NewError(code, fmt.Errorf(format, args...))}
+}
+
+func refused(format string, args ...any) refusal {
+	return refuse(connect.CodeFailedPrecondition, format, args...)
+}
+
+func (r refusal) next(format string, args ...any) error {
+	// A detail that cannot be encoded is left out; the message is still sent.
+	if detail, err := connect.NewErrorDetail(&tarnv1.NextStep{Text: fmt.Sprintf(format, args...)}); err == nil {
+		r.err.AddDetail(detail)
+	}
+	return r.err
+}
+
+// messageOf returns the text of err without its status code.
+func messageOf(err error) string {
+	if rpc, ok := errors.AsType[*connect.Error](err); ok {
+		return rpc.Message()
+	}
+	return err.Error()
+}
+
+// interrupts reports whether err says that the cluster did not answer, and nothing about the request.
+// A workflow returns such an error unchanged, so that its caller tries again.
+func interrupts(err error) bool {
+	switch connect.CodeOf(err) {
+	case connect.CodeUnavailable, connect.CodeDeadlineExceeded, connect.CodeCanceled:
+		return true
+	}
+	_, follower := client.Detail[*tarnv1.NotLeader](err)
+	return follower
+}

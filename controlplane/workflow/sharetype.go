@@ -1,0 +1,43 @@
+package workflow
+
+import (
+	"context"
+
+	"connectrpc.com/connect"
+
+	"tarn/controlplane/client"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// ApplyShareType implements ShareTypeService.ApplyShareType. It changes the shares one at a time, so
+// that a refused share does not block the others.
+func ApplyShareType(ctx context.Context, api *client.Client, req *tarnv1.ApplyShareTypePreviewRequest) (*tarnv1.ApplyShareTypePreviewResponse, error) {
+	page, err := api.ShareTypes.ApplyShareTypePreview(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	for i, change := range page.GetChanges() {
+		if len(change.GetChanges()) == 0 || len(change.GetObstacles()) > 0 {
+			continue
+		}
+		answer, err := api.Shares.SetShareSpecs(ctx, &tarnv1.SetShareSpecsRequest{Id: change.GetShareId(), FollowType: true, ResetAll: req.GetResetAll()})
+		switch {
+		case isObstacle(err):
+			change.Changes, change.Obstacles = nil, []*tarnv1.FieldViolation{{Rule: messageOf(err)}}
+		case err != nil:
+			return nil, err
+		case answer.GetChange() != nil:
+			page.Changes[i] = answer.GetChange()
+		}
+	}
+	return page, nil
+}
+
+// isObstacle reports whether err concerns only one share: it has refused the change, or is deleted.
+func isObstacle(err error) bool {
+	switch connect.CodeOf(err) {
+	case connect.CodeFailedPrecondition, connect.CodeAborted, connect.CodeResourceExhausted, connect.CodeNotFound:
+		return !interrupts(err)
+	}
+	return false
+}
