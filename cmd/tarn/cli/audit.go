@@ -2,10 +2,10 @@ package cli
 
 import (
 	"context"
-	"fmt"
 	"strconv"
 
 	"tarn/controlplane/client"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -22,20 +22,10 @@ var auditView = view[*tarnv1.AuditRecord]{
 		{"ACTOR", (*tarnv1.AuditRecord).GetActor},
 		{"ACTION", (*tarnv1.AuditRecord).GetAction},
 		{"OBJECT", (*tarnv1.AuditRecord).GetObjectId},
-		{"EPOCH", epochText},
+		{"EPOCH", display.Epoch},
 		{"RESULT", (*tarnv1.AuditRecord).GetResult},
 		{"REASON", (*tarnv1.AuditRecord).GetReason},
 	},
-}
-
-func epochText(r *tarnv1.AuditRecord) string {
-	switch {
-	case r.GetShareId() == "":
-		return "-"
-	case r.GetOldEpoch() == r.GetNewEpoch():
-		return strconv.FormatUint(r.GetNewEpoch(), 10)
-	}
-	return fmt.Sprintf("%d → %d", r.GetOldEpoch(), r.GetNewEpoch())
 }
 
 type auditList struct {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"tarn/cmd/tarn/command"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -82,26 +83,14 @@ func (c *checkCmd) fetchStatus(ctx context.Context, a *app) (*tarnv1.ClusterStat
 	return s, nil
 }
 
-// verdictOf rates a cluster status. It also checks the counters, because nodes of older versions
-// report no severities.
 func verdictOf(s *tarnv1.ClusterStatus) verdict {
-	switch {
-	case countOf(s, tarnv1.Severity_SEVERITY_CRITICAL) > 0, s.GetLeaderId() == "",
-		s.GetSharesNotServed()+s.GetSharesError()+s.GetReplicasError()+s.GetHostsDown() > 0:
+	switch display.Severity(s) {
+	case tarnv1.Severity_SEVERITY_CRITICAL:
 		return checkCritical
-	case len(s.GetProblems()) > 0:
+	case tarnv1.Severity_SEVERITY_WARNING:
 		return checkWarning
 	}
 	return checkOK
-}
-
-func countOf(s *tarnv1.ClusterStatus, severity tarnv1.Severity) (n int32) {
-	for _, c := range s.GetProblemCounts() {
-		if c.GetSeverity() == severity {
-			n += c.GetCount()
-		}
-	}
-	return n
 }
 
 func printCheck(w io.Writer, v verdict, s *tarnv1.ClusterStatus) {
@@ -110,7 +99,7 @@ func printCheck(w io.Writer, v verdict, s *tarnv1.ClusterStatus) {
 		summary = pluginText(s.GetProblems()[0])
 	}
 	fmt.Fprintf(w, "TARN %s - %s | critical=%d;;0;0 warning=%d;0;;0 shares=%d;;;0 not_served=%d;;0;0 without_copy=%d;;;0 missed_rpo=%d;0;;0 worst_lag=%.3fs;;;0 hosts_down=%d;;0;0\n",
-		v.String(), summary, countOf(s, tarnv1.Severity_SEVERITY_CRITICAL), countOf(s, tarnv1.Severity_SEVERITY_WARNING), s.GetShares(), s.GetSharesNotServed(),
+		v.String(), summary, display.Problems(s, tarnv1.Severity_SEVERITY_CRITICAL), display.Problems(s, tarnv1.Severity_SEVERITY_WARNING), s.GetShares(), s.GetSharesNotServed(),
 		s.GetSharesWithoutCopy(), s.GetMissedRpo(), s.GetWorstLag().AsDuration().Seconds(), s.GetHostsDown())
 	for _, p := range s.GetProblemDetails() {
 		fmt.Fprintf(w, "%s %s: %s\n  next: %s\n", enumText(p.GetSeverity()), enumText(p.GetKind()), pluginText(p.GetText()), pluginText(p.GetCommand()))

@@ -11,6 +11,7 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
+	"tarn/internal/display"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -52,27 +53,10 @@ func historyView(h *tarnv1.ShareHistory) view[*tarnv1.HistoryState] {
 	return view[*tarnv1.HistoryState]{id: taken, list: []column[*tarnv1.HistoryState]{
 		{"TIME", taken},
 		{"CHANGED", func(s *tarnv1.HistoryState) string { return bytesText(s.GetChangedBytes()) }},
-		{"MADE BY", truncated(makerText)},
+		{"MADE BY", truncated(display.Maker)},
 		{"REPLICAS", holders},
 		{"IN .zfs/snapshot", (*tarnv1.HistoryState).GetName},
 	}}
-}
-
-func makerText(s *tarnv1.HistoryState) string {
-	if s.GetSnapshotId() != "" {
-		return "user: " + cmp.Or(s.GetSnapshotName(), s.GetSnapshotId())
-	}
-	return strings.ReplaceAll(enumText(s.GetMaker()), "_", " ")
-}
-
-// placeText returns the name of a replica's host, or its zone if the host is not visible, as used in
-// SHARE/HOST and SHARE/ZONE.
-func placeText(r interface {
-	GetHost() string
-	GetAvailabilityZone() string
-}) string {
-	host, _, _ := strings.Cut(r.GetHost(), "@")
-	return cmp.Or(host, r.GetAvailabilityZone())
 }
 
 // reportGaps prints to stderr which replicas' states are missing from the list. It returns an error if

@@ -10,6 +10,7 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -31,7 +32,7 @@ var hostView = view[*tarnv1.Host]{
 		{"ID", (*tarnv1.Host).GetId},
 		{"NAME", (*tarnv1.Host).GetName},
 		{"ZONE", (*tarnv1.Host).GetAvailabilityZone},
-		{"STATE", hostStateText},
+		{"STATE", display.HostState},
 		{"ADMIN STATE", func(h *tarnv1.Host) string { return enumText(h.GetAdminState()) }},
 		{"REPLICAS", func(h *tarnv1.Host) string { return fmt.Sprint(h.GetReplicaCount()) }},
 		{"POOLS", func(h *tarnv1.Host) string { return poolNames(h, ",") }},
@@ -53,26 +54,12 @@ var hostView = view[*tarnv1.Host]{
 		{"Address", (*tarnv1.Host).GetAddress},
 		{"Backend", (*tarnv1.Host).GetBackend},
 		{"Version", (*tarnv1.Host).GetVersion},
-		{"Fence class", fenceText},
+		{"Fence class", display.Fence},
 		{"Another life", anotherLifeText},
 		{"Capabilities", func(h *tarnv1.Host) string { return mapText(h.GetCapabilities()) }},
 		{"Last report", func(h *tarnv1.Host) string { return stampText(h.GetLastReportAt()) }},
 		{"Created", func(h *tarnv1.Host) string { return stampText(h.GetCreatedAt()) }},
 	},
-}
-
-// hostStateText returns a host's state, and also shows if its agent is unreachable or was refused
-// registration.
-func hostStateText(h *tarnv1.Host) string {
-	switch {
-	case h.GetUnreachableAt() != nil && h.GetState() == tarnv1.HostState_HOST_STATE_UP && h.GetRefused() == nil:
-		return "unreachable"
-	case h.GetRefused() == nil:
-		return enumText(h.GetState())
-	case h.GetState() == tarnv1.HostState_HOST_STATE_UNSPECIFIED:
-		return "refused"
-	}
-	return enumText(h.GetState()) + ", refused"
 }
 
 func refusedText(h *tarnv1.Host) string {
@@ -81,19 +68,6 @@ func refusedText(h *tarnv1.Host) string {
 		return ""
 	}
 	return "at " + stampText(r.GetAt()) + ": " + r.GetReason()
-}
-
-// fenceText returns a host's fence class, with the weaker class now in effect and the reason if
-// fencing is impaired.
-func fenceText(h *tarnv1.Host) string {
-	text, now := enumText(h.GetFenceClass()), h.GetFenceClassNow()
-	if now != tarnv1.FenceClass_FENCE_CLASS_UNSPECIFIED && now < h.GetFenceClass() {
-		text += ", but " + enumText(now) + " at the moment"
-	}
-	if h.GetFenceTrouble() != "" {
-		text += ": " + h.GetFenceTrouble()
-	}
-	return text
 }
 
 // anotherLifeText returns a notice if a clone of the host's machine was seen running under the same

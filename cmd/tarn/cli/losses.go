@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"tarn/controlplane/client"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -14,28 +15,12 @@ import (
 func lossesText(s *tarnv1.Share) string {
 	var lines []string
 	for _, l := range s.GetLosses() {
-		lines = append(lines, lossText(l))
+		lines = append(lines, display.Loss(l))
 	}
 	if len(lines) > 0 {
 		lines = append(lines, fmt.Sprintf("seen? tarn share acknowledge-loss %s", s.GetId()))
 	}
 	return strings.Join(lines, "\n")
-}
-
-func lossText(l *tarnv1.Loss) string {
-	report := l.GetReport()
-	text := fmt.Sprintf("%s, epoch %d: what was written after %s", stampText(l.GetAt()), report.GetEpochTo(), stampText(report.GetKeptCreatedAt()))
-	if n := len(report.GetLostSnapshots()); n > 0 {
-		text += fmt.Sprintf(", and %d snapshots of users", n)
-	}
-	switch d := l.GetDivergentCopy(); {
-	case d == nil:
-		return text + "; replica " + l.GetReplicaId() + " has it, and puts it aside when its host is back; if it is deleted before, `tarn host orphans list` has it"
-	case d.GetGuid() == 0: // the GUID is hidden from project members
-		return text + "; it is kept aside, and an operator can read it"
-	default:
-		return text + fmt.Sprintf("; it is kept aside: tarn replica divergent show %d", d.GetGuid())
-	}
 }
 
 type shareAcknowledgeLoss struct {
@@ -65,7 +50,7 @@ func (c *shareAcknowledgeLoss) Run(ctx context.Context, a *app, api *client.Clie
 			return err
 		}
 		for _, l := range losses {
-			a.PrintResult(id, "share %s: acknowledged: %s", c.Shares[i], lossText(l))
+			a.PrintResult(id, "share %s: acknowledged: %s", c.Shares[i], display.Loss(l))
 		}
 	}
 	return nil

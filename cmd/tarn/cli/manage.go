@@ -8,6 +8,7 @@ import (
 	"connectrpc.com/connect"
 
 	"tarn/controlplane/client"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -85,7 +86,7 @@ func firstReplica(list []*tarnv1.Replica) *tarnv1.Replica {
 // manageProgress returns the progress of adopting or releasing a dataset, with the replica's error as
 // the obstacle. It returns an error if the status is manage_error or unmanage_error.
 func manageProgress(status tarnv1.Status, r *tarnv1.Replica) (progress, error) {
-	why := replicaErrorText(r)
+	why := display.ReplicaError(r)
 	switch status {
 	case tarnv1.Status_STATUS_MANAGE_ERROR:
 		return progress{}, fail(exitFailure, "%s: %s", enumText(status), why).

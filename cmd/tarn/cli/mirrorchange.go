@@ -10,6 +10,7 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/schedule"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -87,7 +88,7 @@ func fillProgress(all []*tarnv1.Replica, joining []string) (progress, error) {
 		}
 		if who := seen.GetWaitingFor(); who != "" {
 			out.text += ", waits for " + who
-		} else if why := replicaErrorText(r); why != "" {
+		} else if why := display.ReplicaError(r); why != "" {
 			out.text += ": " + command.Printable(why)
 		}
 	}

@@ -2,8 +2,8 @@ package cli
 
 import (
 	"strings"
-	"unicode"
 
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -12,7 +12,7 @@ func locationsText(locations []*tarnv1.ExportLocation) string {
 }
 
 func mountsText(locations []*tarnv1.ExportLocation) string {
-	return eachLocation(locations, mountText)
+	return eachLocation(locations, display.Mount)
 }
 
 // eachLocation returns text(l) for each export location, one per line, and skips empty results.
@@ -24,28 +24,4 @@ func eachLocation(locations []*tarnv1.ExportLocation, text func(*tarnv1.ExportLo
 		}
 	}
 	return strings.Join(lines, "\n")
-}
-
-// mountText returns the command that mounts an export location. It returns "" if the host reports no
-// mount options, for example because it does not export the share over NFS.
-func mountText(l *tarnv1.ExportLocation) string {
-	if l.MountOptions == nil {
-		return ""
-	}
-	command := "mount -t nfs "
-	if options := l.GetMountOptions(); options != "" {
-		command += "-o " + options + " "
-	}
-	return command + shellWord(l.GetPath()) + " /mnt"
-}
-
-// shellWord quotes s for a POSIX shell unless it consists of safe characters only.
-func shellWord(s string) string {
-	plain := func(r rune) bool {
-		return unicode.IsLetter(r) || unicode.IsDigit(r) || strings.ContainsRune("@%+:,./_-", r)
-	}
-	if s != "" && !strings.ContainsFunc(s, func(r rune) bool { return !plain(r) }) {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"tarn/controlplane/client"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -36,7 +37,7 @@ var replicaView = view[*tarnv1.Replica]{
 		{"STATE", func(r *tarnv1.Replica) string { return enumText(r.GetReplicaState()) }},
 		{"ZONE", (*tarnv1.Replica).GetAvailabilityZone},
 		{"HOST", (*tarnv1.Replica).GetHost},
-		{"LAG", lagText},
+		{"LAG", display.Lag},
 		{"TRANSFER", func(r *tarnv1.Replica) string { return transferText(r.GetObserved().GetTransfer()) }},
 	},
 	detail: []column[*tarnv1.Replica]{
@@ -47,7 +48,7 @@ var replicaView = view[*tarnv1.Replica]{
 		{"Zone", (*tarnv1.Replica).GetAvailabilityZone},
 		{"Host", (*tarnv1.Replica).GetHost},
 		{"Writable", func(r *tarnv1.Replica) string { return boolText(r.GetObserved().GetWritable()) }},
-		{"Lag", lagText},
+		{"Lag", display.Lag},
 		{"Behind", behindText},
 		{"Transfer", func(r *tarnv1.Replica) string { return transferText(r.GetObserved().GetTransfer()) }},
 		{"Used", func(r *tarnv1.Replica) string { return bytesText(r.GetObserved().GetUsedBytes()) }},
@@ -58,7 +59,7 @@ var replicaView = view[*tarnv1.Replica]{
 		{"Mountpoint", func(r *tarnv1.Replica) string { return r.GetObserved().GetMountpoint() }},
 		{"Export locations", func(r *tarnv1.Replica) string { return locationsText(r.GetExportLocations()) }},
 		{"Mount with", func(r *tarnv1.Replica) string { return mountsText(r.GetExportLocations()) }},
-		{"Error", replicaErrorText},
+		{"Error", display.ReplicaError},
 		{"Divergent copies", divergentText},
 		{"Managed from", (*tarnv1.Replica).GetManagedFrom},
 		{"Metadata", func(r *tarnv1.Replica) string { return mapText(r.GetMetadata()) }},
@@ -77,13 +78,6 @@ func keyText(o *tarnv1.ReplicaObservation) string {
 		return strings.TrimSpace("not on the host, or it does not fit: copy it there to promote " + o.GetKeyFile())
 	}
 	return ""
-}
-
-func lagText(r *tarnv1.Replica) string {
-	if r.GetObserved().GetLagIsMinimum() {
-		return "at least " + durationText(r.GetObserved().GetLag())
-	}
-	return durationText(r.GetObserved().GetLag())
 }
 
 func behindText(r *tarnv1.Replica) string {
@@ -122,21 +116,6 @@ func transferText(t *tarnv1.TransferProgress) string {
 	}
 	if t.GetEta() != nil {
 		text += ", ETA " + durationText(t.GetEta())
-	}
-	return text
-}
-
-func replicaErrorText(r *tarnv1.Replica) string {
-	e := r.GetError()
-	if o := r.GetObserved().GetError(); o != nil {
-		e = o
-	}
-	if e == nil {
-		return ""
-	}
-	text := enumText(e.GetCode()) + ": " + e.GetMessage()
-	if e.GetRetrying() {
-		text += " (trying again by itself)"
 	}
 	return text
 }

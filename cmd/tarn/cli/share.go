@@ -8,6 +8,7 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -43,7 +44,7 @@ var shareView = view[*tarnv1.Share]{
 		{"REPLICATION", func(s *tarnv1.Share) string { return enumText(s.GetReplicationType()) }},
 		{"ZONE", (*tarnv1.Share).GetAvailabilityZone},
 		{"HOST", (*tarnv1.Share).GetHost},
-		{"SERVED", func(s *tarnv1.Share) string { return servedWord(s.GetServing()) }},
+		{"SERVED", func(s *tarnv1.Share) string { return display.ServedWord(s.GetServing()) }},
 	},
 	detail: []column[*tarnv1.Share]{
 		{"ID", (*tarnv1.Share).GetId},
@@ -51,7 +52,7 @@ var shareView = view[*tarnv1.Share]{
 		{"Description", (*tarnv1.Share).GetDescription},
 		{"Project", (*tarnv1.Share).GetProjectId},
 		{"Status", func(s *tarnv1.Share) string { return enumText(s.GetStatus()) }},
-		{"Served", servedText},
+		{"Served", display.Served},
 		{"Deleted softly", deletedText},
 		{"Size", shareSizeText},
 		{"Protocol", (*tarnv1.Share).GetShareProto},

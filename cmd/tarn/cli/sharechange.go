@@ -5,6 +5,7 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -210,7 +211,7 @@ var locationView = view[*tarnv1.ExportLocation]{
 		{"REPLICA", (*tarnv1.ExportLocation).GetReplicaId},
 		{"STATE", func(l *tarnv1.ExportLocation) string { return enumText(l.GetReplicaState()) }},
 		{"ZONE", (*tarnv1.ExportLocation).GetAvailabilityZone},
-		{"MOUNT WITH", mountText},
+		{"MOUNT WITH", display.Mount},
 	},
 }
 

@@ -5,31 +5,13 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"strings"
-	"time"
-	"unicode"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"sigs.k8s.io/yaml"
+
+	"tarn/internal/display"
 )
-
-// Printable returns s as one line that is safe for a terminal: control characters, line separators and
-// bidirectional overrides become "?". It returns "-" for an empty string.
-func Printable(s string) string { return PrintableLines(strings.ReplaceAll(s, "\n", " ")) }
-
-// PrintableLines is like Printable but keeps newlines.
-func PrintableLines(s string) string {
-	if s == "" {
-		return "-"
-	}
-	return strings.Map(func(r rune) rune {
-		if r != '\n' && unicode.In(r, unicode.Cc, unicode.Bidi_Control, unicode.Zl, unicode.Zp) {
-			return '?'
-		}
-		return r
-	}, s)
-}
 
 // PrintMachine prints a value as JSON or YAML, as --output selects. Protobuf messages and slices of
 // them use the field names of the .proto files.
@@ -116,21 +98,10 @@ func (a *App) PrintResults() error {
 	return a.PrintMachine(a.Stdout, a.results)
 }
 
-// ShortDuration formats a duration with a precision that suits its length: 850ms, 4.2s, 3m12s.
-func ShortDuration(d time.Duration) string {
-	switch {
-	case d < time.Second:
-		return d.Round(time.Millisecond).String()
-	case d < time.Minute:
-		return d.Round(100 * time.Millisecond).String()
-	}
-	return d.Round(time.Second).String()
-}
-
-// Plural returns n followed by noun, with an "s" unless n is 1.
-func Plural(n int, noun string) string {
-	if n == 1 {
-		return "1 " + noun
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
-}
+// Formats that most commands use.
+var (
+	Printable      = display.Printable
+	PrintableLines = display.PrintableLines
+	ShortDuration  = display.ShortDuration
+	Plural         = display.Plural
+)

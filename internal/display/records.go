@@ -1,0 +1,172 @@
+package display
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// Mount returns the command that mounts an export location. It returns "" if the host reports no
+// mount options, for example because it does not export the share over NFS.
+func Mount(l *tarnv1.ExportLocation) string {
+	if l.MountOptions == nil {
+		return ""
+	}
+	command := "mount -t nfs "
+	if options := l.GetMountOptions(); options != "" {
+		command += "-o " + options + " "
+	}
+	return command + ShellWord(l.GetPath()) + " /mnt"
+}
+
+// Lag formats a replica's lag. It returns "" if the lag is unknown.
+func Lag(r *tarnv1.Replica) string {
+	if r.GetObserved().GetLagIsMinimum() {
+		return "at least " + Duration(r.GetObserved().GetLag())
+	}
+	return Duration(r.GetObserved().GetLag())
+}
+
+// ReplicaError describes the error that a replica's host reports, or else the stored one.
+func ReplicaError(r *tarnv1.Replica) string {
+	e := r.GetError()
+	if o := r.GetObserved().GetError(); o != nil {
+		e = o
+	}
+	if e == nil {
+		return ""
+	}
+	text := Enum(e.GetCode()) + ": " + e.GetMessage()
+	if e.GetRetrying() {
+		text += " (trying again by itself)"
+	}
+	return text
+}
+
+// Place returns the name of a replica's host, or its zone if the host is not visible, as used in
+// SHARE/HOST and SHARE/ZONE.
+func Place(r interface {
+	GetHost() string
+	GetAvailabilityZone() string
+}) string {
+	host, _, _ := strings.Cut(r.GetHost(), "@")
+	return cmp.Or(host, r.GetAvailabilityZone())
+}
+
+// Maker says who took the snapshot of a state.
+func Maker(s *tarnv1.HistoryState) string {
+	if s.GetSnapshotId() != "" {
+		return "user: " + cmp.Or(s.GetSnapshotName(), s.GetSnapshotId())
+	}
+	return strings.ReplaceAll(Enum(s.GetMaker()), "_", " ")
+}
+
+// HostState returns a host's state, and also shows if its agent is unreachable or was refused
+// registration.
+func HostState(h *tarnv1.Host) string {
+	switch {
+	case h.GetUnreachableAt() != nil && h.GetState() == tarnv1.HostState_HOST_STATE_UP && h.GetRefused() == nil:
+		return "unreachable"
+	case h.GetRefused() == nil:
+		return Enum(h.GetState())
+	case h.GetState() == tarnv1.HostState_HOST_STATE_UNSPECIFIED:
+		return "refused"
+	}
+	return Enum(h.GetState()) + ", refused"
+}
+
+// Fence returns a host's fence class, with the weaker class now in effect and the reason if
+// fencing is impaired.
+func Fence(h *tarnv1.Host) string {
+	text, now := Enum(h.GetFenceClass()), h.GetFenceClassNow()
+	if now != tarnv1.FenceClass_FENCE_CLASS_UNSPECIFIED && now < h.GetFenceClass() {
+		text += ", but " + Enum(now) + " at the moment"
+	}
+	if h.GetFenceTrouble() != "" {
+		text += ": " + h.GetFenceTrouble()
+	}
+	return text
+}
+
+// Epoch returns the epoch of an audit record's share, before and after the action.
+func Epoch(r *tarnv1.AuditRecord) string {
+	switch {
+	case r.GetShareId() == "":
+		return "-"
+	case r.GetOldEpoch() == r.GetNewEpoch():
+		return strconv.FormatUint(r.GetNewEpoch(), 10)
+	}
+	return fmt.Sprintf("%d → %d", r.GetOldEpoch(), r.GetNewEpoch())
+}
+
+// Loss describes the writes that a forced promotion lost, and where they are kept.
+func Loss(l *tarnv1.Loss) string {
+	report := l.GetReport()
+	text := fmt.Sprintf("%s, epoch %d: what was written after %s", Stamp(l.GetAt()), report.GetEpochTo(), Stamp(report.GetKeptCreatedAt()))
+	if n := len(report.GetLostSnapshots()); n > 0 {
+		text += fmt.Sprintf(", and %d snapshots of users", n)
+	}
+	switch d := l.GetDivergentCopy(); {
+	case d == nil:
+		return text + "; replica " + l.GetReplicaId() + " has it, and puts it aside when its host is back; if it is deleted before, `tarn host orphans list` has it"
+	case d.GetGuid() == 0: // the GUID is hidden from project members
+		return text + "; it is kept aside, and an operator can read it"
+	default:
+		return text + fmt.Sprintf("; it is kept aside: tarn replica divergent show %d", d.GetGuid())
+	}
+}
+
+// Served is like ServedWord, but adds the reason and since when the share has not been served.
+func Served(share *tarnv1.Share) string {
+	s := share.GetServing()
+	text := ServedWord(s)
+	if s.GetState() == tarnv1.ServingState_SERVING_STATE_NOT_SERVED {
+		text = "no"
+		if s.GetSince() != nil {
+			text += ", since " + Stamp(s.GetSince())
+		}
+	}
+	if s.GetReason() != "" {
+		text += ": " + s.GetReason()
+	}
+	return text
+}
+
+// ServedWord returns a short answer, for lists, to whether clients can reach a share.
+func ServedWord(s *tarnv1.Serving) string {
+	switch s.GetState() {
+	case tarnv1.ServingState_SERVING_STATE_SERVED:
+		return "yes"
+	case tarnv1.ServingState_SERVING_STATE_CHANGING:
+		return "changing"
+	case tarnv1.ServingState_SERVING_STATE_NOT_SERVED:
+		return "no: " + Enum(s.GetCause())
+	}
+	return "unknown"
+}
+
+// Severity rates a cluster status; it is unspecified if all is well. It also checks the counters,
+// because nodes of older versions report no severities.
+func Severity(s *tarnv1.ClusterStatus) tarnv1.Severity {
+	switch {
+	case Problems(s, tarnv1.Severity_SEVERITY_CRITICAL) > 0, s.GetLeaderId() == "",
+		s.GetSharesNotServed()+s.GetSharesError()+s.GetReplicasError()+s.GetHostsDown() > 0:
+		return tarnv1.Severity_SEVERITY_CRITICAL
+	case len(s.GetProblems()) > 0:
+		return tarnv1.Severity_SEVERITY_WARNING
+	}
+	return tarnv1.Severity_SEVERITY_UNSPECIFIED
+}
+
+// Problems counts the problems of one severity.
+func Problems(s *tarnv1.ClusterStatus, severity tarnv1.Severity) (n int32) {
+	for _, c := range s.GetProblemCounts() {
+		if c.GetSeverity() == severity {
+			n += c.GetCount()
+		}
+	}
+	return n
+}
