@@ -182,6 +182,7 @@ func mount(mux *http.ServeMux, c *core, g *gate.Gate) {
 	mux.Handle(tarnv1connect.NewAddressPoolServiceHandler(&addressPools{c}, people))
 	mux.Handle(tarnv1connect.NewShareNetworkServiceHandler(&networks{c}, people))
 	mux.Handle(tarnv1connect.NewMonitoringServiceHandler(&monitoring{c}, people))
+	mux.Handle(tarnv1connect.NewPermissionServiceHandler(&permissions{c}, people))
 	mux.Handle(tarnv1connect.NewQuotaServiceHandler(&quotas{c}, people))
 	mux.Handle(tarnv1connect.NewMessageServiceHandler(&messages{c}, people))
 	mux.Handle(tarnv1connect.NewHostServiceHandler(&hosts{c}, people))
@@ -199,7 +200,7 @@ func mountReflection(mux *http.ServeMux) {
 
 func serviceNames() []string {
 	return []string{
-		tarnv1connect.ShareTypeServiceName, tarnv1connect.ShareServiceName, tarnv1connect.ReplicaServiceName,
+		tarnv1connect.ShareTypeServiceName, tarnv1connect.ShareServiceName, tarnv1connect.ReplicaServiceName, tarnv1connect.PermissionServiceName,
 		tarnv1connect.SnapshotServiceName, tarnv1connect.AccessRuleServiceName, tarnv1connect.QuotaServiceName,
 		tarnv1connect.MessageServiceName, tarnv1connect.HostServiceName, tarnv1connect.OperatorServiceName,
 		tarnv1connect.MonitoringServiceName,

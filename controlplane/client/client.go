@@ -127,6 +127,7 @@ type Client struct {
 	Addresses   tarnv1connect.AddressPoolServiceClient
 	Networks    tarnv1connect.ShareNetworkServiceClient
 	Monitoring  tarnv1connect.MonitoringServiceClient
+	Permissions tarnv1connect.PermissionServiceClient
 	Quotas      tarnv1connect.QuotaServiceClient
 	Messages    tarnv1connect.MessageServiceClient
 	Hosts       tarnv1connect.HostServiceClient
@@ -181,6 +182,7 @@ func assemble(transport *http.Transport, follow *follower) *Client {
 		Addresses:   tarnv1connect.NewAddressPoolServiceClient(caller, base, opts),
 		Networks:    tarnv1connect.NewShareNetworkServiceClient(caller, base, opts),
 		Monitoring:  tarnv1connect.NewMonitoringServiceClient(caller, base, opts),
+		Permissions: tarnv1connect.NewPermissionServiceClient(caller, base, opts),
 		Quotas:      tarnv1connect.NewQuotaServiceClient(caller, base, opts),
 		Messages:    tarnv1connect.NewMessageServiceClient(caller, base, opts),
 		Hosts:       tarnv1connect.NewHostServiceClient(caller, base, opts),

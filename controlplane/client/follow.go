@@ -277,7 +277,7 @@ func leaderHint(err error) string {
 // answeredByAny reports whether followers can answer the call, too.
 func answeredByAny(req connect.AnyRequest) bool {
 	switch req.Spec().Procedure {
-	case tarnv1connect.AgentServiceAssignmentsProcedure, tarnv1connect.MessageServiceListEventsProcedure:
+	case tarnv1connect.AgentServiceAssignmentsProcedure, tarnv1connect.MessageServiceListEventsProcedure, tarnv1connect.PermissionServiceGetPermissionsProcedure:
 		return true
 	}
 	stale, ok := req.Any().(interface{ GetConsistency() tarnv1.Consistency })

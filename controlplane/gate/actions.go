@@ -113,6 +113,7 @@ func catalogue() []row {
 		{clusterAction("user:renew"), tarnv1connect.OperatorServiceRenewUserProcedure, 0},
 		{clusterAction("policy:test"), tarnv1connect.OperatorServiceTestPolicyProcedure, 0},
 		{procedure: tarnv1connect.OperatorServiceGetCurrentUserProcedure, machines: readers},
+		{procedure: tarnv1connect.PermissionServiceGetPermissionsProcedure, machines: readers},
 		{clusterAction("join_token:create"), tarnv1connect.OperatorServiceCreateJoinTokenProcedure, 0},
 		{clusterAction("join_token:list"), tarnv1connect.OperatorServiceListJoinTokensProcedure, 0},
 		{clusterAction("join_token:revoke"), tarnv1connect.OperatorServiceRevokeJoinTokenProcedure, 0},

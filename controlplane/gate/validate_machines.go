@@ -137,6 +137,7 @@ func addOperatorRules(r rules) {
 	})
 	on(r, func(*checker, *tarnv1.ListJoinTokensRequest) {})
 	on(r, func(*checker, *tarnv1.GetCurrentUserRequest) {})
+	on(r, func(*checker, *tarnv1.GetPermissionsRequest) {})
 	on(r, func(c *checker, m *tarnv1.TestPolicyRequest) {
 		c.name("who", m.GetWho())
 		c.name("action", m.GetAction())
