@@ -69,6 +69,8 @@ type Config struct {
 	Connections identity.Limits `toml:"-"`
 	// AdminSocket is used instead of opening Admin.Listen. Run closes it.
 	AdminSocket net.Listener `toml:"-"`
+	// NotifyAfter replaces the time for which a problem has to last before it is announced.
+	NotifyAfter time.Duration `toml:"-"`
 }
 
 // APIConfig limits the request rate of each API user.

@@ -35,3 +35,11 @@ func (n *Node) GossipAddr() string { return n.gossip.Ring().Addr() }
 
 // Consensus returns the node's part in the replicated log.
 func (n *Node) Consensus() *consensus.Node { return n.consensus }
+
+// PutOutbox replaces the outbox of notifications; n has to lead.
+func (n *Node) PutOutbox(ctx context.Context, o *raftv1.Outbox) error {
+	return n.decide(ctx, &raftv1.Command{Verb: &raftv1.Command_PutOutbox{PutOutbox: o}})
+}
+
+// OtherName is the name of the other node of a pair.
+func (n *Node) OtherName() string { return n.quorum.Other().GetName() }

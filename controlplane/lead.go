@@ -67,6 +67,7 @@ func (n *Node) lead(ctx context.Context, term uint64) error {
 	group.Go(func() error { return n.compareHashes(ctx) })
 	group.Go(func() error { return n.gossip.Lead(ctx, term) })
 	group.Go(func() error { return n.comparePolicies(ctx) })
+	group.Go(func() error { return n.notifyAsLeader(ctx) })
 	if len(n.cfg.Stonith) > 0 {
 		group.Go(func() error { return n.switchOff(ctx) })
 	}

@@ -211,6 +211,7 @@ func (n *Node) openAPI() error {
 	}
 	n.services = api.Config{
 		NodeID:        n.id,
+		NodeName:      cmp.Or(n.cfg.Name, n.cfg.Advertise),
 		ClusterID:     n.material.Identity().Cluster,
 		Version:       n.cfg.Version,
 		State:         n.fsm,
@@ -288,6 +289,7 @@ func (n *Node) Run(ctx context.Context) error {
 	group.Go(func() error { return n.gossip.Run(ctx) })
 	group.Go(func() error { return n.quorum.Run(ctx) })
 	group.Go(func() error { return n.logWaiting(ctx) })
+	group.Go(func() error { return n.notifyWithoutLeader(ctx) })
 	if err := errors.Join(group.Wait(), n.audit.Close()); err != nil {
 		return fmt.Errorf("control-plane node %s: %w", n.id, err)
 	}

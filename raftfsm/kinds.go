@@ -72,6 +72,10 @@ var recordKinds = []recordKind{
 	kindOf(func(s *state) **table[tarnv1.PurgeOrder] { return &s.removals }, (*loader).removal,
 		by((*tarnv1.PurgeOrder).GetReplicaId),
 		by((*tarnv1.PurgeOrder).GetHostId, (*tarnv1.PurgeOrder).GetReplicaId)),
+	kindOf(func(s *state) **table[raftv1.ReceiverRecord] { return &s.receivers }, nil,
+		by(func(r *raftv1.ReceiverRecord) string { return r.GetReceiver().GetName() })),
+	kindOf(func(s *state) **table[raftv1.Outbox] { return &s.outbox }, nil,
+		by(func(*raftv1.Outbox) string { return "" })),
 }
 
 // Positions of the secondary indexes in the rows of recordKinds.

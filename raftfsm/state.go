@@ -41,6 +41,9 @@ type state struct {
 	addressPools *table[tarnv1.AddressPool]
 	networks     *table[tarnv1.ShareNetwork]
 
+	receivers *table[raftv1.ReceiverRecord]
+	outbox    *table[raftv1.Outbox] // one record at most
+
 	// Derived from the tables above in the same transaction, rebuilt by Restore.
 	outcomeBytes int
 	usage        *table[usageRow]

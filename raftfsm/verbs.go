@@ -24,6 +24,10 @@ var verbs = map[string]verb{
 	"put_share_network":    withResult(Version7, (*txn).putShareNetwork),
 	"delete_share_network": noResult(Version7, (*txn).deleteShareNetwork),
 
+	"add_receiver":    withResult(Version8, (*txn).addReceiver),
+	"delete_receiver": noResult(Version8, (*txn).deleteReceiver),
+	"put_outbox":      noResult(Version8, (*txn).putOutbox),
+
 	"put_quota":      withResult(baseVersion, (*txn).putQuota),
 	"reset_quota":    noResult(baseVersion, (*txn).resetQuota),
 	"delete_message": noResult(baseVersion, (*txn).deleteMessage),

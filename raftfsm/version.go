@@ -29,7 +29,8 @@ const (
 	Version7 = 7
 	// Version8 adds retention policies per replica, and shares, snapshots and reverts that start from
 	// a state in a share's history. It also adds persistent resets, tarn:replicas, forced quotas,
-	// Replica.behind_since, audit hashes without the texts of refusals, and writable shares.
+	// Replica.behind_since, audit hashes without the texts of refusals, writable shares, and
+	// notifications.
 	Version8 = 8
 	// CommandVersion is the newest version of Command that this build understands.
 	CommandVersion = Version8

@@ -24,7 +24,7 @@ func destructiveMethods() []string {
 		"ResetReplicaState", "ResetSnapshotStatus", "ResetQuota", "PromoteReplica", "RemoveHost", "RemoveRaftServer", "TakeOver", "RemoveProjectAccess",
 		"DeleteAddressPool", "DeleteShareNetwork", "DeleteShareServer", "RemoveSubnet",
 		"UnmanageShare", "UnmanageReplica", "UnmanageSnapshot", "ShrinkShare", "CreateJoinToken", "DenyAccess", "CreateUser", "RevokeUser",
-		"DismissUnknownReplica", "RenewUser", "RevokeJoinToken", "DeleteLock", "SoftDeleteShare", "RevertShare",
+		"DismissUnknownReplica", "RenewUser", "RevokeJoinToken", "DeleteLock", "DeleteReceiver", "SoftDeleteShare", "RevertShare",
 	}
 }
 

@@ -65,7 +65,7 @@ func allowed(m protoreflect.MethodDescriptor) []string {
 		return []string{"operator", "control", "agent"}
 	case name == "AddRaftServer":
 		return []string{"operator", "control"}
-	case service == "OperatorService", wiring(m):
+	case service == "OperatorService", service == "NotificationService", wiring(m):
 		return []string{"operator"}
 	case strings.HasSuffix(name, "UnknownReplica"), strings.HasSuffix(name, "UnknownReplicas"):
 		return []string{"operator"}

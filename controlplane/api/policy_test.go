@@ -53,7 +53,7 @@ func TestNoPolicyGivesMachinesMore(t *testing.T) {
 			may := slices.Contains(allowed(m), role)
 			if role == "reader" {
 				service := string(m.Parent().Name())
-				shared := !slices.Contains([]string{"OperatorService", "HostService", "AgentService"}, service) &&
+				shared := !slices.Contains([]string{"OperatorService", "HostService", "AgentService", "NotificationService"}, service) &&
 					!strings.Contains(string(m.Name()), "anage") && !(service == "ShareTypeService" && !strings.HasPrefix(string(m.Name()), "Get") && !strings.HasPrefix(string(m.Name()), "List"))
 				may = may || shared && !wiring(m) && m.Name() != "UpdateQuota" && m.Name() != "ResetQuota" && m.Name() != "ReplicateDataset" && !strings.Contains(string(m.Name()), "UnknownReplica")
 			}

@@ -10,6 +10,7 @@ import (
 
 	"tarn/controlplane/gate"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
 )
 
 // CountProblems returns the number of problems of each kind, as GetStatus would show them to an
@@ -17,6 +18,23 @@ import (
 func CountProblems(cfg Config) []*tarnv1.ProblemCount {
 	c := &core{Config: cfg}
 	return c.status(cfg.State.View(), gate.Caller{Grant: gate.Operator}).GetProblemCounts()
+}
+
+// AllProblems returns every problem that GetStatus would count for an operator, the most important
+// first. Call it on the leader only.
+func AllProblems(cfg Config, v *raftfsm.View) []*tarnv1.Problem {
+	t := (&core{Config: cfg}).newTally(v, gate.Caller{Grant: gate.Operator})
+	t.problems.Unlimited = true
+	t.checkAll()
+	return t.problems.All()
+}
+
+// LeaderProblems returns the problem NO_LEADER if GetStatus on this node would show it to an operator.
+func LeaderProblems(cfg Config, v *raftfsm.View) []*tarnv1.Problem {
+	t := (&core{Config: cfg}).newTally(v, gate.Caller{Grant: gate.Operator})
+	t.out.Node, _ = t.Quorum.Node() // nil while the node is stopping
+	t.checkLeader()
+	return t.problems.All()
 }
 
 // finding is a problem without its text.

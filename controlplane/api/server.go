@@ -69,6 +69,7 @@ type Authority struct {
 // Config holds the dependencies of the handlers. All fields are required unless they say otherwise.
 type Config struct {
 	NodeID     string
+	NodeName   string // optional
 	ClusterID  string
 	Version    string
 	State      gate.State
@@ -179,6 +180,7 @@ func mount(mux *http.ServeMux, c *core, g *gate.Gate) {
 	mux.Handle(tarnv1connect.NewSnapshotServiceHandler(&snapshots{c}, people))
 	mux.Handle(tarnv1connect.NewAccessRuleServiceHandler(&accessRules{c}, people))
 	mux.Handle(tarnv1connect.NewLockServiceHandler(&locks{c}, people))
+	mux.Handle(tarnv1connect.NewNotificationServiceHandler(&notifications{c}, people))
 	mux.Handle(tarnv1connect.NewAddressPoolServiceHandler(&addressPools{c}, people))
 	mux.Handle(tarnv1connect.NewShareNetworkServiceHandler(&networks{c}, people))
 	mux.Handle(tarnv1connect.NewMonitoringServiceHandler(&monitoring{c}, people))
@@ -205,6 +207,7 @@ func serviceNames() []string {
 		tarnv1connect.MessageServiceName, tarnv1connect.HostServiceName, tarnv1connect.OperatorServiceName,
 		tarnv1connect.MonitoringServiceName,
 		tarnv1connect.JoinServiceName, tarnv1connect.AgentServiceName, tarnv1connect.EventServiceName,
+		tarnv1connect.NotificationServiceName,
 		tarnv1connect.LockServiceName, tarnv1connect.AddressPoolServiceName, tarnv1connect.ShareNetworkServiceName,
 	}
 }

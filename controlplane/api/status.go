@@ -25,6 +25,13 @@ func (s *operators) GetStatus(ctx context.Context, req *tarnv1.GetStatusRequest)
 }
 
 func (c *core) status(v *raftfsm.View, who gate.Caller) *tarnv1.ClusterStatus {
+	t := c.newTally(v, who)
+	t.checkAll()
+	t.problems.Fill(t.out)
+	return t.out
+}
+
+func (c *core) newTally(v *raftfsm.View, who gate.Caller) *tally {
 	leader, addr, term := c.Cluster.Leader()
 	out := &tarnv1.ClusterStatus{
 		ClusterId: c.ClusterID, LeaderId: leader, LeaderAddress: addr, Term: term,
@@ -33,19 +40,24 @@ func (c *core) status(v *raftfsm.View, who gate.Caller) *tarnv1.ClusterStatus {
 	t := &tally{core: c, view: v, out: out, who: who, now: time.Now(), leads: c.checkLeading() == nil, serving: c.serving(v, who), unserved: unserved{}}
 	t.heard = sync.OnceValue(func() *observe.Snapshot { return c.Soft.Snapshot(t.now, c.Leases) })
 	t.shortfall = sync.OnceValue(func() func(*tarnv1.Share) error { return reconcile.Shortfalls(v, t.heard()) })
+	return t
+}
+
+// checkAll runs every check whose result the caller may see.
+func (t *tally) checkAll() {
+	v, who := t.view, t.who
 	switch who.Grant {
 	case gate.Operator:
 		t.checkMachines()
 		t.checkShares(v.Shares())
 		t.checkLeftovers()
+		t.checkReceivers()
 		t.checkTokens()
 	case gate.Reader, gate.Member:
 		t.checkShares(v.SharesOfProject(who.Project))
 		t.checkTokens()
 	}
 	t.checkLeader()
-	t.problems.Fill(out)
-	return out
 }
 
 // tally collects the counts and problems of one ClusterStatus. Its check methods add to them.

@@ -16,10 +16,10 @@ import (
 const maxDetails = 1024
 
 // needsNoRecord reports whether cmd is exempt from the audit log. That holds for the reports of hosts
-// and for the log's own bookkeeping, which are not decisions.
+// and for the bookkeeping of the log and of notifications, which are not decisions.
 func needsNoRecord(cmd *raftv1.Command) bool {
 	switch cmd.GetVerb().(type) {
-	case nil, *raftv1.Command_Transitions, *raftv1.Command_RegisterHost, *raftv1.Command_CheckHash, *raftv1.Command_InitCluster:
+	case nil, *raftv1.Command_Transitions, *raftv1.Command_RegisterHost, *raftv1.Command_CheckHash, *raftv1.Command_InitCluster, *raftv1.Command_PutOutbox:
 		return true
 	}
 	return false

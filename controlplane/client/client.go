@@ -124,6 +124,7 @@ type Client struct {
 	Snapshots   tarnv1connect.SnapshotServiceClient
 	AccessRules tarnv1connect.AccessRuleServiceClient
 	Locks       tarnv1connect.LockServiceClient
+	Notify      tarnv1connect.NotificationServiceClient
 	Addresses   tarnv1connect.AddressPoolServiceClient
 	Networks    tarnv1connect.ShareNetworkServiceClient
 	Monitoring  tarnv1connect.MonitoringServiceClient
@@ -179,6 +180,7 @@ func assemble(transport *http.Transport, follow *follower) *Client {
 		Snapshots:   tarnv1connect.NewSnapshotServiceClient(caller, base, opts),
 		AccessRules: tarnv1connect.NewAccessRuleServiceClient(caller, base, opts),
 		Locks:       tarnv1connect.NewLockServiceClient(caller, base, opts),
+		Notify:      tarnv1connect.NewNotificationServiceClient(caller, base, opts),
 		Addresses:   tarnv1connect.NewAddressPoolServiceClient(caller, base, opts),
 		Networks:    tarnv1connect.NewShareNetworkServiceClient(caller, base, opts),
 		Monitoring:  tarnv1connect.NewMonitoringServiceClient(caller, base, opts),

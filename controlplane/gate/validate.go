@@ -30,6 +30,7 @@ func longFields() map[protoreflect.Name]int {
 		"page_token":        2048,
 		"lock_reason":       4096,
 		"token":             512,
+		"url":               2048,
 		"policy":            1 << 20,
 		"path":              2000,
 		"mountpoint":        4096,
@@ -86,6 +87,7 @@ func newRules() rules {
 	addShareRules(r)
 	addRecordRules(r)
 	addLockRules(r)
+	addReceiverRules(r)
 	addNetworkRules(r)
 	addAgentRules(r)
 	addOperatorRules(r)

@@ -2,6 +2,7 @@ package gate
 
 import (
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -183,6 +184,25 @@ func (c *checker) quota(m *tarnv1.QuotaLimits) {
 			c.fail("limits", "%s is %d, -1 (unlimited) or more is allowed", key, limit)
 		}
 	}
+}
+
+// receiverName matches names that need no quoting in a command.
+var receiverName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9_.-]{0,62}$`)
+
+func addReceiverRules(r rules) {
+	name := func(c *checker, v string) {
+		if !receiverName.MatchString(v) {
+			c.fail("name", "has 1 to 63 letters, digits, '.', '_' and '-', and begins with a letter or digit")
+		}
+	}
+	on(r, func(c *checker, m *tarnv1.AddReceiverRequest) {
+		c.required("url", m.GetUrl())
+		if m.GetName() != "" {
+			name(c, m.GetName())
+		}
+	})
+	on(r, func(*checker, *tarnv1.ListReceiversRequest) {})
+	on(r, func(c *checker, m *tarnv1.ReceiverRequest) { name(c, m.GetName()) })
 }
 
 func addLockRules(r rules) {

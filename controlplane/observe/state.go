@@ -156,6 +156,14 @@ func (s *State) Lead(now time.Time) {
 	s.notify()
 }
 
+// Since returns when the reports were last forgotten: when this node became leader, or woke from a pause.
+func (s *State) Since(now time.Time) time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.forgetAfterPause(now)
+	return s.since
+}
+
 // Report stores a host's report that arrived at now. wantFull asks the host for a full report at
 // once. A report that is older than the last one is dropped.
 //

@@ -60,6 +60,7 @@ var kinds = []Kind{
 	{tarnv1.ProblemKind_PROBLEM_KIND_GOSSIP_KEY_FAILED, warning, AnyAlert, "TarnGossipRotationStuck"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_SETTING_HELD, warning, AnyAlert, "TarnProblem"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_POLICY_MISMATCH, warning, AnyAlert, "TarnProblem"},
+	{tarnv1.ProblemKind_PROBLEM_KIND_RECEIVER_FAILING, warning, AnyAlert, "Failing receiver"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_TOKEN_ENDS, warning, AnyAlert, "TarnProblem"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_STATUS_RESET, warning, AnyAlert, "TarnProblem"},
 	{tarnv1.ProblemKind_PROBLEM_KIND_ORPHANS, warning, "TarnOrphanDatasets", "TarnOrphanDatasets"},

@@ -11,8 +11,10 @@ const maxListed = 50
 
 // List collects problems. The zero value is empty.
 type List struct {
-	listed map[tarnv1.ProblemKind][]*tarnv1.Problem
-	counts map[tarnv1.ProblemKind]int32
+	// Unlimited makes Add store every problem, for All.
+	Unlimited bool
+	listed    map[tarnv1.ProblemKind][]*tarnv1.Problem
+	counts    map[tarnv1.ProblemKind]int32
 }
 
 // Add counts p and, unless maxListed problems of its kind are already stored, formats its text and
@@ -21,10 +23,21 @@ func (l *List) Add(p *tarnv1.Problem, format string, args ...any) {
 	if l.counts == nil {
 		l.listed, l.counts = map[tarnv1.ProblemKind][]*tarnv1.Problem{}, map[tarnv1.ProblemKind]int32{}
 	}
-	if l.counts[p.GetKind()]++; l.counts[p.GetKind()] <= maxListed {
+	if l.counts[p.GetKind()]++; l.counts[p.GetKind()] <= maxListed || l.Unlimited {
 		p.Text = fmt.Sprintf(format, args...)
 		l.listed[p.GetKind()] = append(l.listed[p.GetKind()], p)
 	}
+}
+
+// All returns the stored problems with their severities and runbooks, the most important first.
+func (l *List) All() (all []*tarnv1.Problem) {
+	for _, k := range kinds {
+		for _, p := range l.listed[k.Kind] {
+			p.Severity, p.Runbook = k.Severity, k.Runbook
+			all = append(all, p)
+		}
+	}
+	return all
 }
 
 // Fill adds the stored problems, the most important first, and the counts of all problems to out.
@@ -36,10 +49,10 @@ func (l *List) Fill(out *tarnv1.ClusterStatus) {
 		}
 		total += int(l.counts[k.Kind])
 		out.ProblemCounts = append(out.ProblemCounts, &tarnv1.ProblemCount{Kind: k.Kind, Severity: k.Severity, Count: l.counts[k.Kind]})
-		for _, p := range l.listed[k.Kind][:min(len(l.listed[k.Kind]), maxListed-len(out.GetProblems()))] {
-			p.Severity, p.Runbook = k.Severity, k.Runbook
-			out.ProblemDetails, out.Problems = append(out.ProblemDetails, p), append(out.Problems, p.GetText())
-		}
+	}
+	all := l.All()
+	for _, p := range all[:min(len(all), maxListed)] {
+		out.ProblemDetails, out.Problems = append(out.ProblemDetails, p), append(out.Problems, p.GetText())
 	}
 	if more := total - len(out.GetProblems()); more > 0 {
 		out.Problems = append(out.Problems, fmt.Sprintf("and %d more", more))

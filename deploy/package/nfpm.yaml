@@ -15,6 +15,8 @@ overrides:
   deb:
     depends:
       - systemd | systemd-standalone-sysusers
+    recommends:
+      - ca-certificates
     suggests:
       - zfsutils-linux
       - nfs-kernel-server | nfs-ganesha-vfs

@@ -34,6 +34,8 @@ const (
 	ResourceKind_RESOURCE_KIND_SHARE   ResourceKind = 5
 	ResourceKind_RESOURCE_KIND_REPLICA ResourceKind = 6
 	ResourceKind_RESOURCE_KIND_USER    ResourceKind = 7
+	// A receiver of notifications.
+	ResourceKind_RESOURCE_KIND_RECEIVER ResourceKind = 8
 )
 
 // Enum value maps for ResourceKind.
@@ -47,6 +49,7 @@ var (
 		5: "RESOURCE_KIND_SHARE",
 		6: "RESOURCE_KIND_REPLICA",
 		7: "RESOURCE_KIND_USER",
+		8: "RESOURCE_KIND_RECEIVER",
 	}
 	ResourceKind_value = map[string]int32{
 		"RESOURCE_KIND_UNSPECIFIED": 0,
@@ -57,6 +60,7 @@ var (
 		"RESOURCE_KIND_SHARE":       5,
 		"RESOURCE_KIND_REPLICA":     6,
 		"RESOURCE_KIND_USER":        7,
+		"RESOURCE_KIND_RECEIVER":    8,
 	}
 )
 
@@ -178,6 +182,7 @@ const (
 	ProblemKind_PROBLEM_KIND_ORPHANS            ProblemKind = 34
 	ProblemKind_PROBLEM_KIND_DIVERGENT_COPIES   ProblemKind = 35
 	ProblemKind_PROBLEM_KIND_UPGRADE_DUE        ProblemKind = 36
+	ProblemKind_PROBLEM_KIND_RECEIVER_FAILING   ProblemKind = 37
 )
 
 // Enum value maps for ProblemKind.
@@ -220,6 +225,7 @@ var (
 		34: "PROBLEM_KIND_ORPHANS",
 		35: "PROBLEM_KIND_DIVERGENT_COPIES",
 		36: "PROBLEM_KIND_UPGRADE_DUE",
+		37: "PROBLEM_KIND_RECEIVER_FAILING",
 	}
 	ProblemKind_value = map[string]int32{
 		"PROBLEM_KIND_UNSPECIFIED":        0,
@@ -259,6 +265,7 @@ var (
 		"PROBLEM_KIND_ORPHANS":            34,
 		"PROBLEM_KIND_DIVERGENT_COPIES":   35,
 		"PROBLEM_KIND_UPGRADE_DUE":        36,
+		"PROBLEM_KIND_RECEIVER_FAILING":   37,
 	}
 )
 
@@ -553,7 +560,7 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
-	"project_id\x18\x04 \x01(\tR\tprojectId*\xdc\x01\n" +
+	"project_id\x18\x04 \x01(\tR\tprojectId*\xf8\x01\n" +
 	"\fResourceKind\x12\x1d\n" +
 	"\x19RESOURCE_KIND_UNSPECIFIED\x10\x00\x12\x19\n" +
 	"\x15RESOURCE_KIND_CLUSTER\x10\x01\x12\x16\n" +
@@ -562,11 +569,12 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\x12RESOURCE_KIND_POOL\x10\x04\x12\x17\n" +
 	"\x13RESOURCE_KIND_SHARE\x10\x05\x12\x19\n" +
 	"\x15RESOURCE_KIND_REPLICA\x10\x06\x12\x16\n" +
-	"\x12RESOURCE_KIND_USER\x10\a*Q\n" +
+	"\x12RESOURCE_KIND_USER\x10\a\x12\x1a\n" +
+	"\x16RESOURCE_KIND_RECEIVER\x10\b*Q\n" +
 	"\bSeverity\x12\x18\n" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10SEVERITY_WARNING\x10\x01\x12\x15\n" +
-	"\x11SEVERITY_CRITICAL\x10\x02*\xae\t\n" +
+	"\x11SEVERITY_CRITICAL\x10\x02*\xd1\t\n" +
 	"\vProblemKind\x12\x1c\n" +
 	"\x18PROBLEM_KIND_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16PROBLEM_KIND_NO_LEADER\x10\x01\x12!\n" +
@@ -605,7 +613,8 @@ const file_tarn_v1_problems_proto_rawDesc = "" +
 	"\x19PROBLEM_KIND_STATUS_RESET\x10!\x12\x18\n" +
 	"\x14PROBLEM_KIND_ORPHANS\x10\"\x12!\n" +
 	"\x1dPROBLEM_KIND_DIVERGENT_COPIES\x10#\x12\x1c\n" +
-	"\x18PROBLEM_KIND_UPGRADE_DUE\x10$B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	"\x18PROBLEM_KIND_UPGRADE_DUE\x10$\x12!\n" +
+	"\x1dPROBLEM_KIND_RECEIVER_FAILING\x10%B\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_problems_proto_rawDescOnce sync.Once

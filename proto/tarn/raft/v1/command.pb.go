@@ -184,6 +184,9 @@ type Command struct {
 	//	*Command_PutShareNetwork
 	//	*Command_DeleteAddressPool
 	//	*Command_DeleteShareNetwork
+	//	*Command_AddReceiver
+	//	*Command_DeleteReceiver
+	//	*Command_PutOutbox
 	//	*Command_SetReplicaKeep
 	Verb          isCommand_Verb `protobuf_oneof:"verb"`
 	unknownFields protoimpl.UnknownFields
@@ -832,6 +835,33 @@ func (x *Command) GetDeleteShareNetwork() *DeleteNetwork {
 	return nil
 }
 
+func (x *Command) GetAddReceiver() *ReceiverRecord {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_AddReceiver); ok {
+			return x.AddReceiver
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetDeleteReceiver() *DeleteReceiver {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_DeleteReceiver); ok {
+			return x.DeleteReceiver
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetPutOutbox() *Outbox {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_PutOutbox); ok {
+			return x.PutOutbox
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetSetReplicaKeep() *SetReplicaKeep {
 	if x != nil {
 		if x, ok := x.Verb.(*Command_SetReplicaKeep); ok {
@@ -1092,6 +1122,18 @@ type Command_DeleteShareNetwork struct {
 	DeleteShareNetwork *DeleteNetwork `protobuf:"bytes,253,opt,name=delete_share_network,json=deleteShareNetwork,proto3,oneof"`
 }
 
+type Command_AddReceiver struct {
+	AddReceiver *ReceiverRecord `protobuf:"bytes,310,opt,name=add_receiver,json=addReceiver,proto3,oneof"`
+}
+
+type Command_DeleteReceiver struct {
+	DeleteReceiver *DeleteReceiver `protobuf:"bytes,311,opt,name=delete_receiver,json=deleteReceiver,proto3,oneof"`
+}
+
+type Command_PutOutbox struct {
+	PutOutbox *Outbox `protobuf:"bytes,312,opt,name=put_outbox,json=putOutbox,proto3,oneof"`
+}
+
 type Command_SetReplicaKeep struct {
 	SetReplicaKeep *SetReplicaKeep `protobuf:"bytes,260,opt,name=set_replica_keep,json=setReplicaKeep,proto3,oneof"`
 }
@@ -1218,6 +1260,12 @@ func (*Command_DeleteAddressPool) isCommand_Verb() {}
 
 func (*Command_DeleteShareNetwork) isCommand_Verb() {}
 
+func (*Command_AddReceiver) isCommand_Verb() {}
+
+func (*Command_DeleteReceiver) isCommand_Verb() {}
+
+func (*Command_PutOutbox) isCommand_Verb() {}
+
 func (*Command_SetReplicaKeep) isCommand_Verb() {}
 
 // RequestKey identifies one change that a caller requested, across all retries of the request.
@@ -1311,6 +1359,7 @@ type KeptOutcome struct {
 	//	*KeptOutcome_PurgeOrder
 	//	*KeptOutcome_User
 	//	*KeptOutcome_Lock
+	//	*KeptOutcome_Receiver
 	//	*KeptOutcome_AddressPool
 	//	*KeptOutcome_ShareNetwork
 	Record        isKeptOutcome_Record `protobuf_oneof:"record"`
@@ -1508,6 +1557,15 @@ func (x *KeptOutcome) GetLock() *v1.Lock {
 	return nil
 }
 
+func (x *KeptOutcome) GetReceiver() *v1.Receiver {
+	if x != nil {
+		if x, ok := x.Record.(*KeptOutcome_Receiver); ok {
+			return x.Receiver
+		}
+	}
+	return nil
+}
+
 func (x *KeptOutcome) GetAddressPool() *v1.AddressPool {
 	if x != nil {
 		if x, ok := x.Record.(*KeptOutcome_AddressPool); ok {
@@ -1570,6 +1628,10 @@ type KeptOutcome_Lock struct {
 	Lock *v1.Lock `protobuf:"bytes,29,opt,name=lock,proto3,oneof"`
 }
 
+type KeptOutcome_Receiver struct {
+	Receiver *v1.Receiver `protobuf:"bytes,310,opt,name=receiver,proto3,oneof"`
+}
+
 type KeptOutcome_AddressPool struct {
 	AddressPool *v1.AddressPool `protobuf:"bytes,250,opt,name=address_pool,json=addressPool,proto3,oneof"`
 }
@@ -1597,6 +1659,8 @@ func (*KeptOutcome_PurgeOrder) isKeptOutcome_Record() {}
 func (*KeptOutcome_User) isKeptOutcome_Record() {}
 
 func (*KeptOutcome_Lock) isKeptOutcome_Record() {}
+
+func (*KeptOutcome_Receiver) isKeptOutcome_Record() {}
 
 func (*KeptOutcome_AddressPool) isKeptOutcome_Record() {}
 
@@ -6190,6 +6254,8 @@ type SnapshotRecord struct {
 	//	*SnapshotRecord_KeptAudit
 	//	*SnapshotRecord_Removal
 	//	*SnapshotRecord_Lock
+	//	*SnapshotRecord_Receiver
+	//	*SnapshotRecord_Outbox
 	//	*SnapshotRecord_AddressPool
 	//	*SnapshotRecord_ShareNetwork
 	Record        isSnapshotRecord_Record `protobuf_oneof:"record"`
@@ -6378,6 +6444,24 @@ func (x *SnapshotRecord) GetLock() *v1.Lock {
 	return nil
 }
 
+func (x *SnapshotRecord) GetReceiver() *ReceiverRecord {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_Receiver); ok {
+			return x.Receiver
+		}
+	}
+	return nil
+}
+
+func (x *SnapshotRecord) GetOutbox() *Outbox {
+	if x != nil {
+		if x, ok := x.Record.(*SnapshotRecord_Outbox); ok {
+			return x.Outbox
+		}
+	}
+	return nil
+}
+
 func (x *SnapshotRecord) GetAddressPool() *v1.AddressPool {
 	if x != nil {
 		if x, ok := x.Record.(*SnapshotRecord_AddressPool); ok {
@@ -6465,6 +6549,14 @@ type SnapshotRecord_Lock struct {
 	Lock *v1.Lock `protobuf:"bytes,220,opt,name=lock,proto3,oneof"`
 }
 
+type SnapshotRecord_Receiver struct {
+	Receiver *ReceiverRecord `protobuf:"bytes,310,opt,name=receiver,proto3,oneof"`
+}
+
+type SnapshotRecord_Outbox struct {
+	Outbox *Outbox `protobuf:"bytes,311,opt,name=outbox,proto3,oneof"`
+}
+
 type SnapshotRecord_AddressPool struct {
 	AddressPool *v1.AddressPool `protobuf:"bytes,250,opt,name=address_pool,json=addressPool,proto3,oneof"`
 }
@@ -6504,6 +6596,10 @@ func (*SnapshotRecord_KeptAudit) isSnapshotRecord_Record() {}
 func (*SnapshotRecord_Removal) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_Lock) isSnapshotRecord_Record() {}
+
+func (*SnapshotRecord_Receiver) isSnapshotRecord_Record() {}
+
+func (*SnapshotRecord_Outbox) isSnapshotRecord_Record() {}
 
 func (*SnapshotRecord_AddressPool) isSnapshotRecord_Record() {}
 
@@ -6718,7 +6814,7 @@ var File_tarn_raft_v1_command_proto protoreflect.FileDescriptor
 
 const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x16tarn/v1/networks.proto\x1a\x15tarn/v1/options.proto\x1a\x13tarn/v1/types.proto\"\xf3$\n" +
+	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tarn/raft/v1/notifications.proto\x1a\x16tarn/v1/networks.proto\x1a\x1btarn/v1/notifications.proto\x1a\x15tarn/v1/options.proto\x1a\x13tarn/v1/types.proto\"\xb9&\n" +
 	"\aCommand\x12;\n" +
 	"\vproposed_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"proposedAt\x12\x14\n" +
@@ -6801,14 +6897,18 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x10put_address_pool\x18\xfa\x01 \x01(\v2\x14.tarn.v1.AddressPoolH\x00R\x0eputAddressPool\x12D\n" +
 	"\x11put_share_network\x18\xfb\x01 \x01(\v2\x15.tarn.v1.ShareNetworkH\x00R\x0fputShareNetwork\x12N\n" +
 	"\x13delete_address_pool\x18\xfc\x01 \x01(\v2\x1b.tarn.raft.v1.DeleteNetworkH\x00R\x11deleteAddressPool\x12P\n" +
-	"\x14delete_share_network\x18\xfd\x01 \x01(\v2\x1b.tarn.raft.v1.DeleteNetworkH\x00R\x12deleteShareNetwork\x12I\n" +
+	"\x14delete_share_network\x18\xfd\x01 \x01(\v2\x1b.tarn.raft.v1.DeleteNetworkH\x00R\x12deleteShareNetwork\x12B\n" +
+	"\fadd_receiver\x18\xb6\x02 \x01(\v2\x1c.tarn.raft.v1.ReceiverRecordH\x00R\vaddReceiver\x12H\n" +
+	"\x0fdelete_receiver\x18\xb7\x02 \x01(\v2\x1c.tarn.raft.v1.DeleteReceiverH\x00R\x0edeleteReceiver\x126\n" +
+	"\n" +
+	"put_outbox\x18\xb8\x02 \x01(\v2\x14.tarn.raft.v1.OutboxH\x00R\tputOutbox\x12I\n" +
 	"\x10set_replica_keep\x18\x84\x02 \x01(\v2\x1c.tarn.raft.v1.SetReplicaKeepH\x00R\x0esetReplicaKeepB\x06\n" +
 	"\x04verb\"J\n" +
 	"\n" +
 	"RequestKey\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04step\x18\x02 \x01(\rR\x04step\x12\x16\n" +
-	"\x06digest\x18\x03 \x01(\fR\x06digest\"\xea\x06\n" +
+	"\x06digest\x18\x03 \x01(\fR\x06digest\"\x9c\a\n" +
 	"\vKeptOutcome\x12\x14\n" +
 	"\x05actor\x18\x01 \x01(\tR\x05actor\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x12\n" +
@@ -6833,7 +6933,8 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\vpurge_order\x18\x1b \x01(\v2\x13.tarn.v1.PurgeOrderH\x00R\n" +
 	"purgeOrder\x12#\n" +
 	"\x04user\x18\x1c \x01(\v2\r.tarn.v1.UserH\x00R\x04user\x12#\n" +
-	"\x04lock\x18\x1d \x01(\v2\r.tarn.v1.LockH\x00R\x04lock\x12:\n" +
+	"\x04lock\x18\x1d \x01(\v2\r.tarn.v1.LockH\x00R\x04lock\x120\n" +
+	"\breceiver\x18\xb6\x02 \x01(\v2\x11.tarn.v1.ReceiverH\x00R\breceiver\x12:\n" +
 	"\faddress_pool\x18\xfa\x01 \x01(\v2\x14.tarn.v1.AddressPoolH\x00R\vaddressPool\x12=\n" +
 	"\rshare_network\x18\xfb\x01 \x01(\v2\x15.tarn.v1.ShareNetworkH\x00R\fshareNetworkB\b\n" +
 	"\x06record\"{\n" +
@@ -7208,7 +7309,7 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\n" +
 	"cluster_id\x18\x06 \x01(\tR\tclusterId\x128\n" +
 	"\n" +
-	"lease_wait\x18\a \x01(\v2\x19.google.protobuf.DurationR\tleaseWait\"\xe6\a\n" +
+	"lease_wait\x18\a \x01(\v2\x19.google.protobuf.DurationR\tleaseWait\"\xd4\b\n" +
 	"\x0eSnapshotRecord\x123\n" +
 	"\n" +
 	"share_type\x18\x01 \x01(\v2\x12.tarn.v1.ShareTypeH\x00R\tshareType\x12&\n" +
@@ -7230,7 +7331,9 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\n" +
 	"kept_audit\x18\xaa\x01 \x01(\v2\x17.tarn.raft.v1.KeptAuditH\x00R\tkeptAudit\x120\n" +
 	"\aremoval\x18\x96\x01 \x01(\v2\x13.tarn.v1.PurgeOrderH\x00R\aremoval\x12$\n" +
-	"\x04lock\x18\xdc\x01 \x01(\v2\r.tarn.v1.LockH\x00R\x04lock\x12:\n" +
+	"\x04lock\x18\xdc\x01 \x01(\v2\r.tarn.v1.LockH\x00R\x04lock\x12;\n" +
+	"\breceiver\x18\xb6\x02 \x01(\v2\x1c.tarn.raft.v1.ReceiverRecordH\x00R\breceiver\x12/\n" +
+	"\x06outbox\x18\xb7\x02 \x01(\v2\x14.tarn.raft.v1.OutboxH\x00R\x06outbox\x12:\n" +
 	"\faddress_pool\x18\xfa\x01 \x01(\v2\x14.tarn.v1.AddressPoolH\x00R\vaddressPool\x12=\n" +
 	"\rshare_network\x18\xfb\x01 \x01(\v2\x15.tarn.v1.ShareNetworkH\x00R\fshareNetworkB\b\n" +
 	"\x06record\"a\n" +
@@ -7359,40 +7462,44 @@ var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*timestamppb.Timestamp)(nil), // 83: google.protobuf.Timestamp
 	(*v1.AddressPool)(nil),        // 84: tarn.v1.AddressPool
 	(*v1.ShareNetwork)(nil),       // 85: tarn.v1.ShareNetwork
-	(*v1.ShareType)(nil),          // 86: tarn.v1.ShareType
-	(*v1.Share)(nil),              // 87: tarn.v1.Share
-	(*v1.Replica)(nil),            // 88: tarn.v1.Replica
-	(*v1.Snapshot)(nil),           // 89: tarn.v1.Snapshot
-	(*v1.AccessRule)(nil),         // 90: tarn.v1.AccessRule
-	(*v1.QuotaLimits)(nil),        // 91: tarn.v1.QuotaLimits
-	(*v1.Host)(nil),               // 92: tarn.v1.Host
-	(*v1.PurgeOrder)(nil),         // 93: tarn.v1.PurgeOrder
-	(*v1.User)(nil),               // 94: tarn.v1.User
-	(*v1.Lock)(nil),               // 95: tarn.v1.Lock
-	(*v1.QuotaExceeded)(nil),      // 96: tarn.v1.QuotaExceeded
-	(*durationpb.Duration)(nil),   // 97: google.protobuf.Duration
-	(v1.Status)(0),                // 98: tarn.v1.Status
-	(v1.PromotionMode)(0),         // 99: tarn.v1.PromotionMode
-	(*v1.Consent)(nil),            // 100: tarn.v1.Consent
-	(v1.ReplicaState)(0),          // 101: tarn.v1.ReplicaState
-	(*v1.MetadataChange)(nil),     // 102: tarn.v1.MetadataChange
-	(v1.AccessLevel)(0),           // 103: tarn.v1.AccessLevel
-	(v1.LockAction)(0),            // 104: tarn.v1.LockAction
-	(v1.HostAdminState)(0),        // 105: tarn.v1.HostAdminState
-	(*v1.DrainTarget)(nil),        // 106: tarn.v1.DrainTarget
-	(*v1.UserMessage)(nil),        // 107: tarn.v1.UserMessage
-	(*v1.ExportLocation)(nil),     // 108: tarn.v1.ExportLocation
-	(*v1.RuleError)(nil),          // 109: tarn.v1.RuleError
-	(*v1.ReplicaError)(nil),       // 110: tarn.v1.ReplicaError
-	(*v1.DivergentCopy)(nil),      // 111: tarn.v1.DivergentCopy
-	(v1.HostState)(0),             // 112: tarn.v1.HostState
-	(*v1.UnknownReplica)(nil),     // 113: tarn.v1.UnknownReplica
-	(v1.FencingProof)(0),          // 114: tarn.v1.FencingProof
-	(*v1.LossReport)(nil),         // 115: tarn.v1.LossReport
-	(*v1.SnapshotInstance)(nil),   // 116: tarn.v1.SnapshotInstance
-	(*v1.AuditRecord)(nil),        // 117: tarn.v1.AuditRecord
-	(*v1.AuditLink)(nil),          // 118: tarn.v1.AuditLink
-	(v1.OnIsolation)(0),           // 119: tarn.v1.OnIsolation
+	(*ReceiverRecord)(nil),        // 86: tarn.raft.v1.ReceiverRecord
+	(*DeleteReceiver)(nil),        // 87: tarn.raft.v1.DeleteReceiver
+	(*Outbox)(nil),                // 88: tarn.raft.v1.Outbox
+	(*v1.ShareType)(nil),          // 89: tarn.v1.ShareType
+	(*v1.Share)(nil),              // 90: tarn.v1.Share
+	(*v1.Replica)(nil),            // 91: tarn.v1.Replica
+	(*v1.Snapshot)(nil),           // 92: tarn.v1.Snapshot
+	(*v1.AccessRule)(nil),         // 93: tarn.v1.AccessRule
+	(*v1.QuotaLimits)(nil),        // 94: tarn.v1.QuotaLimits
+	(*v1.Host)(nil),               // 95: tarn.v1.Host
+	(*v1.PurgeOrder)(nil),         // 96: tarn.v1.PurgeOrder
+	(*v1.User)(nil),               // 97: tarn.v1.User
+	(*v1.Lock)(nil),               // 98: tarn.v1.Lock
+	(*v1.Receiver)(nil),           // 99: tarn.v1.Receiver
+	(*v1.QuotaExceeded)(nil),      // 100: tarn.v1.QuotaExceeded
+	(*durationpb.Duration)(nil),   // 101: google.protobuf.Duration
+	(v1.Status)(0),                // 102: tarn.v1.Status
+	(v1.PromotionMode)(0),         // 103: tarn.v1.PromotionMode
+	(*v1.Consent)(nil),            // 104: tarn.v1.Consent
+	(v1.ReplicaState)(0),          // 105: tarn.v1.ReplicaState
+	(*v1.MetadataChange)(nil),     // 106: tarn.v1.MetadataChange
+	(v1.AccessLevel)(0),           // 107: tarn.v1.AccessLevel
+	(v1.LockAction)(0),            // 108: tarn.v1.LockAction
+	(v1.HostAdminState)(0),        // 109: tarn.v1.HostAdminState
+	(*v1.DrainTarget)(nil),        // 110: tarn.v1.DrainTarget
+	(*v1.UserMessage)(nil),        // 111: tarn.v1.UserMessage
+	(*v1.ExportLocation)(nil),     // 112: tarn.v1.ExportLocation
+	(*v1.RuleError)(nil),          // 113: tarn.v1.RuleError
+	(*v1.ReplicaError)(nil),       // 114: tarn.v1.ReplicaError
+	(*v1.DivergentCopy)(nil),      // 115: tarn.v1.DivergentCopy
+	(v1.HostState)(0),             // 116: tarn.v1.HostState
+	(*v1.UnknownReplica)(nil),     // 117: tarn.v1.UnknownReplica
+	(v1.FencingProof)(0),          // 118: tarn.v1.FencingProof
+	(*v1.LossReport)(nil),         // 119: tarn.v1.LossReport
+	(*v1.SnapshotInstance)(nil),   // 120: tarn.v1.SnapshotInstance
+	(*v1.AuditRecord)(nil),        // 121: tarn.v1.AuditRecord
+	(*v1.AuditLink)(nil),          // 122: tarn.v1.AuditLink
+	(v1.OnIsolation)(0),           // 123: tarn.v1.OnIsolation
 }
 var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	83,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
@@ -7459,121 +7566,127 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	85,  // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
 	78,  // 62: tarn.raft.v1.Command.delete_address_pool:type_name -> tarn.raft.v1.DeleteNetwork
 	78,  // 63: tarn.raft.v1.Command.delete_share_network:type_name -> tarn.raft.v1.DeleteNetwork
-	20,  // 64: tarn.raft.v1.Command.set_replica_keep:type_name -> tarn.raft.v1.SetReplicaKeep
-	83,  // 65: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
-	4,   // 66: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
-	86,  // 67: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
-	87,  // 68: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
-	88,  // 69: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
-	89,  // 70: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
-	90,  // 71: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
-	91,  // 72: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
-	92,  // 73: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
-	93,  // 74: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
-	94,  // 75: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
-	95,  // 76: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
-	84,  // 77: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
-	85,  // 78: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
-	96,  // 79: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
-	86,  // 80: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
-	87,  // 81: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
-	88,  // 82: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
-	79,  // 83: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
-	87,  // 84: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
-	97,  // 85: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
-	83,  // 86: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
-	98,  // 87: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
-	88,  // 88: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
-	80,  // 89: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	88,  // 90: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
-	81,  // 91: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	99,  // 92: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
-	100, // 93: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
-	97,  // 94: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
-	97,  // 95: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
-	98,  // 96: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
-	101, // 97: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
-	97,  // 98: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
-	89,  // 99: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
-	82,  // 100: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	102, // 101: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
-	98,  // 102: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
-	90,  // 103: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
-	95,  // 104: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
-	103, // 105: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
-	102, // 106: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
-	95,  // 107: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
-	104, // 108: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
-	91,  // 109: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
-	92,  // 110: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
-	105, // 111: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
-	106, // 112: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
-	93,  // 113: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
-	83,  // 114: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	83,  // 115: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	94,  // 116: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
-	94,  // 117: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
-	47,  // 118: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
-	55,  // 119: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
-	56,  // 120: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
-	57,  // 121: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
-	60,  // 122: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
-	107, // 123: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
-	58,  // 124: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
-	59,  // 125: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
-	98,  // 126: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
-	101, // 127: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
-	108, // 128: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
-	109, // 129: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
-	83,  // 130: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
-	110, // 131: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
-	111, // 132: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	83,  // 133: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
-	98,  // 134: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
-	83,  // 135: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
-	112, // 136: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
-	112, // 137: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
-	98,  // 138: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
-	62,  // 139: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
-	77,  // 140: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
-	61,  // 141: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
-	0,   // 142: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
-	113, // 143: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	83,  // 144: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	83,  // 145: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	114, // 146: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	115, // 147: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	107, // 148: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
-	97,  // 149: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	83,  // 150: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	97,  // 151: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	86,  // 152: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	87,  // 153: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	88,  // 154: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	89,  // 155: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	116, // 156: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	90,  // 157: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	91,  // 158: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	107, // 159: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	92,  // 160: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
-	47,  // 161: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	117, // 162: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
-	49,  // 163: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
-	3,   // 164: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
-	75,  // 165: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	93,  // 166: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	95,  // 167: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
-	84,  // 168: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
-	85,  // 169: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
-	117, // 170: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	118, // 171: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	93,  // 172: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	119, // 173: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
-	174, // [174:174] is the sub-list for method output_type
-	174, // [174:174] is the sub-list for method input_type
-	174, // [174:174] is the sub-list for extension type_name
-	174, // [174:174] is the sub-list for extension extendee
-	0,   // [0:174] is the sub-list for field type_name
+	86,  // 64: tarn.raft.v1.Command.add_receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	87,  // 65: tarn.raft.v1.Command.delete_receiver:type_name -> tarn.raft.v1.DeleteReceiver
+	88,  // 66: tarn.raft.v1.Command.put_outbox:type_name -> tarn.raft.v1.Outbox
+	20,  // 67: tarn.raft.v1.Command.set_replica_keep:type_name -> tarn.raft.v1.SetReplicaKeep
+	83,  // 68: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
+	4,   // 69: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
+	89,  // 70: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
+	90,  // 71: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
+	91,  // 72: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
+	92,  // 73: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
+	93,  // 74: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
+	94,  // 75: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
+	95,  // 76: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
+	96,  // 77: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
+	97,  // 78: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
+	98,  // 79: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
+	99,  // 80: tarn.raft.v1.KeptOutcome.receiver:type_name -> tarn.v1.Receiver
+	84,  // 81: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
+	85,  // 82: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
+	100, // 83: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
+	89,  // 84: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
+	90,  // 85: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
+	91,  // 86: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
+	79,  // 87: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
+	90,  // 88: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
+	101, // 89: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
+	83,  // 90: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
+	102, // 91: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
+	91,  // 92: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
+	80,  // 93: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	91,  // 94: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
+	81,  // 95: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	103, // 96: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
+	104, // 97: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
+	101, // 98: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
+	101, // 99: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
+	102, // 100: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
+	105, // 101: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
+	101, // 102: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
+	92,  // 103: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
+	82,  // 104: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	106, // 105: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
+	102, // 106: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
+	93,  // 107: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
+	98,  // 108: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
+	107, // 109: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
+	106, // 110: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
+	98,  // 111: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
+	108, // 112: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
+	94,  // 113: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
+	95,  // 114: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
+	109, // 115: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
+	110, // 116: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
+	96,  // 117: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
+	83,  // 118: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	83,  // 119: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	97,  // 120: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
+	97,  // 121: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
+	47,  // 122: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
+	55,  // 123: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
+	56,  // 124: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
+	57,  // 125: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
+	60,  // 126: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
+	111, // 127: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
+	58,  // 128: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
+	59,  // 129: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
+	102, // 130: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
+	105, // 131: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
+	112, // 132: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
+	113, // 133: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
+	83,  // 134: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
+	114, // 135: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
+	115, // 136: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	83,  // 137: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
+	102, // 138: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
+	83,  // 139: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
+	116, // 140: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
+	116, // 141: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
+	102, // 142: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
+	62,  // 143: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
+	77,  // 144: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
+	61,  // 145: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
+	0,   // 146: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
+	117, // 147: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
+	83,  // 148: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	83,  // 149: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	118, // 150: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	119, // 151: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	111, // 152: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	101, // 153: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	83,  // 154: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	101, // 155: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	89,  // 156: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	90,  // 157: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	91,  // 158: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	92,  // 159: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	120, // 160: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	93,  // 161: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	94,  // 162: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	111, // 163: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	95,  // 164: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	47,  // 165: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
+	121, // 166: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	49,  // 167: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
+	3,   // 168: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
+	75,  // 169: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
+	96,  // 170: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	98,  // 171: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	86,  // 172: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	88,  // 173: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
+	84,  // 174: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
+	85,  // 175: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
+	121, // 176: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	122, // 177: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	96,  // 178: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	123, // 179: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
+	180, // [180:180] is the sub-list for method output_type
+	180, // [180:180] is the sub-list for method input_type
+	180, // [180:180] is the sub-list for extension type_name
+	180, // [180:180] is the sub-list for extension extendee
+	0,   // [0:180] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }
@@ -7581,6 +7694,7 @@ func file_tarn_raft_v1_command_proto_init() {
 	if File_tarn_raft_v1_command_proto != nil {
 		return
 	}
+	file_tarn_raft_v1_notifications_proto_init()
 	file_tarn_raft_v1_command_proto_msgTypes[0].OneofWrappers = []any{
 		(*Command_PutShareType)(nil),
 		(*Command_DeleteShareType)(nil),
@@ -7643,6 +7757,9 @@ func file_tarn_raft_v1_command_proto_init() {
 		(*Command_PutShareNetwork)(nil),
 		(*Command_DeleteAddressPool)(nil),
 		(*Command_DeleteShareNetwork)(nil),
+		(*Command_AddReceiver)(nil),
+		(*Command_DeleteReceiver)(nil),
+		(*Command_PutOutbox)(nil),
 		(*Command_SetReplicaKeep)(nil),
 	}
 	file_tarn_raft_v1_command_proto_msgTypes[2].OneofWrappers = []any{
@@ -7656,6 +7773,7 @@ func file_tarn_raft_v1_command_proto_init() {
 		(*KeptOutcome_PurgeOrder)(nil),
 		(*KeptOutcome_User)(nil),
 		(*KeptOutcome_Lock)(nil),
+		(*KeptOutcome_Receiver)(nil),
 		(*KeptOutcome_AddressPool)(nil),
 		(*KeptOutcome_ShareNetwork)(nil),
 	}
@@ -7680,6 +7798,8 @@ func file_tarn_raft_v1_command_proto_init() {
 		(*SnapshotRecord_KeptAudit)(nil),
 		(*SnapshotRecord_Removal)(nil),
 		(*SnapshotRecord_Lock)(nil),
+		(*SnapshotRecord_Receiver)(nil),
+		(*SnapshotRecord_Outbox)(nil),
 		(*SnapshotRecord_AddressPool)(nil),
 		(*SnapshotRecord_ShareNetwork)(nil),
 	}
