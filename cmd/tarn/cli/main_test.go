@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -42,6 +44,11 @@ func TestScripts(t *testing.T) {
 		Setup: func(env *testscript.Env) error {
 			if filepath.Base(env.WorkDir) == "script-offline" {
 				return nil
+			}
+			if filepath.Base(env.WorkDir) == "script-notify" {
+				hook := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { http.Error(w, r.RequestURI, 500) }))
+				env.Defer(hook.Close)
+				env.Setenv("WEBHOOK", hook.URL)
 			}
 			return newServer(t, env).start()
 		},

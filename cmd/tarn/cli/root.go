@@ -42,6 +42,7 @@ type root struct {
 	AvailabilityZone zoneCmd     `cmd:"" name:"availability-zone" help:"Availability zones."`
 	User             userCmd     `cmd:"" help:"Users with a token, and revoked certificates."`
 	Policy           policyCmd   `cmd:"" help:"Rules for which users may perform which actions."`
+	Notify           notifyCmd   `cmd:"" help:"Receivers of notifications: mail, webhooks, ntfy and heartbeats."`
 	Operator         operatorCmd `cmd:"" help:"Administration of the control plane."`
 	Status           statusCmd   `cmd:"" help:"Show the health of the cluster, its shares and their replication lag."`
 	Check            checkCmd    `cmd:"" help:"Check the cluster for Nagios, Icinga or cron. Exit codes: 0 (OK), 1 (warning), 2 (critical), 3 (unknown). With -q it prints nothing if all is well."`
