@@ -71,6 +71,7 @@ func shownStatus(share *tarnv1.Share, r *tarnv1.Replica) tarnv1.Status {
 func (s *state) ExpandShare(share *tarnv1.Share) *tarnv1.Share {
 	out := changeShare(share)
 	clearShareOutput(out)
+	out.Promotions = nil
 	r := s.representative(share)
 	out.Status, out.AvailabilityZone, out.Host = shownStatus(share, r), r.GetAvailabilityZone(), r.GetHost()
 	out.Progress, out.ShareServerId = progressOf(r), r.GetShareServer().GetId()

@@ -255,6 +255,7 @@ func (tx *txn) saveShare(old, next *tarnv1.Share) *tarnv1.Share {
 	}
 	next.UpdatedAt = tx.now
 	tx.markRootChange(old, next)
+	tx.recordPromotion(next)
 	tx.putShare(next)
 	return next
 }

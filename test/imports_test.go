@@ -49,6 +49,7 @@ var arrows = map[string][]string{
 	"raftfsm/fsmtest":       {"raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
 	"internal":              {}, // what every package may use: it knows nothing of tarn
 	"internal/display":      {"proto/tarn/v1"},
+	"internal/promotion":    {"proto/tarn/v1"},
 	"internal/extraspec":    {"proto/tarn/v1"},
 	"agent": {"agent/assigned", "agent/cadence", "agent/endpoint", "agent/export", "agent/gluster", "agent/mirror", "controlplane/gossip", "agent/keys", "agent/lease", "agent/pools", "agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "controlplane/client",
 		"controlplane/identity", "metrics", "zfs", "zfs/dirzfs", "proto/tarn/v1"},

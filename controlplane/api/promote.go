@@ -33,7 +33,7 @@ func (s *replicas) PromoteReplica(ctx context.Context, req *tarnv1.PromoteReplic
 		if target.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_ACTIVE || raftfsm.Mirrored(share) {
 			return nil, &alreadyDone{target}
 		}
-		if err := errors.Join(s.checkOwnerResponds(v, who, share, target, req), s.checkKey(who, share, target), s.checkTarget(target, req.GetForce()), s.checkConsent(v, share, target, req)); err != nil {
+		if err := s.checkPromotion(v, who, share, target, req); err != nil {
 			return nil, err
 		}
 		cmd := promoteCommand(who, share, req)
@@ -54,6 +54,11 @@ func (s *replicas) PromoteReplica(ctx context.Context, req *tarnv1.PromoteReplic
 	s.Policy.Watch(s.Soft, s.State.View(), r.GetId())
 	out, err := s.respond(who, r, nil)
 	return &tarnv1.PromoteReplicaResponse{Replica: out, Started: true, OpId: req.GetOpId()}, err
+}
+
+// checkPromotion makes the checks that need the hosts' reports. The state machine makes the others.
+func (s *replicas) checkPromotion(v *raftfsm.View, who gate.Caller, share *tarnv1.Share, target *tarnv1.Replica, req *tarnv1.PromoteReplicaRequest) error {
+	return errors.Join(s.checkOwnerResponds(v, who, share, target, req), s.checkKey(who, share, target), s.checkTarget(target, req.GetForce()), s.checkConsent(v, share, target, req))
 }
 
 // alreadyActive returns the response to a promotion of the replica that is already active: a success

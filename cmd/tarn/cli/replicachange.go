@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -110,116 +108,6 @@ func (c *replicaPromote) Run(ctx context.Context, a *app, api *client.Client) er
 		}
 	}
 	return replicaView.printOne(a, a.stdout, r)
-}
-
-// awaitActive waits for the promotion opID to end. After a forced promotion it prints the loss report.
-func (a *app) awaitActive(ctx context.Context, flags waitFlags, r *tarnv1.Replica, opID string) (*tarnv1.Replica, error) {
-	var share *tarnv1.Share
-	start := time.Now()
-	err := a.await(ctx, flags, "promotion", func(ctx context.Context) (progress, error) {
-		var err error
-		if share, err = a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: r.GetShareId()}); err != nil {
-			return progress{}, err
-		}
-		if r, err = a.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: r.GetId()}); err != nil {
-			return progress{}, err
-		}
-		p, err := promotionProgress(share.GetFencing(), r, opID)
-		if errors.Is(err, errPromotionEnded) {
-			a.Pending = command.Pending{}
-			return p, a.explainCancelled(ctx, r, err)
-		}
-		return p, err
-	})
-	if err != nil {
-		return nil, err
-	}
-	fmt.Fprintf(a.stderr, "promotion: active under epoch %d after %s\n", share.GetFencing().GetEpoch(), command.ShortDuration(time.Since(start)))
-	printLoss(a.stderr, share.GetFencing())
-	return r, nil
-}
-
-func promotionProgress(f *tarnv1.Fencing, r *tarnv1.Replica, opID string) (progress, error) {
-	if waits := notableWait(f, opID); waits != "" {
-		return progress{text: "waits for " + command.Printable(waits), fraction: -1}, nil
-	}
-	if f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING && f.GetOpId() == opID {
-		return progress{text: fencingStep(f), fraction: -1}, nil
-	}
-	if p := f.GetPreparing(); p.GetOpId() == opID && !p.GetCancelled() {
-		out := progress{text: "target catches up before anything stops", fraction: -1}
-		if lag := r.GetObserved().GetLag(); lag != nil {
-			out.figures = ", " + durationText(lag) + " behind"
-		}
-		return out, nil
-	}
-	if f.GetOwnerReplicaId() != r.GetId() {
-		return progress{}, fail(exitRefused, "%w (epoch %d)", errPromotionEnded, f.GetEpoch()).
-			next("`tarn message list --resource %s` says why", r.GetId())
-	}
-	p, err := statusProgress(r.GetStatus())
-	p.text = enumText(r.GetReplicaState()) + ", " + p.text
-	if e := r.GetObserved().GetError(); e.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_EXPORT_FAILED {
-		p.text += ": " + command.Printable(e.GetMessage())
-	}
-	return p, err
-}
-
-// notableWait returns the reason why the promotion opID waits, if that is not one of its ordinary
-// steps: for example an operator's decision, a process, a queue or the expiry of a lease. Otherwise it
-// returns "".
-func notableWait(f *tarnv1.Fencing, opID string) string {
-	p := f.GetPreparing()
-	if p.GetOpId() != opID && f.GetOpId() != opID {
-		return ""
-	}
-	switch f.GetRight().GetWaitReason() {
-	case tarnv1.WaitReason_WAIT_REASON_CATCH_UP, tarnv1.WaitReason_WAIT_REASON_LEADER, tarnv1.WaitReason_WAIT_REASON_OWNER_STOP,
-		tarnv1.WaitReason_WAIT_REASON_LAST_SNAPSHOT, tarnv1.WaitReason_WAIT_REASON_SEAL:
-		return ""
-	}
-	return f.GetRight().GetWaitingFor()
-}
-
-var errPromotionEnded = errors.New("promotion ended without making this replica active")
-
-// explainCancelled returns the newest user message about replica r as the error of a cancelled
-// promotion. It returns ended if there is no message.
-func (a *app) explainCancelled(ctx context.Context, r *tarnv1.Replica, ended error) error {
-	answer, err := a.api.Messages.ListMessages(ctx, &tarnv1.ListMessagesRequest{ResourceId: r.GetId()})
-	if err != nil || len(answer.GetMessages()) == 0 {
-		return ended
-	}
-	last := slices.MaxFunc(answer.GetMessages(), func(a, b *tarnv1.UserMessage) int {
-		return a.GetCreatedAt().AsTime().Compare(b.GetCreatedAt().AsTime())
-	})
-	return fail(exitRefused, "%s", command.Printable(last.GetUserMessage()))
-}
-
-// fencingStep describes the step of the promotion that is in progress.
-func fencingStep(f *tarnv1.Fencing) string {
-	switch {
-	case f.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_FORCED && !f.GetSealed():
-		return "sealing the target"
-	case f.GetProof() == tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED && f.GetMode() == tarnv1.PromotionMode_PROMOTION_MODE_FORCED:
-		return "waiting for proof that the old active has stopped"
-	case f.GetProof() == tarnv1.FencingProof_FENCING_PROOF_UNSPECIFIED:
-		return "stopping writes on the old active"
-	}
-	return "target catches up with the last snapshot"
-}
-
-func printLoss(w io.Writer, f *tarnv1.Fencing) {
-	loss := f.GetLoss()
-	if loss == nil || f.GetMode() != tarnv1.PromotionMode_PROMOTION_MODE_FORCED {
-		return
-	}
-	fmt.Fprintf(w, "kept: everything up to %s (snapshot %s)\n", stampText(loss.GetKeptCreatedAt()), guidText(loss.GetKeptGuid()))
-	fmt.Fprintf(w, "lost: what was written after that; the old active was last heard of at %s, with %s in no snapshot\n",
-		stampText(loss.GetLastContact()), bytesText(loss.GetLastKnownDirtyBytes()))
-	for _, s := range loss.GetLostSnapshots() {
-		fmt.Fprintf(w, "lost snapshot: %s %s\n", s.GetSnapshotId(), command.Printable(s.GetName()))
-	}
 }
 
 type replicaCancel struct {

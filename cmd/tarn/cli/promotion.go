@@ -1,0 +1,135 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"connectrpc.com/connect"
+
+	"tarn/cmd/tarn/command"
+	"tarn/internal/promotion"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// awaitActive waits for the promotion opID to end. After a forced promotion it prints the loss report.
+func (a *app) awaitActive(ctx context.Context, flags waitFlags, r *tarnv1.Replica, opID string) (*tarnv1.Replica, error) {
+	var op *tarnv1.Promotion
+	start := time.Now()
+	err := a.await(ctx, flags, "promotion", func(ctx context.Context) (progress, error) {
+		var err error
+		if op, err = a.promotion(ctx, r, opID); err != nil {
+			return progress{}, err
+		}
+		if r, err = a.api.Replicas.GetReplica(ctx, &tarnv1.GetRequest{Id: r.GetId()}); err != nil {
+			return progress{}, err
+		}
+		p, err := promotionProgress(op, r)
+		if errors.Is(err, errPromotionEnded) {
+			a.Pending = command.Pending{}
+			return p, a.explainCancelled(ctx, r, err)
+		}
+		return p, err
+	})
+	if err != nil {
+		return nil, err
+	}
+	fmt.Fprintf(a.stderr, "promotion: active under epoch %d after %s\n", op.GetEpoch(), command.ShortDuration(time.Since(start)))
+	printLoss(a.stderr, op)
+	return r, nil
+}
+
+// promotion returns the promotion opID of replica r. A cluster that has an older node, or had one when
+// the promotion began, has no record of it; it is then derived from the share.
+func (a *app) promotion(ctx context.Context, r *tarnv1.Replica, opID string) (*tarnv1.Promotion, error) {
+	op, err := a.api.Replicas.GetPromotion(ctx, &tarnv1.GetPromotionRequest{OpId: opID, ShareId: r.GetShareId()})
+	if code := connect.CodeOf(err); code != connect.CodeUnimplemented && code != connect.CodeNotFound {
+		return op, err
+	}
+	share, err := a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: r.GetShareId()})
+	return derivePromotion(share.GetFencing(), r, opID), err
+}
+
+func derivePromotion(f *tarnv1.Fencing, r *tarnv1.Replica, opID string) *tarnv1.Promotion {
+	op := &tarnv1.Promotion{OpId: opID, ToReplicaId: r.GetId()}
+	promotion.Advance(op, f, nil)
+	return op
+}
+
+func promotionProgress(op *tarnv1.Promotion, r *tarnv1.Replica) (progress, error) {
+	switch op.GetOutcome() {
+	case tarnv1.PromotionOutcome_PROMOTION_OUTCOME_RUNNING:
+		return stepProgress(op, r), nil
+	case tarnv1.PromotionOutcome_PROMOTION_OUTCOME_COMPLETED:
+		p, err := statusProgress(r.GetStatus())
+		p.text = enumText(r.GetReplicaState()) + ", " + p.text
+		if e := r.GetObserved().GetError(); e.GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_EXPORT_FAILED {
+			p.text += ": " + command.Printable(e.GetMessage())
+		}
+		return p, err
+	}
+	return progress{}, fail(exitRefused, "%w (epoch %d)", errPromotionEnded, op.GetEpoch()).next("`tarn message list --resource %s` says why", r.GetId())
+}
+
+// stepProgress describes the step of a running promotion.
+func stepProgress(op *tarnv1.Promotion, r *tarnv1.Replica) progress {
+	out := progress{text: "target catches up with the last snapshot", fraction: -1}
+	switch step, waits := promotion.Step(op), notableWait(op); {
+	case waits != "":
+		out.text = "waits for " + command.Printable(waits)
+	case step == tarnv1.PromotionStepKind_PROMOTION_STEP_KIND_CATCH_UP:
+		out.text = "target catches up before anything stops"
+		if lag := r.GetObserved().GetLag(); lag != nil {
+			out.figures = ", " + durationText(lag) + " behind"
+		}
+	case step == tarnv1.PromotionStepKind_PROMOTION_STEP_KIND_STOP_OWNER:
+		out.text = "stopping writes on the old active"
+	case step == tarnv1.PromotionStepKind_PROMOTION_STEP_KIND_SEAL:
+		out.text = "sealing the target"
+	case step == tarnv1.PromotionStepKind_PROMOTION_STEP_KIND_AWAIT_PROOF:
+		out.text = "waiting for proof that the old active has stopped"
+	}
+	return out
+}
+
+// notableWait returns the reason why a promotion waits, if that is not one of its ordinary steps: for
+// example an operator's decision, a process, a queue or the expiry of a lease. Otherwise it returns "".
+func notableWait(op *tarnv1.Promotion) string {
+	switch op.GetWaitReason() {
+	case tarnv1.WaitReason_WAIT_REASON_CATCH_UP, tarnv1.WaitReason_WAIT_REASON_LEADER, tarnv1.WaitReason_WAIT_REASON_OWNER_STOP,
+		tarnv1.WaitReason_WAIT_REASON_LAST_SNAPSHOT, tarnv1.WaitReason_WAIT_REASON_SEAL:
+		return ""
+	}
+	return op.GetWaitingFor()
+}
+
+var errPromotionEnded = errors.New("promotion ended without making this replica active")
+
+// explainCancelled returns the newest user message about replica r as the error of a cancelled
+// promotion. It returns ended if there is no message.
+func (a *app) explainCancelled(ctx context.Context, r *tarnv1.Replica, ended error) error {
+	answer, err := a.api.Messages.ListMessages(ctx, &tarnv1.ListMessagesRequest{ResourceId: r.GetId()})
+	if err != nil || len(answer.GetMessages()) == 0 {
+		return ended
+	}
+	last := slices.MaxFunc(answer.GetMessages(), func(a, b *tarnv1.UserMessage) int {
+		return a.GetCreatedAt().AsTime().Compare(b.GetCreatedAt().AsTime())
+	})
+	return fail(exitRefused, "%s", command.Printable(last.GetUserMessage()))
+}
+
+func printLoss(w io.Writer, op *tarnv1.Promotion) {
+	loss := op.GetLoss()
+	if loss == nil || op.GetMode() != tarnv1.PromotionMode_PROMOTION_MODE_FORCED {
+		return
+	}
+	fmt.Fprintf(w, "kept: everything up to %s (snapshot %s)\n", stampText(loss.GetKeptCreatedAt()), guidText(loss.GetKeptGuid()))
+	fmt.Fprintf(w, "lost: what was written after that; the old active was last heard of at %s, with %s in no snapshot\n",
+		stampText(loss.GetLastContact()), bytesText(loss.GetLastKnownDirtyBytes()))
+	for _, s := range loss.GetLostSnapshots() {
+		fmt.Fprintf(w, "lost snapshot: %s %s\n", s.GetSnapshotId(), command.Printable(s.GetName()))
+	}
+}
