@@ -8,11 +8,12 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
+	"tarn/controlplane/workflow"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
-// progressEvery is the number of shares between two progress updates.
-const progressEvery = 50
+// sharesPerCall is the number of shares that one ApplyShareType call examines.
+const sharesPerCall = 50
 
 type shareTypeApply struct {
 	Type   string `arg:"" help:"Name or id of the share type."`
@@ -21,19 +22,12 @@ type shareTypeApply struct {
 }
 
 func (c *shareTypeApply) Run(ctx context.Context, a *app, api *client.Client) error {
-	shares := 0
-	changes, err := collect(ctx, pageFlags{}, func(ctx context.Context, limit int32, token string) ([]*tarnv1.ShareSpecsChange, string, error) {
-		p, err := api.ShareTypes.ApplyShareTypePreview(ctx, &tarnv1.ApplyShareTypePreviewRequest{
-			Id: c.Type, Limit: limit, PageToken: token, ResetAll: c.Reset,
-		})
-		shares = int(p.GetShares())
-		return p.GetChanges(), p.GetNextPageToken(), err
-	})
-	if err != nil {
+	changes, shares, err := c.changes(ctx, a, api)
+	if err != nil && c.DryRun {
 		return err
 	}
-	changed, refused, err := c.applyEach(ctx, a, changes)
-	if err != nil {
+	changed, refused, unprinted := c.print(a, changes) // after an error too: the earlier pages are applied
+	if err := cmp.Or(err, unprinted); err != nil {
 		return err
 	}
 	done := "changed"
@@ -48,28 +42,41 @@ func (c *shareTypeApply) Run(ctx context.Context, a *app, api *client.Client) er
 	return nil
 }
 
-// applyEach changes the shares one at a time, so that a refused share does not block the others. If it
-// is interrupted, repeating the command continues with the remaining shares.
-func (c *shareTypeApply) applyEach(ctx context.Context, a *app, changes []*tarnv1.ShareSpecsChange) (changed, refused int, err error) {
+// changes applies or previews the type page by page, and returns the changes and the number of its
+// shares. If it is interrupted, repeating the command continues with the remaining shares.
+func (c *shareTypeApply) changes(ctx context.Context, a *app, api *client.Client) (all []*tarnv1.ShareSpecsChange, shares int, err error) {
+	meter := newMeter(a, "share type "+c.Type)
+	defer meter.end()
+	req := &tarnv1.ApplyShareTypePreviewRequest{Id: c.Type, ResetAll: c.Reset}
+	for examined := sharesPerCall; ; examined += sharesPerCall {
+		var page *tarnv1.ApplyShareTypePreviewResponse
+		if c.DryRun {
+			page, err = api.ShareTypes.ApplyShareTypePreview(ctx, req)
+		} else {
+			req.Limit = sharesPerCall
+			page, err = runWorkflow(ctx, api, api.ShareTypes.ApplyShareType, workflow.ApplyShareType, req)
+		}
+		all, shares = append(all, page.GetChanges()...), int(page.GetShares())
+		if n := min(examined, shares); !c.DryRun && shares > sharesPerCall {
+			meter.show(progress{text: fmt.Sprintf("%d of %d shares", n, shares), fraction: float64(n) / float64(shares)})
+		}
+		if req.PageToken = page.GetNextPageToken(); req.PageToken == "" {
+			return all, shares, err
+		}
+	}
+}
+
+// print prints the changes, and counts the shares that have one and those that have an obstacle.
+func (c *shareTypeApply) print(a *app, changes []*tarnv1.ShareSpecsChange) (changed, refused int, err error) {
 	if c.DryRun && a.Output != "table" {
 		err = a.PrintMachine(a.stdout, asMessages(changes))
 	}
 	var alike changeGroups
-	defer func() { alike.print(a) }()
-	meter := newMeter(a, "share type "+c.Type)
-	defer meter.end()
-	for i, change := range changes {
-		todo := len(change.GetChanges()) > 0 && len(change.GetObstacles()) == 0
-		if todo && !c.DryRun {
-			change, err = a.applyType(ctx, change, c.Reset)
-		}
-		if err != nil {
-			return changed, refused, err
-		}
+	for _, change := range changes {
 		switch {
 		case len(change.GetObstacles()) > 0:
 			refused++
-		case todo:
+		case len(change.GetChanges()) > 0:
 			changed++
 		}
 		switch {
@@ -80,11 +87,9 @@ func (c *shareTypeApply) applyEach(ctx context.Context, a *app, changes []*tarnv
 		case !c.DryRun:
 			a.PrintResult(change.GetShareId(), "%s", followResult(change))
 		}
-		if n := i + 1; !c.DryRun && (n%progressEvery == 0 || n == len(changes) && n > progressEvery) {
-			meter.show(progress{text: fmt.Sprintf("%d of %d shares", n, len(changes)), fraction: float64(n) / float64(len(changes))})
-		}
 	}
-	return changed, refused, nil
+	alike.print(a)
+	return changed, refused, err
 }
 
 // changeGroups groups shares whose changes have the same description, which keeps the output short for
@@ -118,24 +123,6 @@ func (g changeGroups) print(a *app) {
 		}
 		fmt.Fprintf(a.stdout, "%s\n%s", names, group.text)
 	}
-}
-
-// applyType sets one share's extra specs to those of its type. A refusal or a deleted share is
-// returned as an obstacle in the change, not as an error.
-func (a *app) applyType(ctx context.Context, change *tarnv1.ShareSpecsChange, reset bool) (*tarnv1.ShareSpecsChange, error) {
-	answer, err := a.api.Shares.SetShareSpecs(ctx, &tarnv1.SetShareSpecsRequest{Id: change.GetShareId(), FollowType: true, ResetAll: reset})
-	switch command.ExitCode(err) {
-	case exitRefused, exitNotFound:
-		change.Changes, change.Obstacles = nil, []*tarnv1.FieldViolation{{Rule: command.ErrorText(err)}}
-		return change, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	if answer.GetChange() != nil {
-		change = answer.GetChange()
-	}
-	return change, nil
 }
 
 func followResult(c *tarnv1.ShareSpecsChange) string {
