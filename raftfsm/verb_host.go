@@ -23,7 +23,7 @@ func (tx *txn) registerHost(c *raftv1.RegisterHost) (*tarnv1.Host, *Error) {
 	old, exists := tx.s.Host(next.GetId())
 	next.AdminState, next.DisabledReason = tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED, ""
 	next.CreatedAt, next.UpdatedAt = tx.now, nil
-	next.State, next.Purges = tarnv1.HostState_HOST_STATE_UP, nil
+	next.State, next.Purges, next.DrainTarget = tarnv1.HostState_HOST_STATE_UP, nil, nil
 	clearHostOutput(next)
 	if !exists {
 		tx.putHost(next)
@@ -34,7 +34,7 @@ func (tx *txn) registerHost(c *raftv1.RegisterHost) (*tarnv1.Host, *Error) {
 	}
 	next.AdminState, next.DisabledReason = old.GetAdminState(), old.GetDisabledReason()
 	next.CreatedAt, next.UpdatedAt, next.Revision = old.GetCreatedAt(), old.GetUpdatedAt(), old.GetRevision()
-	next.Purges, next.DrainEndsAddresses = old.GetPurges(), old.GetDrainEndsAddresses()
+	next.Purges, next.DrainEndsAddresses, next.DrainTarget = old.GetPurges(), old.GetDrainEndsAddresses(), old.GetDrainTarget()
 	tx.keepUsedPools(old, next)
 	return tx.saveHost(old, next), nil
 }
@@ -50,6 +50,7 @@ func (tx *txn) saveHost(old, next *tarnv1.Host) *tarnv1.Host {
 
 func clearHostOutput(h *tarnv1.Host) {
 	h.LastReportAt, h.ReplicaCount, h.DrainBlockers, h.FenceClassNow, h.FenceTrouble = nil, 0, nil, 0, ""
+	h.DrainObstacles = nil
 	for _, p := range h.GetPools() {
 		p.ProvisionedCapacityGib, p.AllocatedCapacityGib, p.FullName = 0, 0, ""
 	}
@@ -157,6 +158,7 @@ func (tx *txn) setHostAdminState(c *raftv1.SetHostAdminState) (*tarnv1.Host, *Er
 	}
 	next := proto.CloneOf(old)
 	next.AdminState, next.DisabledReason, next.DrainEndsAddresses = c.GetAdminState(), c.GetReason(), c.GetEndAddresses()
+	next.DrainTarget = c.GetTarget()
 	return tx.saveHost(old, next), nil
 }
 

@@ -317,3 +317,13 @@ func (tx *txn) resyncReplica(c *raftv1.ResyncReplica) (*tarnv1.Replica, *Error) 
 	tx.putReplica(next)
 	return next, nil
 }
+
+// CheckNewReplica returns the refusal that one more replica of a share that is not writable would get
+// on any pool, or nil.
+func (v *View) CheckNewReplica(s *tarnv1.Share) *Error {
+	tx := &txn{s: v.state}
+	if err := tx.checkReplicable(s); err != nil {
+		return err
+	}
+	return tx.checkQuota(s, replicaUse(s, 1))
+}

@@ -15,6 +15,7 @@ import (
 	"tarn/controlplane/observe"
 	"tarn/controlplane/reconcile"
 	"tarn/controlplane/schedule"
+	"tarn/controlplane/workflow"
 	"tarn/internal/extraspec"
 	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -58,7 +59,7 @@ func (s *hosts) expand(v *raftfsm.View, stored *tarnv1.Host, heard func() *obser
 		}
 	}
 	if h.GetAdminState() == tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING {
-		h.DrainBlockers = reconcile.DrainBlockers(s.Policy, v, heard(), h.GetId())
+		h.DrainBlockers, h.DrainObstacles = reconcile.DrainPreview(s.Policy, v, heard(), stored)
 	}
 	return h
 }
@@ -141,27 +142,40 @@ func (s *hosts) DisableHost(ctx context.Context, req *tarnv1.DisableHostRequest)
 
 // DrainHost implements tarnv1connect.HostServiceHandler.
 func (s *hosts) DrainHost(ctx context.Context, req *tarnv1.DisableHostRequest) (*tarnv1.Host, error) {
-	if req.GetDryRun() {
-		return s.previewDrain(ctx, req)
+	return s.drain(ctx, req.GetId(), req.GetDryRun(), &raftv1.SetHostAdminState{Reason: req.GetReason(), EndAddresses: req.GetEndAddresses()})
+}
+
+// ReplaceHost implements tarnv1connect.HostServiceHandler.
+func (s *hosts) ReplaceHost(ctx context.Context, req *tarnv1.ReplaceHostRequest) (*tarnv1.Host, error) {
+	r, err := workflow.FindReplacement(ctx, s.asCaller, req.GetId(), req.GetBy())
+	if err = cmp.Or(err, needsVersion8(s.State.View())); err != nil {
+		return nil, err
 	}
-	return s.setState(ctx, req.GetId(), &raftv1.SetHostAdminState{
-		AdminState: tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING, Reason: req.GetReason(), EndAddresses: req.GetEndAddresses(),
+	// The operator has chosen the place, so a share moves even if its service address cannot follow.
+	return s.drain(ctx, r.Old.GetId(), req.GetDryRun(), &raftv1.SetHostAdminState{
+		Reason: "is replaced by " + r.By.GetName(), EndAddresses: true,
+		Target: &tarnv1.DrainTarget{HostId: r.By.GetId(), Pool: r.Pool, Force: req.GetForce()},
 	})
 }
 
-func (s *hosts) previewDrain(ctx context.Context, req *tarnv1.DisableHostRequest) (*tarnv1.Host, error) {
+// drain begins the drain that verb describes. With dryRun it returns its blockers instead.
+func (s *hosts) drain(ctx context.Context, ref string, dryRun bool, verb *raftv1.SetHostAdminState) (*tarnv1.Host, error) {
+	verb.AdminState = tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING
+	if !dryRun {
+		return s.setState(ctx, ref, verb)
+	}
 	v, err := s.read(ctx, tarnv1.Consistency_CONSISTENCY_LINEARIZABLE)
 	if err != nil {
 		return nil, err
 	}
-	stored, err := hostByRef(v, req.GetId())
+	stored, err := hostByRef(v, ref)
 	if err != nil {
 		return nil, err
 	}
 	heard, supposed := s.lazyReports(), proto.CloneOf(stored)
-	supposed.AdminState, supposed.DrainEndsAddresses = tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING, req.GetEndAddresses()
+	supposed.AdminState, supposed.DrainEndsAddresses, supposed.DrainTarget = verb.GetAdminState(), verb.GetEndAddresses(), verb.GetTarget()
 	out := s.expand(v, stored, heard)
-	out.DrainBlockers = reconcile.DrainPreview(s.Policy, v, heard(), supposed)
+	out.DrainBlockers, out.DrainObstacles = reconcile.DrainPreview(s.Policy, v, heard(), supposed)
 	return out, nil
 }
 

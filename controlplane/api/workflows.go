@@ -2,10 +2,7 @@ package api
 
 import (
 	"context"
-	"errors"
 	"net/http"
-
-	"connectrpc.com/connect"
 
 	"tarn/controlplane/client"
 	"tarn/controlplane/gate"
@@ -32,21 +29,12 @@ func (s *hosts) FailOverHost(ctx context.Context, req *tarnv1.FailOverHostReques
 	return workflow.FailOverHost(ctx, s.asCaller, req)
 }
 
-func unimplemented() error {
-	return connect.NewError(connect.CodeUnimplemented, errors.New("this version does not serve the method"))
-}
-
-// ReplaceHost implements tarnv1connect.HostServiceHandler.
-func (*hosts) ReplaceHost(context.Context, *tarnv1.ReplaceHostRequest) (*tarnv1.Host, error) {
-	return nil, unimplemented()
-}
-
 // ApplyShareType implements tarnv1connect.ShareTypeServiceHandler.
 func (s *shareTypes) ApplyShareType(ctx context.Context, req *tarnv1.ApplyShareTypePreviewRequest) (*tarnv1.ApplyShareTypePreviewResponse, error) {
 	return workflow.ApplyShareType(ctx, s.asCaller, req)
 }
 
 // ReplicateDataset implements tarnv1connect.ShareServiceHandler.
-func (*shares) ReplicateDataset(context.Context, *tarnv1.ReplicateDatasetRequest) (*tarnv1.ReplicateDatasetResponse, error) {
-	return nil, unimplemented()
+func (s *shares) ReplicateDataset(ctx context.Context, req *tarnv1.ReplicateDatasetRequest) (*tarnv1.ReplicateDatasetResponse, error) {
+	return workflow.ReplicateDataset(ctx, s.asCaller, req)
 }

@@ -34,7 +34,7 @@ func isDestructive(procedure string) bool {
 		return true
 	}
 	_, method, _ := strings.Cut(strings.TrimPrefix(procedure, "/"), "/")
-	for _, verb := range []string{"Delete", "Purge", "Reset", "Promote", "Remove", "Unmanage", "Shrink", "Revoke", "CreateUser", "Dismiss", "SoftDelete", "Revert", "TakeOver"} {
+	for _, verb := range []string{"Delete", "Purge", "Reset", "Promote", "Remove", "Unmanage", "Shrink", "Revoke", "CreateUser", "Dismiss", "SoftDelete", "Revert", "TakeOver", "ReplaceHost"} {
 		if strings.HasPrefix(method, verb) {
 			return true
 		}
@@ -54,7 +54,8 @@ type auditing struct {
 func (a auditing) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, req connect.AnyRequest) (connect.AnyResponse, error) {
 		procedure := req.Spec().Procedure
-		if !isDestructive(procedure) {
+		dryRun := matches(req.Any(), func(m interface{ GetDryRun() bool }) bool { return m.GetDryRun() })
+		if !isDestructive(procedure) || dryRun {
 			return next(ctx, req)
 		}
 		e := entryOf(From(ctx), procedure)

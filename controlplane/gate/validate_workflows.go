@@ -13,11 +13,7 @@ func addWorkflowRules(r rules) {
 		c.name("id", m.GetId())
 		c.name("by", m.GetBy())
 	})
-	on(r, func(c *checker, m *tarnv1.ReplicateDatasetRequest) {
-		c.required("dataset", m.GetDataset())
-		c.name("to_host", m.GetToHost())
-		c.maxWait(m.GetMaxWait())
-	})
+	on(r, (*checker).replication)
 	on(r, func(c *checker, m *tarnv1.GetPromotionRequest) {
 		c.id("op_id", m.GetOpId())
 		c.optionalID("share_id", m.GetShareId())
@@ -47,6 +43,23 @@ func (c *checker) failover(m *tarnv1.FailOverHostRequest) {
 		c.id(at+"op_id", consent.GetOpId())
 		if consent.GetHeadGuid() == 0 {
 			c.fail(at+"head_guid", "is required: without it the loss has no limit")
+		}
+	}
+}
+
+// replication checks also the fields of the later steps, so that a mistake is not found only after the
+// dataset has been adopted.
+func (c *checker) replication(m *tarnv1.ReplicateDatasetRequest) {
+	c.required("dataset", m.GetDataset())
+	c.name("to_host", m.GetToHost())
+	c.maxWait(m.GetMaxWait())
+	c.keep(m.GetKeep())
+	if _, err := KeepOf(m.GetKeepCopy()); err != nil {
+		c.fail("keep_copy", "%s", ruleOf(err))
+	}
+	for _, to := range m.GetAllow() {
+		if _, ok := CanonicalClient(to); !ok {
+			c.fail("allow", "has an entry that is neither a client's address nor a prefix such as 192.0.2.0/24")
 		}
 	}
 }

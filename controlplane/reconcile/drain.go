@@ -20,37 +20,53 @@ func DrainBlockers(policy Policy, view *raftfsm.View, observed *observe.Snapshot
 	if !draining(h) {
 		return nil
 	}
-	return DrainPreview(policy, view, observed, h)
+	blockers, _ := DrainPreview(policy, view, observed, h)
+	return blockers
 }
 
 // DrainPreview is like DrainBlockers, but uses the given record of the host in place of the stored
-// one. It shows the blockers of a drain that has not begun.
-func DrainPreview(policy Policy, view *raftfsm.View, observed *observe.Snapshot, host *tarnv1.Host) []string {
+// one, so it also serves a drain that has not begun. obstacles are the blockers that need an operator.
+func DrainPreview(policy Policy, view *raftfsm.View, observed *observe.Snapshot, host *tarnv1.Host) (blockers, obstacles []string) {
 	r := &round{policy: policy, view: view, obs: observed, now: observed.Now, supposed: host}
 	hostID := host.GetId()
-	out := r.pendingDeletions(hostID)
+	blockers = r.pendingDeletions(hostID)
+	obstacles = slices.Clone(blockers)
 	for _, shareID := range r.sharesOn(hostID) {
 		for _, step := range r.drainPlan(shareID) {
 			if leaving, ok := view.Replica(step.Leaving); !ok || leaving.GetHostId() != hostID {
 				continue
 			}
-			switch step.Action {
-			case schedule.DrainWait:
-				out = append(out, step.Reason)
-			case schedule.DrainCreate:
-				if _, err := r.placeFor(step.Leaving); err != nil {
-					out = append(out, fmt.Sprintf("replica %s has nowhere to go: %v", step.Leaving, err))
+			if step.Action == schedule.DrainCreate {
+				if err := r.checkSuccessor(shareID, step.Leaving); err != nil {
+					step = schedule.DrainStep{NeedsOperator: true, Reason: fmt.Sprintf("replica %s has nowhere to go: %v", step.Leaving, err)}
 				}
+			}
+			if step.Action == schedule.DrainWait {
+				blockers = append(blockers, step.Reason)
+			}
+			if step.NeedsOperator {
+				obstacles = append(obstacles, step.Reason)
 			}
 		}
 	}
-	return out
+	return blockers, obstacles
+}
+
+// checkSuccessor returns why no replica can be made in the place of leaving, or nil.
+func (r *round) checkSuccessor(shareID, leaving string) error {
+	if share, _ := r.view.Share(shareID); !raftfsm.Mirrored(share) {
+		if refusal := r.view.CheckNewReplica(share); refusal != nil {
+			return refusal
+		}
+	}
+	_, err := r.placeFor(leaving)
+	return err
 }
 
 // pendingDeletions returns a blocker for each replica that is already replaced but waits for a silent
 // host to delete it.
 func (r *round) pendingDeletions(hostID string) []string {
-	if _, silent := r.hostSilence(hostID); !silent {
+	if _, silent := r.hostSilence(hostID); !silent || r.givenUp(hostID) {
 		return nil
 	}
 	h, _ := r.view.Host(hostID)
@@ -85,6 +101,7 @@ func (r *round) stepDrains() {
 		for _, step := range r.drainPlan(id) {
 			r.drainStep(id, step)
 		}
+		r.finishGivenUp(id)
 	}
 }
 
@@ -116,21 +133,21 @@ func (r *round) drainPlan(shareID string) []schedule.DrainStep {
 			ID: rep.GetId(), Replaces: rep.GetMetadata()[schedule.ReplacesKey], Host: h.GetName(), Draining: draining(h),
 			Down: silent || h.GetState() != tarnv1.HostState_HOST_STATE_UP, Owner: f.GetOwnerReplicaId() == rep.GetId(),
 			Status: rep.GetStatus(), State: rep.GetReplicaState(), Keyless: extraspec.Encrypted(share.GetExtraSpecs()) && !r.hasKey(rep),
-			Unreachable: r.view.ReplicaUnreachable(share, rep),
+			Unreachable: r.view.ReplicaUnreachable(share, rep), Targeted: h.GetDrainTarget() != nil, Successor: r.replicaOnTarget(rep).GetId(),
 		})
 	}
 	steps := schedule.PlanDrain(plan)
 	for i := range steps {
 		if r.endsAddress(share, steps[i]) {
 			leaving, _ := r.view.Replica(steps[i].Leaving)
-			steps[i] = schedule.DrainStep{Leaving: steps[i].Leaving, Reason: fmt.Sprintf(
+			steps[i] = schedule.DrainStep{Leaving: steps[i].Leaving, NeedsOperator: true, Reason: fmt.Sprintf(
 				"share %s (%s) stays: it could only move into another subnet, where its service address %s ends; `tarn host drain %s --end-addresses` agrees to that",
 				share.GetName(), shareID, share.GetServiceAddress().GetAddress(), r.hostName(leaving))}
 		}
 		if steps[i].Action == schedule.DrainDelete {
 			rep, _ := r.view.Replica(steps[i].ReplicaID)
 			if why := r.losesHistory(share, rep); why != "" {
-				steps[i] = schedule.DrainStep{Leaving: steps[i].Leaving, Reason: fmt.Sprintf(
+				steps[i] = schedule.DrainStep{Leaving: steps[i].Leaving, NeedsOperator: true, Reason: fmt.Sprintf(
 					"share %s (%s) waits: replica %s %s; `tarn replica delete %[3]s` gives them up, `tarn replica unmanage %[3]s` keeps them in a dataset",
 					share.GetName(), shareID, rep.GetId(), why)}
 			}
@@ -138,7 +155,7 @@ func (r *round) drainPlan(shareID string) []schedule.DrainStep {
 		if steps[i].Action == schedule.DrainPromote && share.GetResizeStatus() == tarnv1.Status_STATUS_REVERTING {
 			steps[i] = schedule.DrainStep{Leaving: steps[i].Leaving, Reason: fmt.Sprintf("share %s (%s) waits for the end of its revert", share.GetName(), shareID)}
 		}
-		if steps[i].Action == schedule.DrainPromote && r.inDrainPause(f) {
+		if steps[i].Action == schedule.DrainPromote && r.inDrainPause(f) && !r.skipsPause(f) {
 			steps[i] = schedule.DrainStep{Leaving: steps[i].Leaving, Reason: fmt.Sprintf(
 				"share %s (%s) waits: its write permission changed less than %s ago", share.GetName(), shareID, r.policy.DrainPause)}
 		}
@@ -188,11 +205,11 @@ func (r *round) inDrainPause(f *tarnv1.Fencing) bool {
 }
 
 func (r *round) drainStep(shareID string, step schedule.DrainStep) {
+	share, _ := r.view.Share(shareID)
 	switch step.Action {
 	case schedule.DrainCreate:
 		r.replace(shareID, step.ReplicaID)
 	case schedule.DrainPromote:
-		share, _ := r.view.Share(shareID)
 		if !r.admitDrain(share) {
 			return
 		}
@@ -203,7 +220,7 @@ func (r *round) drainStep(shareID string, step schedule.DrainStep) {
 	case schedule.DrainDelete:
 		rep, _ := r.view.Replica(step.ReplicaID)
 		r.propose(&raftv1.Command{Verb: &raftv1.Command_DeleteReplica{DeleteReplica: &raftv1.DeleteReplica{
-			Id: step.ReplicaID, ExpectedRevision: rep.GetRevision(),
+			Id: step.ReplicaID, ExpectedRevision: rep.GetRevision(), Force: r.givenUp(rep.GetHostId()) && !raftfsm.Mirrored(share),
 		}}})
 	}
 }
@@ -276,6 +293,7 @@ func (r *round) placementRequest(share *tarnv1.Share, leaving string) *schedule.
 		zone := rep.GetAvailabilityZone()
 		if rep.GetId() == leaving {
 			zone = "" // Its zone is about to be free: prefer to stay in it.
+			req.OnlyHost = r.targetPlace(share, rep)
 		}
 		req.Existing = append(req.Existing, schedule.Existing{HostID: rep.GetHostId(), Pool: rep.GetPool(), Zone: zone})
 	}

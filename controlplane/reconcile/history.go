@@ -62,7 +62,12 @@ func RollbackAdvice(replicaID string) string {
 // it would not. The replacement has the same retention policy, but receives only the history of the
 // active replica.
 func (r *round) losesHistory(share *tarnv1.Share, rep *tarnv1.Replica) string {
-	if extraspec.Keep(share, rep) == nil {
+	switch {
+	case r.givenUp(rep.GetHostId()):
+		return ""
+	case rep.GetManagedFrom() != "" && r.drainTarget(rep) != nil:
+		return "was the dataset " + rep.GetManagedFrom() + ", and may have older snapshots that no other replica has"
+	case extraspec.Keep(share, rep) == nil:
 		return ""
 	}
 	var successor *observe.ReplicaSeen
@@ -70,6 +75,9 @@ func (r *round) losesHistory(share *tarnv1.Share, rep *tarnv1.Replica) string {
 		if other.GetMetadata()[schedule.ReplacesKey] == rep.GetId() && !deleting(other) {
 			successor = r.obs.Replica(other)
 		}
+	}
+	if there := r.replicaOnTarget(rep); there != nil {
+		successor = r.obs.Replica(there)
 	}
 	seen := r.obs.Replica(rep)
 	_, silent := r.hostSilence(rep.GetHostId())

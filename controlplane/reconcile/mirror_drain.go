@@ -23,6 +23,7 @@ func (r *round) planMirrorDrain(share *tarnv1.Share) (steps []schedule.DrainStep
 		switch {
 		case waits != "":
 			step.Reason = fmt.Sprintf("share %s (%s) waits: %s", s.GetName(), s.GetId(), waits)
+			step.NeedsOperator = len(s.replicas) == 1
 		case busy:
 			step.Reason = fmt.Sprintf("share %s (%s) waits for another of its replicas to move", s.GetName(), s.GetId())
 		default:

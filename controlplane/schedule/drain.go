@@ -40,6 +40,10 @@ type DrainReplica struct {
 	Keyless bool
 	// Unreachable says why clients could not reach it as the active replica, or "".
 	Unreachable string
+	// Targeted is true if the drain of its host has a target. Then only the replica there, whose id
+	// is Successor, takes its place.
+	Targeted  bool
+	Successor string
 }
 
 // DrainAction is the kind of a drain's next step for a replica.
@@ -66,6 +70,8 @@ type DrainStep struct {
 	ReplicaID string
 	// Reason is one sentence for the operator; set with DrainWait.
 	Reason string
+	// NeedsOperator is true if the wait does not end by itself.
+	NeedsOperator bool
 }
 
 // PlanDrain returns one step for each replica of the share that is on a draining host and is not
@@ -120,16 +126,16 @@ func (s *DrainShare) say(what string) string {
 
 func (s *DrainShare) next(r *DrainReplica) DrainStep {
 	if s.ReplicationType == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED {
-		return DrainStep{Reason: s.say(fmt.Sprintf("is not replicated, so tarn cannot move it: allow that with `tarn share set %s --replication-type dr`, or delete it", s.ShareID))}
+		return DrainStep{NeedsOperator: true, Reason: s.say(fmt.Sprintf("is not replicated, so tarn cannot move it: allow that with `tarn share set %s --replication-type dr`, or delete it", s.ShareID))}
 	}
 	if r.Owner && r.Down && len(s.Replicas) == 1 {
-		return DrainStep{Reason: s.say("has its only replica on this host, which is down: it is served again when the host is back, or given up with `tarn share delete " + s.ShareID + " --force`")}
+		return DrainStep{NeedsOperator: true, Reason: s.say("has its only replica on this host, which is down: it is served again when the host is back, or given up with `tarn share delete " + s.ShareID + " --force`")}
 	}
 	if r.Owner && r.Down {
-		return DrainStep{Reason: s.say("has its active replica on this host, which is down: `tarn host failover " + r.Host + "` takes over what it served")}
+		return DrainStep{NeedsOperator: true, Reason: s.say("has its active replica on this host, which is down: `tarn host failover " + r.Host + "` takes over what it served")}
 	}
 	if beingAdopted(r.Status) {
-		return DrainStep{Reason: s.say("has a dataset here that is still being adopted: wait, or unmanage it")}
+		return DrainStep{NeedsOperator: r.Status == tarnv1.Status_STATUS_MANAGE_ERROR, Reason: s.say("has a dataset here that is still being adopted: wait, or unmanage it")}
 	}
 	replacement := s.replacement(r)
 	switch {
@@ -140,23 +146,27 @@ func (s *DrainShare) next(r *DrainReplica) DrainStep {
 	case replacement.Down:
 		return DrainStep{Reason: s.say(fmt.Sprintf("waits for %s, which has replica %s in the place of %s and is not heard of", replacement.Host, replacement.ID, r.ID))}
 	case !replacement.upToDate():
-		return DrainStep{Reason: s.say(fmt.Sprintf("waits for replica %s, which takes the place of %s, to be in_sync", replacement.ID, r.ID))}
+		return DrainStep{NeedsOperator: replacement.Status == tarnv1.Status_STATUS_ERROR, Reason: s.say(fmt.Sprintf("waits for replica %s, which takes the place of %s, to be in_sync", replacement.ID, r.ID))}
 	case r.Owner && replacement.Unreachable != "":
-		return DrainStep{Reason: s.say(fmt.Sprintf("waits for replica %s, which takes over: %s", replacement.ID, replacement.Unreachable))}
+		return DrainStep{NeedsOperator: true, Reason: s.say(fmt.Sprintf("waits for replica %s, which takes over: %s", replacement.ID, replacement.Unreachable))}
 	case r.Owner && replacement.Keyless:
-		return DrainStep{Reason: s.say(fmt.Sprintf("waits for its key: copy the key file to the host of replica %s, which takes over", replacement.ID))}
+		return DrainStep{NeedsOperator: true, Reason: s.say(fmt.Sprintf("waits for its key: copy the key file to the host of replica %s, which takes over", replacement.ID))}
 	case r.Owner:
 		return DrainStep{Action: DrainPromote, ReplicaID: replacement.ID}
 	}
 	return DrainStep{Action: DrainDelete, ReplicaID: r.ID}
 }
 
-// replacement returns the replica that was created to replace r, or nil. It ignores one that is itself
+// replacement returns the replica that takes the place of r, or nil. It ignores one that is itself
 // on a draining host or is being removed.
 func (s *DrainShare) replacement(r *DrainReplica) *DrainReplica {
 	for i := range s.Replicas {
 		c := &s.Replicas[i]
-		if c.Replaces == r.ID && !c.Draining && !leaving(c.Status) {
+		follows := c.Replaces == r.ID
+		if r.Targeted {
+			follows = c.ID == r.Successor
+		}
+		if follows && !c.Draining && !leaving(c.Status) {
 			return c
 		}
 	}

@@ -47,3 +47,22 @@ func interrupts(err error) bool {
 	_, follower := client.Detail[*tarnv1.NotLeader](err)
 	return follower
 }
+
+// explained returns err with prefix before its message, and with its code and details.
+func explained(prefix string, err error) refusal {
+	out := refuse(connect.CodeOf(err), "%s%s", prefix, messageOf(err))
+	if rpc, ok := errors.AsType[*connect.Error](err); ok {
+		for _, detail := range rpc.Details() {
+			out.err.AddDetail(detail)
+		}
+	}
+	return out
+}
+
+// after says which steps were complete when err happened. It returns nil for nil.
+func after(done string, err error) error {
+	if err == nil || interrupts(err) {
+		return err
+	}
+	return explained(done+": ", err).err
+}

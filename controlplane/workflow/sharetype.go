@@ -6,6 +6,7 @@ import (
 	"connectrpc.com/connect"
 
 	"tarn/controlplane/client"
+	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -40,4 +41,28 @@ func isObstacle(err error) bool {
 		return !interrupts(err)
 	}
 	return false
+}
+
+// These are the share types that ReplicateDataset creates. Both have a readable copy.
+const (
+	ReplicatedType = "replicated"
+	UnlimitedType  = "replicated-no-quota"
+)
+
+// EnsureShareType returns ReplicatedType or UnlimitedType, and creates it if it does not exist.
+func EnsureShareType(ctx context.Context, api *client.Client, name string) (*tarnv1.ShareType, error) {
+	if t, err := api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: name}); connect.CodeOf(err) != connect.CodeNotFound {
+		return t, err
+	}
+	return api.ShareTypes.CreateShareType(ctx, &tarnv1.CreateShareTypeRequest{Name: name, ExtraSpecs: typeSpecs(name)})
+}
+
+func typeSpecs(name string) map[string]string {
+	specs := map[string]string{
+		extraspec.ServersKey: "false", extraspec.SnapshotsKey: "true", extraspec.FromSnapshotKey: "true", extraspec.ReplicationTypeKey: "readable",
+	}
+	if name == UnlimitedType {
+		specs[extraspec.QuotaKey] = "none"
+	}
+	return specs
 }

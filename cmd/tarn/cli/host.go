@@ -198,14 +198,19 @@ func (a *app) awaitDrained(ctx context.Context, flags waitFlags, h *tarnv1.Host)
 		if h, err = a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: h.GetId()}); err != nil {
 			return progress{}, err
 		}
-		left := h.GetReplicaCount()
-		text := fmt.Sprintf("%d replicas left", left)
-		if blockers := h.GetDrainBlockers(); len(blockers) > 0 {
-			text += "; " + blockers[0]
-		}
-		return progress{done: left == 0, text: text, fraction: 1 - float64(left)/float64(total)}, nil
+		return drainProgress(h, total), nil
 	})
 	return h, err
+}
+
+// drainProgress describes the drain of a host that had total replicas.
+func drainProgress(h *tarnv1.Host, total int32) progress {
+	left := h.GetReplicaCount()
+	text := fmt.Sprintf("%d replicas left", left)
+	if blockers := h.GetDrainBlockers(); len(blockers) > 0 {
+		text += "; " + command.Printable(blockers[0])
+	}
+	return progress{done: left == 0, text: text, fraction: 1 - float64(left)/float64(total)}
 }
 
 type hostRemove struct {

@@ -5,7 +5,9 @@ import (
 	"context"
 	"time"
 
+	"tarn/cmd/tarn/local"
 	"tarn/controlplane/client"
+	"tarn/controlplane/workflow"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -28,7 +30,7 @@ func (l localAPI) Status(ctx context.Context) (*tarnv1.ClusterStatus, error) {
 
 // EnsureDefaultShareType implements local.API.
 func (l localAPI) EnsureDefaultShareType(ctx context.Context) (*tarnv1.ShareType, error) {
-	return l.ensureType(ctx, replicatedType)
+	return workflow.EnsureShareType(ctx, l.api, local.DefaultShareType)
 }
 
 // AwaitReady implements local.API.

@@ -6,10 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"connectrpc.com/connect"
-
 	"tarn/cmd/tarn/command"
-	"tarn/controlplane/schedule"
 	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -147,52 +144,6 @@ func (a *app) leavingWith(ctx context.Context, before *tarnv1.Share, r *tarnv1.R
 	second := without(without(members(before), stays...), r.GetId())
 	return second, cmp.Or(a.noteEach(ctx, s.GetId(), second, "replica %s is deleted as well, since a writable share has one replica or three"),
 		a.noteEach(ctx, s.GetId(), stays, "replica %s stays"))
-}
-
-// mirrorSuccessor creates the replica that follows old in the writable share s, unless an earlier run
-// has done so. One of three replicas is replaced in its slot. A single one gets two more.
-func (a *app) mirrorSuccessor(ctx context.Context, s *tarnv1.Share, old *tarnv1.Replica, by *tarnv1.Host, pool string, lost bool) error {
-	if !slices.Contains(inSlots(s, slotMarking, slotFilling, slotComplete), old.GetId()) {
-		return nil
-	}
-	all, err := a.replicasOf(ctx, s.GetId(), members(s))
-	req := &tarnv1.CreateReplicaRequest{ShareId: s.GetId(), OnlyHost: cmp.Or(poolOf(by, pool).GetFullName(), by.GetName())}
-	switch {
-	case err != nil:
-		return err
-	case len(all) == 1 && lost:
-		return fail(exitRefused, "its only replica is on the lost host").next("start that host, or give the share up: `tarn share delete %s --force`", s.GetId())
-	case len(all) == 1:
-		req.Metadata = map[string]string{schedule.ReplacesKey: old.GetId()}
-	case !lost && slices.ContainsFunc(all, func(r *tarnv1.Replica) bool { return r.GetMetadata()[schedule.ReplacesKey] == old.GetId() }):
-		return nil
-	default:
-		req.Replaces = old.GetId()
-	}
-	if slices.ContainsFunc(all, func(r *tarnv1.Replica) bool { return r.GetHostId() == by.GetId() }) {
-		req.OnlyHost = "" // three replicas need three hosts, so the scheduler chooses another
-	}
-	_, err = a.api.Replicas.CreateReplica(ctx, req)
-	return err
-}
-
-// moveMirror waits until the new replicas of a writable share are active, and then deletes old.
-func (c *hostReplace) moveMirror(ctx context.Context, a *app, old *tarnv1.Replica, lost bool) error {
-	s, err := a.share(ctx, old.GetShareId())
-	if err != nil {
-		return err
-	}
-	if lost && slices.Contains(members(s), old.GetId()) { // force would lower the quorum without knowing that no write is lost
-		return fail(exitRefused, "replica %s is still leaving its writable share", old.GetId()).next("repeat the command when `tarn share show %s` no longer says so", s.GetId())
-	}
-	if err := a.awaitMirror(ctx, waitFlags{Timeout: c.Timeout}, "share "+command.Printable(cmp.Or(s.GetName(), s.GetId())), s.GetId(), inSlots(s, slotMarking, slotFilling)); err != nil {
-		return err
-	}
-	_, err = a.api.Replicas.DeleteReplica(ctx, &tarnv1.DeleteReplicaRequest{Id: old.GetId(), Force: lost})
-	if connect.CodeOf(err) == connect.CodeNotFound { // a replaced replica goes by itself
-		return nil
-	}
-	return err
 }
 
 // checkNoMembers refuses to forget a lost host's replica of a writable share, since that would delete

@@ -6,11 +6,12 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
+	"tarn/controlplane/workflow"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 // DefaultShareType is the name of the share type that setup creates for a new cluster.
-const DefaultShareType = "replicated"
+const DefaultShareType = workflow.ReplicatedType
 
 // App is the context in which the commands of this package run.
 type App struct {

@@ -12,9 +12,14 @@ import (
 
 	"tarn/controlplane/api/apitest"
 	"tarn/controlplane/client"
+	raftv1 "tarn/proto/tarn/raft/v1"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
+	"tarn/raftfsm"
 )
+
+// aLongTest dates a report into the future, so that its host stays punctual however long a test takes.
+const aLongTest = time.Hour
 
 // loseOwner returns a share whose active replica's host has been silent for a minute, that replica,
 // and the other one.
@@ -25,7 +30,7 @@ func (s *server) loseOwner(op *client.Client) (share *tarnv1.Share, owner, targe
 	s.Soft.Lead(hour)
 	s.Leases.Lead(hour)
 	s.report(owner, time.Minute)
-	s.report(target, -time.Hour) // it stays punctual however long the test takes
+	s.report(target, -aLongTest)
 	return share, owner, target
 }
 
@@ -102,6 +107,71 @@ func TestWorkflowNamesTheLeader(t *testing.T) {
 	_, err := hosts.FailOverHost(t.Context(), &tarnv1.FailOverHostRequest{Id: "one", DryRun: true})
 	rpc, _ := errors.AsType[*connect.Error](err)
 	if leader, _ := client.Detail[*tarnv1.NotLeader](err); leader.GetLeaderAddress() != apitest.LeaderAddr || rpc.Meta().Get("Tarn-Leader") != apitest.LeaderAddr {
+		t.Error(err)
+	}
+}
+
+func TestReplaceHost(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	op := s.Operator()
+	old := s.AddHost("one", "az1")
+	s.AddShare(op, s.AddShareType(op, "gold"), "docs")
+	by := s.AddHost("two", "az2")
+	before := s.Log.Proposals()
+	for ref, want := range map[string]connect.Code{"one": connect.CodeFailedPrecondition, "three": connect.CodeNotFound, "two#usb": connect.CodeNotFound} {
+		_, err := op.Hosts.ReplaceHost(t.Context(), &tarnv1.ReplaceHostRequest{Id: "one", By: ref})
+		wantCode(t, err, want)
+	}
+	s.SetPolicy(`"share_replica:force_delete": "!"`)
+	_, err := op.Hosts.ReplaceHost(t.Context(), &tarnv1.ReplaceHostRequest{Id: "one", By: "two", Force: true})
+	wantCode(t, err, connect.CodePermissionDenied)
+	req := &tarnv1.ReplaceHostRequest{Id: "one", By: "two#tank", DryRun: true}
+	if h, err := op.Hosts.ReplaceHost(t.Context(), req); err != nil || len(h.GetDrainBlockers()) > 0 || s.Log.Proposals() != before {
+		t.Errorf("the dry run gives %v, %v", h, err)
+	}
+	if _, err := op.Quotas.UpdateQuota(t.Context(), &tarnv1.QuotaLimits{ProjectId: "default", Limits: map[string]int64{"share_replicas": 1}}); err != nil {
+		t.Fatal(err)
+	}
+	req.DryRun = false
+	if h, err := op.Hosts.ReplaceHost(t.Context(), req); len(h.GetDrainObstacles()) != 1 {
+		t.Errorf("without quota it gives %v, %v", h, err)
+	}
+	restarted := apitest.HostRecord(old, "one", "az1")
+	restarted.Version = "newer"
+	s.MustPropose(&raftv1.Command{Verb: &raftv1.Command_RegisterHost{RegisterHost: &raftv1.RegisterHost{Host: restarted}}})
+	if h, _ := s.FSM.View().Host(old); !proto.Equal(h.GetDrainTarget(), &tarnv1.DrainTarget{HostId: by, Pool: "tank"}) {
+		t.Errorf("after a restart of its agent the host is %v", h)
+	}
+	if h, err := op.Hosts.EnableHost(t.Context(), &tarnv1.GetRequest{Id: old}); err != nil || h.GetDrainTarget() != nil {
+		t.Errorf("enabled, it is %v, %v", h, err)
+	}
+}
+
+// TestOlderClusterDrainsToNoTarget: an older leader would ignore the target, and choose any host.
+func TestOlderClusterDrainsToNoTarget(t *testing.T) {
+	t.Parallel()
+	s := newServerAt(t, raftfsm.Version7)
+	op := s.Operator()
+	id := s.AddHost("one", "az1")
+	s.AddHost("two", "az2")
+	before := s.Log.Proposals()
+	wantCode(t, second(op.Hosts.ReplaceHost(t.Context(), &tarnv1.ReplaceHostRequest{Id: "one", By: "two"})), connect.CodeUnimplemented)
+	wantCode(t, second(op.Replicas.GetPromotion(t.Context(), &tarnv1.GetPromotionRequest{OpId: id})), connect.CodeUnimplemented)
+	drain := &raftv1.Command{Verb: &raftv1.Command_SetHostAdminState{SetHostAdminState: &raftv1.SetHostAdminState{Target: &tarnv1.DrainTarget{}}}}
+	if s.Log.Proposals() != before || raftfsm.VersionOf(drain) != raftfsm.Version8 {
+		t.Error("the target may reach an older node")
+	}
+}
+
+// TestReplicateDatasetChecksLaterStepsFirst: nothing is adopted for a request that would fail afterwards.
+func TestReplicateDatasetChecksLaterStepsFirst(t *testing.T) {
+	t.Parallel()
+	s := newServer(t)
+	_, err := s.Operator().Shares.ReplicateDataset(t.Context(), &tarnv1.ReplicateDatasetRequest{
+		Dataset: "tank/home", ToHost: "two", Allow: []string{"192.0.2.7/24"}, Keep: "always", KeepCopy: "never",
+	})
+	if len(client.Violations(err)) != 3 {
 		t.Error(err)
 	}
 }

@@ -1,0 +1,119 @@
+package reconcile
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+func replacement(host string, target *tarnv1.DrainTarget) *raftv1.Command {
+	return &raftv1.Command{Verb: &raftv1.Command_SetHostAdminState{SetHostAdminState: &raftv1.SetHostAdminState{
+		Id: host, AdminState: tarnv1.HostAdminState_HOST_ADMIN_STATE_DRAINING, Target: target,
+	}}}
+}
+
+func (w *world) drainObstacles(name string) []string {
+	h, _ := w.fsm.View().Host(name)
+	_, obstacles := DrainPreview(w.policy, w.fsm.View(), w.soft.Snapshot(w.now, w.leases), h)
+	return obstacles
+}
+
+// TestDrainGoesToItsTarget: the share dr has a replica there already, and gets no other. A recent
+// promotion does not hold the drain up.
+func TestDrainGoesToItsTarget(t *testing.T) {
+	w, copies := drainWorld(t)
+	w.promote("second", "a", "op", tarnv1.PromotionMode_PROMOTION_MODE_PLANNED, 0)
+	w.run(20 * time.Second)
+	w.must(replacement("a", &tarnv1.DrainTarget{HostId: "d"}))
+	w.run(2 * time.Minute)
+	copies["dr"] = 1
+	delete(copies, "plain")
+	for share, want := range copies {
+		there := w.replicaOn(share, "d")
+		if n := len(w.fsm.View().ReplicasOfShare(share)); n != want || there.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_ACTIVE {
+			t.Errorf("share %s has %d replicas, want %d; on the target is %v", share, n, want, there)
+		}
+	}
+	if left := w.drainObstacles("a"); len(left) != 1 || !strings.Contains(left[0], "plain") {
+		t.Errorf("the obstacles are %q", left)
+	}
+}
+
+func TestDrainWaitsForItsTarget(t *testing.T) {
+	for name, target := range map[string]*tarnv1.DrainTarget{"removed host": {HostId: "gone"}, "removed pool": {HostId: "c", Pool: "gone"}} {
+		w := copiedWorld(t)
+		w.must(replacement("b", target))
+		w.run(time.Minute)
+		if left := w.drainObstacles("b"); len(w.fsm.View().ReplicasOfShare("s")) != 2 || len(left) != 1 || !strings.Contains(left[0], "nowhere to go") {
+			t.Errorf("%s: the obstacles are %q, the replicas %v", name, left, w.fsm.View().ReplicasOfShare("s"))
+		}
+	}
+}
+
+// TestLostHostIsGivenUpOnlyByForce: its replica is replaced either way.
+func TestLostHostIsGivenUpOnlyByForce(t *testing.T) {
+	for _, atOnce := range []bool{false, true} {
+		w := copiedWorld(t)
+		w.hosts["b"].cut = true
+		w.run(time.Minute)
+		if !atOnce {
+			w.must(replacement("b", &tarnv1.DrainTarget{HostId: "c"}))
+			w.run(time.Minute)
+			if w.replicaOn("s", "b") == nil || len(w.drainObstacles("b")) != 1 {
+				t.Errorf("without force the obstacles are %q", w.drainObstacles("b"))
+			}
+		}
+		w.must(replacement("b", &tarnv1.DrainTarget{HostId: "c", Force: true}))
+		w.run(time.Minute)
+		if left := w.replicaOn("s", "b"); left != nil || w.stateOn("c") != tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC {
+			t.Errorf("the lost host has %v, and the target's replica is %v", left, w.stateOn("c"))
+		}
+	}
+}
+
+// TestDrainWithTargetKeepsTheLongerHistory, also if the replica on the target is older than the drain.
+func TestDrainWithTargetKeepsTheLongerHistory(t *testing.T) {
+	w := copiedWorld(t)
+	for name, h := range w.hosts {
+		h.adds = &tarnv1.ReplicaReport{History: &tarnv1.HistoryExtent{KeptStates: map[string]int32{"a": 30, "b": 42}[name]}}
+	}
+	w.must(&raftv1.Command{Verb: &raftv1.Command_SetReplicaKeep{SetReplicaKeep: &raftv1.SetReplicaKeep{Id: w.replicaOn("s", "b").GetId(), Keep: "1825d:30d"}}})
+	w.run(time.Minute)
+	w.must(replacement("b", &tarnv1.DrainTarget{HostId: "a", Force: true}))
+	w.run(time.Minute)
+	if left := w.drainObstacles("b"); len(left) != 1 || !strings.Contains(left[0], "has 12 more states") {
+		t.Errorf("the obstacles are %q", left)
+	}
+}
+
+func TestDrainOfAWritableShareWithTarget(t *testing.T) {
+	for _, c := range []struct {
+		target string
+		lost   bool
+		want   string
+	}{{"e", false, "bce"}, {"d", true, "bcd"}, {"e", true, "bce"}} {
+		w := newMirrorWorld(t, "a", "b", "c", "d", "e")
+		if err := w.grow("b", "c"); err != nil {
+			t.Fatal(err)
+		}
+		w.runWith(2*time.Second, w.write)
+		w.calm()
+		w.dead["a"] = c.lost
+		w.run(time.Minute)
+		w.must(replacement("a", &tarnv1.DrainTarget{HostId: c.target, Force: c.lost}))
+		w.run(time.Minute)
+		if got := hostsOf(w.fsm.View().ReplicasOfShare("s")); got != c.want {
+			t.Errorf("%+v: replicas are on %q", c, got)
+		}
+	}
+
+	w := three(t) // its target has a replica already
+	w.must(replacement("a", &tarnv1.DrainTarget{HostId: "b"}))
+	w.runWith(3*time.Second, w.write)
+	if got := hostsOf(w.calm()); got != "bcd" {
+		t.Errorf("replicas are on %q", got)
+	}
+}

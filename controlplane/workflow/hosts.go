@@ -1,0 +1,91 @@
+package workflow
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"connectrpc.com/connect"
+
+	"tarn/controlplane/client"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// Replacement is a host, and the place that gets its replicas. An empty Pool means any pool.
+type Replacement struct {
+	Old, By *tarnv1.Host
+	Pool    string
+}
+
+// FindReplacement returns the hosts of a ReplaceHost request. by is HOST or HOST#POOL.
+func FindReplacement(ctx context.Context, api *client.Client, old, by string) (r Replacement, err error) {
+	if r.Old, err = api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: old}); err != nil {
+		return r, err
+	}
+	if r.By, r.Pool, err = hostAndPool(ctx, api, by); err != nil {
+		return r, err
+	}
+	if r.By.GetId() == r.Old.GetId() || r.By.GetState() != tarnv1.HostState_HOST_STATE_UP {
+		return r, refused("--by has to name another host that is up").next("`tarn setup --invite` prints the command that adds one")
+	}
+	return r, nil
+}
+
+// cutPool splits HOST, HOST#POOL or Manila's HOST@BACKEND#POOL into host and pool.
+func cutPool(ref string) (host, pool string) {
+	host, pool, _ = strings.Cut(ref, "#")
+	host, _, _ = strings.Cut(host, "@")
+	return host, pool
+}
+
+// hostAndPool returns the host that ref names, and checks that it uses the named pool. pool is "" if
+// ref names no pool.
+func hostAndPool(ctx context.Context, api *client.Client, ref string) (h *tarnv1.Host, pool string, err error) {
+	name, pool := cutPool(ref)
+	if h, err = api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: name}); err != nil || pool == "" || poolOf(h, pool) != nil {
+		return h, pool, err
+	}
+	var used []string
+	for _, p := range h.GetPools() {
+		used = append(used, p.GetName())
+	}
+	return nil, "", refuse(connect.CodeNotFound, "host %s does not use a pool %s; it uses %s", h.GetName(), pool, strings.Join(used, ", ")).
+		next("`tarn setup --pool %s` there adds it", pool)
+}
+
+func poolOf(h *tarnv1.Host, name string) *tarnv1.Pool {
+	for _, p := range h.GetPools() {
+		if p.GetName() == name {
+			return p
+		}
+	}
+	return nil
+}
+
+// ReplicasOn returns the replicas of all projects on host h.
+func ReplicasOn(ctx context.Context, api *client.Client, h *tarnv1.Host) (all []*tarnv1.Replica, err error) {
+	for req := (&tarnv1.ListReplicasRequest{AllProjects: true, Host: h.GetName()}); ; {
+		page, err := api.Replicas.ListReplicas(ctx, req)
+		all = append(all, page.GetReplicas()...)
+		if req.PageToken = page.GetNextPageToken(); req.PageToken == "" {
+			return slices.DeleteFunc(all, func(r *tarnv1.Replica) bool { return r.GetHostId() != h.GetId() }), err
+		}
+	}
+}
+
+// EnsureReplicaOn returns the replica of req's share on host h, and creates it if there is none. An
+// empty pool means any pool.
+func EnsureReplicaOn(ctx context.Context, api *client.Client, req *tarnv1.CreateReplicaRequest, h *tarnv1.Host, pool string) (*tarnv1.Replica, error) {
+	have, err := api.Replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{AllProjects: true, ShareId: req.GetShareId()})
+	if err != nil {
+		return nil, err
+	}
+	for _, r := range have.GetReplicas() {
+		if r.GetHostId() == h.GetId() && (pool == "" || r.GetPool() == pool) {
+			return r, nil
+		}
+	}
+	req.OnlyHost = cmp.Or(poolOf(h, pool).GetFullName(), h.GetName())
+	return api.Replicas.CreateReplica(ctx, req)
+}

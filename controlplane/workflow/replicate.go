@@ -1,0 +1,154 @@
+package workflow
+
+import (
+	"cmp"
+	"context"
+	"path"
+	"slices"
+	"strings"
+
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
+
+	"tarn/controlplane/client"
+	"tarn/internal/extraspec"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// NoCopy is the value of ReplicateDatasetRequest.copy that uses no existing dataset.
+const NoCopy = "none"
+
+// defaultKeep is the retention policy of a new share, unless the request or the share type sets one.
+const defaultKeep = "15m:all,2h:5m,48h:1h,30d:1d"
+
+// replication is the state of one ReplicateDataset call.
+type replication struct {
+	api *client.Client
+	// req is a copy of the request, in which the call fills in its choices.
+	req      *tarnv1.ReplicateDatasetRequest
+	from, to *tarnv1.Host
+	// pool is the copy's pool; empty for any.
+	pool string
+}
+
+// ReplicateDataset implements ShareService.ReplicateDataset.
+func ReplicateDataset(ctx context.Context, api *client.Client, req *tarnv1.ReplicateDatasetRequest) (*tarnv1.ReplicateDatasetResponse, error) {
+	r := &replication{api: api, req: proto.CloneOf(req)}
+	r.req.DryRun, r.req.Name = false, cmp.Or(req.GetName(), path.Base(req.GetDataset()))
+	if err := r.findHosts(ctx); err != nil {
+		return nil, err
+	}
+	share, err := r.findShare(ctx)
+	out := &tarnv1.ReplicateDatasetResponse{Request: r.req, Share: share}
+	switch status := share.GetStatus(); {
+	case err != nil:
+	case share == nil:
+		if out.Plan, err = r.plan(ctx); err == nil && !req.GetDryRun() {
+			out.Share, err = r.adopt(ctx, out.GetPlan())
+		}
+	case !req.GetDryRun() && status != tarnv1.Status_STATUS_MANAGE_STARTING && status != tarnv1.Status_STATUS_MANAGE_ERROR:
+		err = r.complete(ctx, out)
+	}
+	if err != nil {
+		return nil, err
+	}
+	r.req.FromHost, r.req.ToHost = r.from.GetName(), strings.TrimSuffix(r.to.GetName()+"#"+r.pool, "#")
+	return out, nil
+}
+
+func (r *replication) findHosts(ctx context.Context) (err error) {
+	if r.to, r.pool, err = hostAndPool(ctx, r.api, r.req.GetToHost()); err != nil {
+		return err
+	}
+	all, err := r.api.Hosts.ListHosts(ctx, &tarnv1.ListHostsRequest{})
+	if err != nil {
+		return err
+	}
+	name, _ := cutPool(r.req.GetFromHost())
+	others := slices.DeleteFunc(all.GetHosts(), func(h *tarnv1.Host) bool { return h.GetId() == r.to.GetId() })
+	for _, h := range others {
+		if name == h.GetName() || name == h.GetId() || name == "" && len(others) == 1 {
+			r.from = h
+			return nil
+		}
+	}
+	return refuse(connect.CodeInvalidArgument, "which host has %s? It has to be another one than %s", r.req.GetDataset(), r.to.GetName()).
+		next("give --from with a name of `tarn host list`")
+}
+
+// findShare returns the share that was adopted from the dataset, or nil if there is none.
+func (r *replication) findShare(ctx context.Context) (*tarnv1.Share, error) {
+	replicas, err := ReplicasOn(ctx, r.api, r.from)
+	i := slices.IndexFunc(replicas, func(o *tarnv1.Replica) bool { return o.GetManagedFrom() == r.req.GetDataset() })
+	if i < 0 {
+		return nil, err
+	}
+	s, err := r.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: replicas[i].GetShareId()})
+	if err == nil && !s.GetHasReplicas() && r.req.GetCopy() == "" {
+		return nil, refuse(connect.CodeInvalidArgument, "%s on %s has become share %s already; it has no copy yet", r.req.GetDataset(), r.from.GetName(), s.GetId()).
+			next("add --copy with the dataset that %s has of it, or --copy none to send everything", r.to.GetName())
+	}
+	return s, err
+}
+
+func (r *replication) manageRequest(shareType string) *tarnv1.ManageShareRequest {
+	return &tarnv1.ManageShareRequest{Dataset: r.req.GetDataset(), Host: r.from.GetName(), ShareType: shareType, Name: r.req.GetName(), ShareProto: "NFS"}
+}
+
+func (r *replication) adopt(ctx context.Context, plan *tarnv1.ReplicatePlan) (*tarnv1.Share, error) {
+	if r.req.GetShareType() == "" {
+		if _, err := EnsureShareType(ctx, r.api, plan.GetShareType()); err != nil {
+			return nil, err
+		}
+	}
+	return r.api.Shares.ManageShare(ctx, r.manageRequest(plan.GetShareType()))
+}
+
+// complete takes the steps that follow the adoption of out's share, and adds their records to out.
+func (r *replication) complete(ctx context.Context, out *tarnv1.ReplicateDatasetResponse) (err error) {
+	id := out.GetShare().GetId()
+	if err := r.keepHistory(ctx, out.GetShare()); err != nil {
+		return after("the dataset is a share, and keeps no history yet", err)
+	}
+	for _, to := range r.req.GetAllow() {
+		rule, err := r.api.AccessRules.AllowAccess(ctx, &tarnv1.AllowAccessRequest{ShareId: id, AccessType: "ip", AccessTo: to, AccessLevel: tarnv1.AccessLevel_ACCESS_LEVEL_RW})
+		if err == nil {
+			out.AccessRules = append(out.AccessRules, rule)
+		} else if connect.CodeOf(err) != connect.CodeAlreadyExists {
+			return err
+		}
+	}
+	create := &tarnv1.CreateReplicaRequest{ShareId: id, FromDataset: r.copyDataset(), Keep: r.req.GetKeepCopy(), NoHistory: r.req.GetNoHistory()}
+	out.Replica, err = EnsureReplicaOn(ctx, r.api, create, r.to, r.pool)
+	return after("the share is served, and has no copy yet", err)
+}
+
+// policy returns the retention policy of a new share whose type has the given extra specs.
+func (r *replication) policy(specs map[string]string) string {
+	return cmp.Or(r.req.GetKeep(), specs[extraspec.KeepKey], defaultKeep)
+}
+
+// keepHistory sets the share's retention policy and enables reverts. If the share already has a copy
+// or its own revert setting, it is changed only if the request names a policy.
+func (r *replication) keepHistory(ctx context.Context, s *tarnv1.Share) error {
+	req := &tarnv1.SetShareSpecsRequest{Id: s.GetId(), ExtraSpecs: map[string]string{extraspec.RevertKey: "true"}}
+	fresh := !s.GetHasReplicas() && !slices.Contains(s.GetOwnSpecKeys(), extraspec.RevertKey)
+	switch policy := r.policy(s.GetExtraSpecs()); {
+	case r.req.GetKeep() == "" && !fresh:
+		return nil
+	case strings.EqualFold(policy, extraspec.KeepNone):
+		req.UnsetKeys = []string{extraspec.KeepKey}
+	case policy != s.GetExtraSpecs()[extraspec.KeepKey]:
+		req.ExtraSpecs[extraspec.KeepKey] = policy
+	}
+	_, err := r.api.Shares.SetShareSpecs(ctx, req)
+	return err
+}
+
+// copyDataset returns the existing dataset that becomes the copy, or "".
+func (r *replication) copyDataset() string {
+	if r.req.GetCopy() == NoCopy {
+		return ""
+	}
+	return r.req.GetCopy()
+}

@@ -1,0 +1,134 @@
+package workflow
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"slices"
+	"strings"
+
+	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
+
+	"tarn/controlplane/client"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// plan chooses the share's type, the existing copy and the copy's pool. It returns any obstacle as an
+// error.
+func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
+	plan := &tarnv1.ReplicatePlan{ShareType: cmp.Or(r.req.GetShareType(), ReplicatedType)}
+	ask := &tarnv1.ManageSharePreviewRequest{Share: r.manageRequest(plan.GetShareType()), MaxWait: r.req.GetMaxWait()}
+	_, err := r.api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: plan.GetShareType()})
+	if r.req.GetShareType() == "" && connect.CodeOf(err) == connect.CodeNotFound {
+		ask.TypeSpecs = typeSpecs(ReplicatedType)
+	}
+	plan.Preview, err = r.preview(ctx, ask)
+	if ask.TypeSpecs != nil && violates(err, "") { // an older node does not know type_specs, and needs the type
+		if _, err = EnsureShareType(ctx, r.api, ReplicatedType); err == nil {
+			ask.TypeSpecs = nil
+			plan.Preview, err = r.preview(ctx, ask)
+		}
+	}
+	if err := r.obstacle(plan.GetPreview(), err); err != nil {
+		return nil, err
+	}
+	found := plan.GetPreview().GetFinding()
+	if r.req.GetShareType() == "" && !found.GetHasQuota() {
+		plan.ShareType = UnlimitedType
+	}
+	t, _ := r.api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: plan.GetShareType()}) // it may not exist yet
+	plan.Keep = r.policy(t.GetExtraSpecs())
+	r.req.Copy = cmp.Or(r.req.GetCopy(), plan.GetPreview().GetCopy().GetDataset(), NoCopy)
+	return plan, r.choosePool(found)
+}
+
+// preview asks both hosts whether the dataset and its copy can be adopted.
+func (r *replication) preview(ctx context.Context, ask *tarnv1.ManageSharePreviewRequest) (*tarnv1.ManagePreview, error) {
+	ask = proto.CloneOf(ask)
+	if r.req.GetCopy() != NoCopy {
+		ask.CopyHost = r.to.GetName()
+	}
+	p, err := r.api.Shares.ManageSharePreview(ctx, ask)
+	named := r.copyDataset()
+	if named == "" || p.GetCopy().GetDataset() == named && p.GetCopy().GetObstacle() == "" {
+		return p, err
+	}
+	// The search does not find the named copy, so it is examined by itself.
+	ask.CopyHost = ""
+	if p, err = r.api.Shares.ManageSharePreview(ctx, ask); err != nil {
+		return nil, err
+	}
+	ask.Share.Dataset, ask.Share.Host = named, r.to.GetName()
+	there, err := r.api.Shares.ManageSharePreview(ctx, ask)
+	p.Copy = there.GetFinding()
+	common := slices.ContainsFunc(p.GetCopy().GetGuids(), func(g uint64) bool { return slices.Contains(p.GetFinding().GetGuids(), g) })
+	if err == nil && p.GetCopy().GetObstacle() == "" && !common {
+		p.Copy.Obstacle = named + " has no snapshot in common with " + r.req.GetDataset()
+	}
+	return p, err
+}
+
+// obstacle returns the error for the result of a preview that does not allow the adoption, or nil.
+func (r *replication) obstacle(p *tarnv1.ManagePreview, err error) error {
+	switch found := p.GetFinding(); {
+	case violates(err, "copy_host"):
+		return explained("", err).next("name the copy with --copy DATASET, or say --copy none")
+	case err != nil:
+		return err
+	case found.GetObstacle() != "":
+		return refused("%s: %s", r.from.GetName(), found.GetObstacle()).err
+	case p.GetCopy().GetObstacle() != "":
+		return refused("%s: %s", r.to.GetName(), p.GetCopy().GetObstacle()).next("with --copy none everything is sent anew")
+	case len(r.req.GetAllow()) == 0 && slices.Contains(found.GetSwitchedOff(), "sharenfs"):
+		return refuse(connect.CodeInvalidArgument, "%s has NFS clients by sharenfs, which is switched off", r.req.GetDataset()).next("name them with --allow PREFIX")
+	}
+	return nil
+}
+
+func violates(err error, field string) bool {
+	return slices.ContainsFunc(client.Violations(err), func(v *tarnv1.FieldViolation) bool { return v.GetField() == field })
+}
+
+// choosePool sets r.pool to the pool that was named or has the existing copy, else to the pool with the
+// source pool's name, else to the one with most free space. It fails if the host or the pool cannot
+// accept the copy.
+func (r *replication) choosePool(found *tarnv1.ManageFinding) error {
+	source, _, _ := strings.Cut(r.req.GetDataset(), "/")
+	to := r.to.GetName()
+	if there, _, _ := strings.Cut(r.copyDataset(), "/"); there != "" {
+		if r.pool != "" && r.pool != there {
+			return refuse(connect.CodeInvalidArgument, "%s has a copy of it in %s, which is not on pool %s", to, r.copyDataset(), r.pool).
+				next("leave the pool out, or add --copy none")
+		}
+		r.pool = there
+	}
+	domain := poolOf(r.from, source).GetReplicationDomain()
+	fit := slices.DeleteFunc(slices.Clone(r.to.GetPools()), func(p *tarnv1.Pool) bool {
+		usable := slices.Contains([]string{"", "ONLINE", "DEGRADED"}, p.GetHealth())
+		return !usable || p.GetReplicationDomain() != domain || r.pool != "" && p.GetName() != r.pool
+	})
+	switch {
+	case r.to.GetState() != tarnv1.HostState_HOST_STATE_UP:
+		return refused("host %s takes no copy: it is down", to).next("see `tarn host show %s`", to)
+	case r.to.GetAdminState() != tarnv1.HostAdminState_HOST_ADMIN_STATE_ENABLED:
+		return refused("host %s takes no copy: it is disabled or draining", to).next("see `tarn host show %s`", to)
+	case len(fit) == 0:
+		return refused("%s has no such pool that is healthy and in the replication domain %q", to, domain).next("see `tarn pool list`")
+	case slices.Contains(fit, poolOf(r.to, source)):
+		r.pool = source
+	default:
+		r.pool = slices.MaxFunc(fit, func(a, b *tarnv1.Pool) int { return cmp.Compare(a.GetFreeCapacityGib(), b.GetFreeCapacityGib()) }).GetName()
+	}
+	if p := poolOf(r.to, r.pool); r.copyDataset() == "" && !hasRoom(p, found) {
+		return refused("%s#%s has %.1f GiB free, and no room for a copy of a share of %d GiB", to, r.pool, p.GetFreeCapacityGib(), found.GetSizeGib()).
+			next("see `tarn pool list`")
+	}
+	return nil
+}
+
+// hasRoom reports whether a share fits into a pool's free space, by the scheduler's formula.
+func hasRoom(p *tarnv1.Pool, found *tarnv1.ManageFinding) bool {
+	free := p.GetFreeCapacityGib() - p.GetTotalCapacityGib()*float64(p.GetReservedPercentage())/100
+	return float64(found.GetSizeGib()) <= math.Floor(free)*max(1, p.GetMaxOverSubscriptionRatio())
+}
