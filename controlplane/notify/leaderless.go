@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -19,7 +20,7 @@ import (
 // reports whether the node knows a leader. The outbox is the file at path, which exists only while there
 // are receivers.
 func WatchLeader(ctx context.Context, cfg Config, path string, led func() bool) error {
-	f := &outboxFile{path: path, led: led, log: cfg.Logger, content: &raftv1.NodeOutbox{}}
+	f := &outboxFile{path: path, led: led, hold: cfg.Hold, leaderless: time.Now(), log: cfg.Logger, content: &raftv1.NodeOutbox{}}
 	data, err := os.ReadFile(path)
 	if err == nil {
 		err = proto.Unmarshal(data, f.content)
@@ -38,13 +39,20 @@ type outboxFile struct {
 	led     func() bool
 	log     *slog.Logger
 	content *raftv1.NodeOutbox
+	hold    time.Duration
+	// leaderless is when the node last knew no leader.
+	leaderless time.Time
 }
 
 func (f *outboxFile) load(v *raftfsm.View) ([]*raftv1.ReceiverRecord, *raftv1.Outbox) {
 	c := f.content
 	same := slices.EqualFunc(c.GetReceivers(), v.Receivers(), func(a, b *raftv1.ReceiverRecord) bool { return proto.Equal(a, b) })
-	// After a restore the index may be lower than the copy's, so a node with a leader ignores it.
-	if !same && (v.Index() >= c.GetIndex() || f.led()) {
+	if !f.led() {
+		f.leaderless = time.Now()
+	}
+	// After a restore the index may stay below the copy's. A node that has had time to catch up with its
+	// leader ignores it.
+	if !same && (v.Index() >= c.GetIndex() || time.Since(f.leaderless) >= f.hold) {
 		c.Receivers, c.Index = v.Receivers(), v.Index()
 		f.write()
 	}

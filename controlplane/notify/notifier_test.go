@@ -407,6 +407,9 @@ func TestNodeWithoutLeaderRemembersReceiversAndMessages(t *testing.T) {
 		w.expect(time.Hour, "s2 does not answer")
 		stop()
 		w.have()
+		stop = watch(raftfsm.New(raftfsm.Config{}).View, true) // elected, and the log is not applied yet
+		w.expect(10 * time.Second)
+		stop()
 		defer watch(w.FSM.View, true)()
 		w.expect(time.Minute, "Resolved: no leader")
 		w.MustPropose(&raftv1.Command{Verb: &raftv1.Command_DeleteReceiver{DeleteReceiver: &raftv1.DeleteReceiver{Id: "mail"}}})
