@@ -6,6 +6,6 @@
 //
 // The package imports only client_golang and go-metrics, whose global sink the Raft and gossip
 // libraries write to. Metrics use base units, _total on counters, and bounded labels: never a
-// snapshot, GUID, dataset or error text. Tests check that the alert rules and the dashboard use only
+// snapshot, GUID, dataset or error text. Tests check that the alert rules and the dashboards use only
 // registered names, and generate docs/reference/metrics.md.
 package metrics

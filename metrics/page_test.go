@@ -24,7 +24,7 @@ const pageIntroduction = `# Metrics
 
 Each process serves Prometheus metrics at /metrics on its [admin port](config.md): 127.0.0.1:7401 on a control-plane
 node and 127.0.0.1:7411 on an agent, by default. [monitoring.md](../operate/monitoring.md) describes the alert rules and
-the dashboard.
+the dashboards.
 
 * The labels share and replica hold ids. The metrics tarn_share_info and tarn_replica_info map them to names.
 * A gauge whose value is unknown has no series. Timestamps are Unix times in seconds.

@@ -149,22 +149,15 @@ func TestEveryAlertIsTested(t *testing.T) {
 }
 
 func TestDashboardUsesOnlyOurNames(t *testing.T) {
-	data, err := os.ReadFile("dashboards/tarn.json")
-	if err != nil {
-		t.Fatal(err)
+	names := known(t)
+	for _, board := range dashboards(t) {
+		checkPanels(t, board, names)
 	}
-	var board struct {
-		Panels []struct {
-			ID      int
-			Title   string
-			Type    string
-			Targets []struct{ Expr string }
-		}
-	}
-	if err := json.Unmarshal(data, &board); err != nil {
-		t.Fatal(err)
-	}
-	names, ids := known(t), []int{}
+}
+
+func checkPanels(t *testing.T, board dashboard, names map[string]bool) {
+	t.Helper()
+	var ids []int
 	for _, p := range board.Panels {
 		if slices.Contains(ids, p.ID) {
 			t.Errorf("panel id %d is taken twice", p.ID)
@@ -215,25 +208,17 @@ func TestDashboardIsNotGreenWithoutALeader(t *testing.T) {
 
 // Dashboards' expressions are also parsed by promtool, as rules.
 func TestDashboardExpressionsParse(t *testing.T) {
-	data, err := os.ReadFile("dashboards/tarn.json")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var board struct {
-		Panels []struct{ Targets []struct{ Expr string } }
-	}
-	if err := json.Unmarshal(data, &board); err != nil {
-		t.Fatal(err)
-	}
 	type record struct {
 		Record string `json:"record"`
 		Expr   string `json:"expr"`
 	}
 	var records []record
 	replace := strings.NewReplacer("$share", "s", "$__rate_interval", "1m")
-	for _, p := range board.Panels {
-		for i, target := range p.Targets {
-			records = append(records, record{"panel:expr" + strings.Repeat("x", len(records)+i), replace.Replace(target.Expr)})
+	for _, board := range dashboards(t) {
+		for _, p := range board.Panels {
+			for _, target := range p.Targets {
+				records = append(records, record{"panel:expr" + strings.Repeat("x", len(records)), replace.Replace(target.Expr)})
+			}
 		}
 	}
 	out, err := yaml.Marshal(map[string]any{"groups": []any{map[string]any{"name": "dashboard", "rules": records}}})

@@ -81,7 +81,7 @@ func TestPackageContents(t *testing.T) {
 		"/usr/share/doc/tarn/copyright":           "-rw-r--r-- root/root",
 	}
 	for _, file := range []string{
-		"doc/tarn/deploying.md", "tarn/dashboard.json", "man/man1/tarn.1.gz",
+		"doc/tarn/deploying.md", "tarn/dashboard.json", "tarn/dashboard-share.json", "tarn/dashboard-host.json", "man/man1/tarn.1.gz",
 		"bash-completion/completions/tarn", "zsh/site-functions/_tarn", "fish/vendor_completions.d/tarn.fish",
 	} {
 		want["/usr/share/"+file] = "-rw-r--r-- root/root"
