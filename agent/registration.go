@@ -15,6 +15,7 @@ import (
 	"tarn/agent/endpoint"
 	"tarn/agent/export"
 	"tarn/agent/pools"
+	"tarn/internal/config"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -52,6 +53,7 @@ func (r *registration) describe(ctx context.Context) *tarnv1.Host {
 	maps.Copy(host.Capabilities, r.network)
 	r.mirrored = r.mirrors.feature(ctx)
 	host.Capabilities[writableFeature] = r.mirrored
+	host.Capabilities[config.AdminCapability] = r.cfg.Admin.Listen
 	if r.held.waits != nil {
 		host.HeldSettings = append(host.HeldSettings, r.held.waits)
 	}

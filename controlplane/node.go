@@ -212,6 +212,8 @@ func (n *Node) openAPI() error {
 	n.services = api.Config{
 		NodeID:        n.id,
 		NodeName:      cmp.Or(n.cfg.Name, n.cfg.Advertise),
+		Advertise:     n.cfg.Advertise,
+		AdminListen:   n.cfg.Admin.Listen,
 		ClusterID:     n.material.Identity().Cluster,
 		Version:       n.cfg.Version,
 		State:         n.fsm,

@@ -61,6 +61,10 @@ func allowed(m protoreflect.MethodDescriptor) []string {
 		return people
 	case name == "Hello", name == "ExchangeGossip":
 		return []string{"control"}
+	case name == "GetScrapeTarget":
+		return []string{"control"}
+	case name == "ListScrapeTargets":
+		return []string{"operator"}
 	case name == "GetNode":
 		return []string{"operator", "control", "agent"}
 	case name == "AddRaftServer":

@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -16,7 +17,11 @@ import (
 )
 
 // monitoring is MonitoringService.
-type monitoring struct{ *core }
+type monitoring struct {
+	*core
+	// nodeTargets maps the id of each other node to the *tarnv1.ScrapeTarget that it last named.
+	nodeTargets sync.Map
+}
 
 // GetLagHistory implements tarnv1connect.MonitoringServiceHandler.
 func (s *monitoring) GetLagHistory(ctx context.Context, req *tarnv1.GetLagHistoryRequest) (*tarnv1.LagHistory, error) {

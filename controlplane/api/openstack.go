@@ -4,13 +4,14 @@ import (
 	"net/http"
 	"strings"
 
+	"tarn/controlplane/client"
 	"tarn/controlplane/gate"
 	"tarn/controlplane/identityv3"
 	"tarn/controlplane/manila"
 )
 
 // withOpenStackAPIs returns a handler that routes by path to the Identity API, Manila's API, the event
-// streams, or services. The first three call services on behalf of their callers.
+// streams, Prometheus' discovery, or services. The others call services on behalf of their callers.
 func withOpenStackAPIs(g *gate.Gate, state gate.State, services http.Handler) http.Handler {
 	watching, watcher := newWatcher(state, services)
 	login := identityv3.New(identityv3.Config{API: services, Guess: g.Guess})
@@ -26,6 +27,8 @@ func withOpenStackAPIs(g *gate.Gate, state gate.State, services http.Handler) ht
 			shares.ServeHTTP(w, r)
 		case strings.HasPrefix(r.URL.Path, watching):
 			watcher.ServeHTTP(w, r)
+		case r.URL.Path == client.DiscoveryPath:
+			serveDiscovery(w, r, services)
 		default:
 			services.ServeHTTP(w, r)
 		}

@@ -51,7 +51,7 @@ func TestNoPolicyGivesMachinesMore(t *testing.T) {
 		for _, m := range methods(t) {
 			got := post(t, &conf, s.Addr, procedure(m), dynamicpb.NewMessage(m.Input()))
 			may := slices.Contains(allowed(m), role)
-			if role == "reader" {
+			if role == "reader" && m.Name() != "GetScrapeTarget" { // it has no action
 				service := string(m.Parent().Name())
 				shared := !slices.Contains([]string{"OperatorService", "HostService", "AgentService", "NotificationService"}, service) &&
 					!strings.Contains(string(m.Name()), "anage") && !(service == "ShareTypeService" && !strings.HasPrefix(string(m.Name()), "Get") && !strings.HasPrefix(string(m.Name()), "List"))

@@ -77,6 +77,8 @@ type Config struct {
 	Cluster    Cluster
 	Membership Membership
 	Quorum     Quorum
+	// Advertise and AdminListen are the keys advertise and admin.listen of this node; optional.
+	Advertise, AdminListen string
 	// Soft and Leases hold the hosts' reports and the granted leases in the leader's memory. They are
 	// empty on followers.
 	Soft      *observe.State
@@ -183,7 +185,7 @@ func mount(mux *http.ServeMux, c *core, g *gate.Gate) {
 	mux.Handle(tarnv1connect.NewNotificationServiceHandler(&notifications{c}, people))
 	mux.Handle(tarnv1connect.NewAddressPoolServiceHandler(&addressPools{c}, people))
 	mux.Handle(tarnv1connect.NewShareNetworkServiceHandler(&networks{c}, people))
-	mux.Handle(tarnv1connect.NewMonitoringServiceHandler(&monitoring{c}, people))
+	mux.Handle(tarnv1connect.NewMonitoringServiceHandler(&monitoring{core: c}, people))
 	mux.Handle(tarnv1connect.NewPermissionServiceHandler(&permissions{c}, people))
 	mux.Handle(tarnv1connect.NewQuotaServiceHandler(&quotas{c}, people))
 	mux.Handle(tarnv1connect.NewMessageServiceHandler(&messages{c}, people))

@@ -42,6 +42,12 @@ const (
 	// seconds.
 	RetryAfterHeader = "Retry-After"
 
+	// DiscoveryPath is where every node serves Prometheus' HTTP service discovery.
+	DiscoveryPath = "/prometheus/targets"
+	// MonitoringProject is the project whose readers may use DiscoveryPath, so that Prometheus needs no
+	// operator's token.
+	MonitoringProject = "tarn-monitoring"
+
 	defaultAttempt  = 10 * time.Second
 	defaultPatience = 30 * time.Second
 	// maxResponse is the size limit of a response. It allows for a full page of shares with much

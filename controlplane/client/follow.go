@@ -277,7 +277,8 @@ func leaderHint(err error) string {
 // answeredByAny reports whether followers can answer the call, too.
 func answeredByAny(req connect.AnyRequest) bool {
 	switch req.Spec().Procedure {
-	case tarnv1connect.AgentServiceAssignmentsProcedure, tarnv1connect.MessageServiceListEventsProcedure, tarnv1connect.PermissionServiceGetPermissionsProcedure:
+	case tarnv1connect.AgentServiceAssignmentsProcedure, tarnv1connect.MessageServiceListEventsProcedure, tarnv1connect.PermissionServiceGetPermissionsProcedure,
+		tarnv1connect.MonitoringServiceListScrapeTargetsProcedure:
 		return true
 	}
 	stale, ok := req.Any().(interface{ GetConsistency() tarnv1.Consistency })

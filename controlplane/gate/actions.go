@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 
+	"tarn/controlplane/client"
 	"tarn/controlplane/policy"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -24,6 +25,8 @@ const (
 	byAll      = "role:reader or role:member or role:operator"
 	byMembers  = "role:member or role:operator"
 	byOperator = "role:operator"
+	// byMonitors is for the addresses of nodes and hosts, which tenants must not see.
+	byMonitors = "role:operator or (role:reader and project:" + client.MonitoringProject + ")"
 )
 
 // projectAction returns an action that a policy may grant to any role. allow is its built-in rule.
@@ -97,6 +100,8 @@ func catalogue() []row {
 		{procedure: tarnv1connect.AgentServiceRenewLeaseProcedure, machines: agent},
 		{procedure: tarnv1connect.OperatorServiceHelloProcedure, machines: ControlNode},
 		{procedure: tarnv1connect.OperatorServiceExchangeGossipProcedure, machines: ControlNode},
+		{procedure: tarnv1connect.MonitoringServiceGetScrapeTargetProcedure, machines: ControlNode},
+		{projectAction("monitoring:list_targets", byMonitors), tarnv1connect.MonitoringServiceListScrapeTargetsProcedure, 0},
 		{clusterAction("gossip:show"), tarnv1connect.OperatorServiceGetGossipKeysProcedure, 0},
 		{clusterAction("gossip:rotate"), tarnv1connect.OperatorServiceRotateGossipKeyProcedure, 0},
 		{projectAction("cluster:status", byAll), tarnv1connect.OperatorServiceGetStatusProcedure, agent | ControlNode},

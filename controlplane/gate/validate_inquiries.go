@@ -44,6 +44,8 @@ func addInquiryRules(r rules) {
 		c.maxWait(m.GetMaxWait())
 	})
 	on(r, func(c *checker, m *tarnv1.GetLagHistoryRequest) { c.id("share_id", m.GetShareId()) })
+	on(r, func(*checker, *tarnv1.ListScrapeTargetsRequest) {})
+	on(r, func(*checker, *tarnv1.GetScrapeTargetRequest) {})
 	on(r, func(c *checker, m *tarnv1.SetReplicaKeepRequest) {
 		c.id("id", m.GetId())
 		c.keep(m.GetKeep())

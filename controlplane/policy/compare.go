@@ -88,11 +88,14 @@ func partsOf(e expr) (word string, parts []expr) {
 // Names are the users and projects that rules mention.
 type Names struct{ Users, Projects map[string]bool }
 
-// Names returns the users and projects that the rules of any action mention.
+// Names returns the users and projects that the rules of any action mention, except for the built-in
+// rules.
 func (p *Policy) Names() Names {
 	n := Names{map[string]bool{}, map[string]bool{}}
 	for _, a := range p.actions {
-		n.collect(a.rule)
+		if a.text != a.Allow {
+			n.collect(a.rule)
+		}
 	}
 	return n
 }

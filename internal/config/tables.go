@@ -55,6 +55,10 @@ type Admin struct {
 	Pprof bool `toml:"pprof"`
 }
 
+// AdminCapability is the capability under which an agent registers its Admin.Listen, for the discovery
+// of Prometheus' targets.
+const AdminCapability = "admin_listen"
+
 // Log configures a daemon's logging.
 type Log struct {
 	// Level is debug, info (default), warn or error.

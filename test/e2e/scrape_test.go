@@ -89,7 +89,8 @@ func absentInHealth() map[string]string {
 }
 
 // Every name that alerts and dashboards use is on the pages of a real cluster, and
-// a real Prometheus evaluates every expression on them without an error.
+// a real Prometheus, which discovers the processes, evaluates every expression on them without an error.
+// After a failover no panel is empty.
 func TestMetricsAgainstRules(t *testing.T) {
 	c := start(t, dev.Options{Servers: 3, Agents: 2, Zones: 2})
 	share := c.replicatedShare("web")
@@ -108,7 +109,8 @@ func TestMetricsAgainstRules(t *testing.T) {
 			t.Errorf("the page of %s does not know share %s", n.Name, share)
 		}
 	}
-	expressions := c.expressions(t)
+	panels := c.panelExpressions(t, share, "agent1")
+	expressions := append(ruleExpressions(t), panels...)
 	reasons := absentInHealth()
 	for _, e := range expressions {
 		for _, name := range metricNames.FindAllString(e.expr, -1) {
@@ -122,7 +124,10 @@ func TestMetricsAgainstRules(t *testing.T) {
 			t.Logf("not on any page: %s: %s", name, reasons[name])
 		}
 	}
-	c.evaluate(t, expressions)
+	p := c.prometheus(t)
+	c.evaluate(t, p, expressions)
+	c.failOverDuringStream(p, share, panels)
+	c.awaitShown(p, panels, "", nil)
 }
 
 var metricNames = regexp.MustCompile(`\b(?:replica:tarn|tarn|go|process)_[a-z0-9_:]+|\bup\b`)
@@ -140,10 +145,14 @@ func promtoolCheck(t *testing.T, node, page string) {
 	}
 }
 
-type expression struct{ where, expr string }
+type expression struct {
+	where, expr string
+	// instant is set if only the present value counts.
+	instant bool
+}
 
-// expressions are those of alerts, records and panels, with a dashboard's variables filled in.
-func (c *cluster) expressions(t *testing.T) []expression {
+// ruleExpressions are those of alerts and records.
+func ruleExpressions(t *testing.T) []expression {
 	t.Helper()
 	var rules struct {
 		Groups []struct {
@@ -156,22 +165,7 @@ func (c *cluster) expressions(t *testing.T) []expression {
 	var all []expression
 	for _, g := range rules.Groups {
 		for _, r := range g.Rules {
-			all = append(all, expression{"rule " + r.Alert + r.Record, r.Expr})
-		}
-	}
-	var board struct {
-		Panels []struct {
-			Title   string
-			Targets []struct{ Expr string }
-		}
-	}
-	if err := json.Unmarshal([]byte(readText(t, "../../metrics/dashboards/tarn.json")), &board); err != nil {
-		t.Fatal(err)
-	}
-	variables := strings.NewReplacer("$share", ".*", "$__rate_interval", "30s")
-	for _, p := range board.Panels {
-		for _, target := range p.Targets {
-			all = append(all, expression{"panel " + p.Title, variables.Replace(target.Expr)})
+			all = append(all, expression{where: "rule " + r.Alert + r.Record, expr: r.Expr})
 		}
 	}
 	if len(all) < 20 {
@@ -189,14 +183,9 @@ func readText(t *testing.T, path string) string {
 	return string(data)
 }
 
-// evaluate lets Prometheus scrape the cluster and asks it for every expression.
-func (c *cluster) evaluate(t *testing.T, expressions []expression) {
+// evaluate waits until Prometheus scrapes the cluster, and asks it for every expression.
+func (c *cluster) evaluate(t *testing.T, p *prometheus, expressions []expression) {
 	t.Helper()
-	path, err := exec.LookPath("prometheus")
-	if err != nil {
-		requireAll(t, "prometheus is not installed (Debian package prometheus)")
-	}
-	p := c.prometheus(t, path)
 	c.eventually(time.Minute, "Prometheus has scraped every node and run every rule", p.ready)
 	for _, e := range expressions {
 		var answer struct{ Status, Error string }
@@ -211,25 +200,21 @@ func (c *cluster) evaluate(t *testing.T, expressions []expression) {
 type prometheus struct {
 	base    string
 	targets int
+	started time.Time
 }
 
-func (c *cluster) prometheus(t *testing.T, path string) *prometheus {
+func (c *cluster) prometheus(t *testing.T) *prometheus {
 	t.Helper()
+	path, err := exec.LookPath("prometheus")
+	if err != nil {
+		requireAll(t, "prometheus is not installed (Debian package prometheus)")
+	}
 	dir := t.TempDir()
-	// The same rules, looked at often enough for a test.
+	// The same rules and targets, looked at often enough for a test.
 	rules := strings.ReplaceAll(readText(t, "../../metrics/rules/tarn.rules.yml"), "interval: 15s", "interval: 1s")
 	writeFile(t, filepath.Join(dir, "tarn.rules.yml"), rules)
-	config, targets := "global: {scrape_interval: 1s, scrape_timeout: 1s, evaluation_interval: 1s}\nrule_files: [tarn.rules.yml]\nscrape_configs:\n", 0
-	for _, kind := range []dev.Kind{dev.Control, dev.Agent} {
-		var addresses []string
-		for _, n := range c.Nodes() {
-			if n.Kind == kind {
-				addresses = append(addresses, strconv.Quote(n.Admin()))
-				targets++
-			}
-		}
-		config += fmt.Sprintf("  - {job_name: tarn-%s, static_configs: [{targets: [%s]}]}\n", kind, strings.Join(addresses, ", "))
-	}
+	config := "global: {scrape_interval: 1s, scrape_timeout: 1s, evaluation_interval: 1s}\nrule_files: [tarn.rules.yml]\n" +
+		strings.ReplaceAll(c.scrapeConfig(dir), "- url:", "- refresh_interval: 5s\n        url:")
 	writeFile(t, filepath.Join(dir, "prometheus.yml"), config)
 	address := freeAddress(t)
 	cmd := exec.Command(path, "--config.file="+filepath.Join(dir, "prometheus.yml"), "--storage.tsdb.path="+filepath.Join(dir, "data"),
@@ -244,7 +229,7 @@ func (c *cluster) prometheus(t *testing.T, path string) *prometheus {
 		}
 		_ = cmd.Wait() // killed is what it says
 	})
-	return &prometheus{"http://" + address, targets}
+	return &prometheus{"http://" + address, len(c.Nodes()), time.Now()}
 }
 
 func freeAddress(t *testing.T) string {
@@ -292,7 +277,7 @@ func (p *prometheus) ready(ctx context.Context) error {
 			Result []struct{ Value []any }
 		}
 	}
-	if err := p.ask(ctx, "/api/v1/query?query="+url.QueryEscape("sum(up)"), &up); err != nil {
+	if err := p.ask(ctx, "/api/v1/query?query="+url.QueryEscape(`sum(up{job=~"tarn-(controlplane|agent)", remedy=""})`), &up); err != nil {
 		return err
 	}
 	if len(up.Data.Result) != 1 || fmt.Sprint(up.Data.Result[0].Value[1]) != strconv.Itoa(p.targets) {

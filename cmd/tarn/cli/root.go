@@ -47,6 +47,8 @@ type root struct {
 	Status           statusCmd   `cmd:"" help:"Show the health of the cluster, its shares and their replication lag."`
 	Check            checkCmd    `cmd:"" help:"Check the cluster for Nagios, Icinga or cron. Exit codes: 0 (OK), 1 (warning), 2 (critical), 3 (unknown). With -q it prints nothing if all is well."`
 
+	Prometheus prometheusCmd `cmd:"" help:"Print a scrape configuration with which Prometheus finds all nodes and agents."`
+
 	Pki  local.PKICmd  `cmd:"" help:"An offline certificate authority."`
 	Join local.JoinCmd `cmd:"" help:"Exchange a join token for certificate files."`
 

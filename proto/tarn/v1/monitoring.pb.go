@@ -258,6 +258,214 @@ func (x *LagPoint) GetLagIsMinimum() bool {
 	return false
 }
 
+type ListScrapeTargetsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListScrapeTargetsRequest) Reset() {
+	*x = ListScrapeTargetsRequest{}
+	mi := &file_tarn_v1_monitoring_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListScrapeTargetsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListScrapeTargetsRequest) ProtoMessage() {}
+
+func (x *ListScrapeTargetsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_monitoring_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListScrapeTargetsRequest.ProtoReflect.Descriptor instead.
+func (*ListScrapeTargetsRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_monitoring_proto_rawDescGZIP(), []int{4}
+}
+
+type ListScrapeTargetsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The control-plane nodes, then the agents. Processes that are down are included.
+	Targets []*ScrapeTarget `protobuf:"bytes,1,rep,name=targets,proto3" json:"targets,omitempty"`
+	// host:port of the API of every control-plane node.
+	NodeAddresses []string `protobuf:"bytes,2,rep,name=node_addresses,json=nodeAddresses,proto3" json:"node_addresses,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListScrapeTargetsResponse) Reset() {
+	*x = ListScrapeTargetsResponse{}
+	mi := &file_tarn_v1_monitoring_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListScrapeTargetsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListScrapeTargetsResponse) ProtoMessage() {}
+
+func (x *ListScrapeTargetsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_monitoring_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListScrapeTargetsResponse.ProtoReflect.Descriptor instead.
+func (*ListScrapeTargetsResponse) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_monitoring_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ListScrapeTargetsResponse) GetTargets() []*ScrapeTarget {
+	if x != nil {
+		return x.Targets
+	}
+	return nil
+}
+
+func (x *ListScrapeTargetsResponse) GetNodeAddresses() []string {
+	if x != nil {
+		return x.NodeAddresses
+	}
+	return nil
+}
+
+type GetScrapeTargetRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GetScrapeTargetRequest) Reset() {
+	*x = GetScrapeTargetRequest{}
+	mi := &file_tarn_v1_monitoring_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GetScrapeTargetRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GetScrapeTargetRequest) ProtoMessage() {}
+
+func (x *GetScrapeTargetRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_monitoring_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GetScrapeTargetRequest.ProtoReflect.Descriptor instead.
+func (*GetScrapeTargetRequest) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_monitoring_proto_rawDescGZIP(), []int{6}
+}
+
+// ScrapeTarget is the admin listener of one process, which serves /metrics.
+type ScrapeTarget struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Prometheus' label job: tarn-controlplane or tarn-agent.
+	Job string `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
+	// The name of the node or host; its id if the name is unknown.
+	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// Agents only.
+	AvailabilityZone string `protobuf:"bytes,3,opt,name=availability_zone,json=availabilityZone,proto3" json:"availability_zone,omitempty"`
+	// host:port. The port is 0 if other machines cannot reach the listener, or its address is unknown.
+	Address string `protobuf:"bytes,4,opt,name=address,proto3" json:"address,omitempty"`
+	// Set if the port is 0: the cause and what to do, for people.
+	Remedy        string `protobuf:"bytes,5,opt,name=remedy,proto3" json:"remedy,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScrapeTarget) Reset() {
+	*x = ScrapeTarget{}
+	mi := &file_tarn_v1_monitoring_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScrapeTarget) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScrapeTarget) ProtoMessage() {}
+
+func (x *ScrapeTarget) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_monitoring_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScrapeTarget.ProtoReflect.Descriptor instead.
+func (*ScrapeTarget) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_monitoring_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ScrapeTarget) GetJob() string {
+	if x != nil {
+		return x.Job
+	}
+	return ""
+}
+
+func (x *ScrapeTarget) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ScrapeTarget) GetAvailabilityZone() string {
+	if x != nil {
+		return x.AvailabilityZone
+	}
+	return ""
+}
+
+func (x *ScrapeTarget) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+func (x *ScrapeTarget) GetRemedy() string {
+	if x != nil {
+		return x.Remedy
+	}
+	return ""
+}
+
 var File_tarn_v1_monitoring_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_monitoring_proto_rawDesc = "" +
@@ -278,9 +486,22 @@ const file_tarn_v1_monitoring_proto_rawDesc = "" +
 	"\x06points\x18\x03 \x03(\v2\x11.tarn.v1.LagPointR\x06points\"]\n" +
 	"\bLagPoint\x12+\n" +
 	"\x03lag\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03lag\x12$\n" +
-	"\x0elag_is_minimum\x18\x02 \x01(\bR\flagIsMinimum2X\n" +
+	"\x0elag_is_minimum\x18\x02 \x01(\bR\flagIsMinimum\"\x1a\n" +
+	"\x18ListScrapeTargetsRequest\"s\n" +
+	"\x19ListScrapeTargetsResponse\x12/\n" +
+	"\atargets\x18\x01 \x03(\v2\x15.tarn.v1.ScrapeTargetR\atargets\x12%\n" +
+	"\x0enode_addresses\x18\x02 \x03(\tR\rnodeAddresses\"\x18\n" +
+	"\x16GetScrapeTargetRequest\"\x93\x01\n" +
+	"\fScrapeTarget\x12\x10\n" +
+	"\x03job\x18\x01 \x01(\tR\x03job\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12+\n" +
+	"\x11availability_zone\x18\x03 \x01(\tR\x10availabilityZone\x12\x18\n" +
+	"\aaddress\x18\x04 \x01(\tR\aaddress\x12\x16\n" +
+	"\x06remedy\x18\x05 \x01(\tR\x06remedy2\xff\x01\n" +
 	"\x11MonitoringService\x12C\n" +
-	"\rGetLagHistory\x12\x1d.tarn.v1.GetLagHistoryRequest\x1a\x13.tarn.v1.LagHistoryB\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
+	"\rGetLagHistory\x12\x1d.tarn.v1.GetLagHistoryRequest\x1a\x13.tarn.v1.LagHistory\x12Z\n" +
+	"\x11ListScrapeTargets\x12!.tarn.v1.ListScrapeTargetsRequest\x1a\".tarn.v1.ListScrapeTargetsResponse\x12I\n" +
+	"\x0fGetScrapeTarget\x12\x1f.tarn.v1.GetScrapeTargetRequest\x1a\x15.tarn.v1.ScrapeTargetB\x1bZ\x19tarn/proto/tarn/v1;tarnv1b\x06proto3"
 
 var (
 	file_tarn_v1_monitoring_proto_rawDescOnce sync.Once
@@ -294,29 +515,38 @@ func file_tarn_v1_monitoring_proto_rawDescGZIP() []byte {
 	return file_tarn_v1_monitoring_proto_rawDescData
 }
 
-var file_tarn_v1_monitoring_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_tarn_v1_monitoring_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_tarn_v1_monitoring_proto_goTypes = []any{
-	(*GetLagHistoryRequest)(nil),  // 0: tarn.v1.GetLagHistoryRequest
-	(*LagHistory)(nil),            // 1: tarn.v1.LagHistory
-	(*ReplicaLagHistory)(nil),     // 2: tarn.v1.ReplicaLagHistory
-	(*LagPoint)(nil),              // 3: tarn.v1.LagPoint
-	(*timestamppb.Timestamp)(nil), // 4: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 5: google.protobuf.Duration
+	(*GetLagHistoryRequest)(nil),      // 0: tarn.v1.GetLagHistoryRequest
+	(*LagHistory)(nil),                // 1: tarn.v1.LagHistory
+	(*ReplicaLagHistory)(nil),         // 2: tarn.v1.ReplicaLagHistory
+	(*LagPoint)(nil),                  // 3: tarn.v1.LagPoint
+	(*ListScrapeTargetsRequest)(nil),  // 4: tarn.v1.ListScrapeTargetsRequest
+	(*ListScrapeTargetsResponse)(nil), // 5: tarn.v1.ListScrapeTargetsResponse
+	(*GetScrapeTargetRequest)(nil),    // 6: tarn.v1.GetScrapeTargetRequest
+	(*ScrapeTarget)(nil),              // 7: tarn.v1.ScrapeTarget
+	(*timestamppb.Timestamp)(nil),     // 8: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),       // 9: google.protobuf.Duration
 }
 var file_tarn_v1_monitoring_proto_depIdxs = []int32{
-	4, // 0: tarn.v1.LagHistory.since:type_name -> google.protobuf.Timestamp
-	5, // 1: tarn.v1.LagHistory.interval:type_name -> google.protobuf.Duration
-	5, // 2: tarn.v1.LagHistory.rpo:type_name -> google.protobuf.Duration
-	2, // 3: tarn.v1.LagHistory.replicas:type_name -> tarn.v1.ReplicaLagHistory
-	3, // 4: tarn.v1.ReplicaLagHistory.points:type_name -> tarn.v1.LagPoint
-	5, // 5: tarn.v1.LagPoint.lag:type_name -> google.protobuf.Duration
-	0, // 6: tarn.v1.MonitoringService.GetLagHistory:input_type -> tarn.v1.GetLagHistoryRequest
-	1, // 7: tarn.v1.MonitoringService.GetLagHistory:output_type -> tarn.v1.LagHistory
-	7, // [7:8] is the sub-list for method output_type
-	6, // [6:7] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	8,  // 0: tarn.v1.LagHistory.since:type_name -> google.protobuf.Timestamp
+	9,  // 1: tarn.v1.LagHistory.interval:type_name -> google.protobuf.Duration
+	9,  // 2: tarn.v1.LagHistory.rpo:type_name -> google.protobuf.Duration
+	2,  // 3: tarn.v1.LagHistory.replicas:type_name -> tarn.v1.ReplicaLagHistory
+	3,  // 4: tarn.v1.ReplicaLagHistory.points:type_name -> tarn.v1.LagPoint
+	9,  // 5: tarn.v1.LagPoint.lag:type_name -> google.protobuf.Duration
+	7,  // 6: tarn.v1.ListScrapeTargetsResponse.targets:type_name -> tarn.v1.ScrapeTarget
+	0,  // 7: tarn.v1.MonitoringService.GetLagHistory:input_type -> tarn.v1.GetLagHistoryRequest
+	4,  // 8: tarn.v1.MonitoringService.ListScrapeTargets:input_type -> tarn.v1.ListScrapeTargetsRequest
+	6,  // 9: tarn.v1.MonitoringService.GetScrapeTarget:input_type -> tarn.v1.GetScrapeTargetRequest
+	1,  // 10: tarn.v1.MonitoringService.GetLagHistory:output_type -> tarn.v1.LagHistory
+	5,  // 11: tarn.v1.MonitoringService.ListScrapeTargets:output_type -> tarn.v1.ListScrapeTargetsResponse
+	7,  // 12: tarn.v1.MonitoringService.GetScrapeTarget:output_type -> tarn.v1.ScrapeTarget
+	10, // [10:13] is the sub-list for method output_type
+	7,  // [7:10] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_monitoring_proto_init() }
@@ -330,7 +560,7 @@ func file_tarn_v1_monitoring_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_monitoring_proto_rawDesc), len(file_tarn_v1_monitoring_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -36,6 +36,12 @@ const (
 	// MonitoringServiceGetLagHistoryProcedure is the fully-qualified name of the MonitoringService's
 	// GetLagHistory RPC.
 	MonitoringServiceGetLagHistoryProcedure = "/tarn.v1.MonitoringService/GetLagHistory"
+	// MonitoringServiceListScrapeTargetsProcedure is the fully-qualified name of the
+	// MonitoringService's ListScrapeTargets RPC.
+	MonitoringServiceListScrapeTargetsProcedure = "/tarn.v1.MonitoringService/ListScrapeTargets"
+	// MonitoringServiceGetScrapeTargetProcedure is the fully-qualified name of the MonitoringService's
+	// GetScrapeTarget RPC.
+	MonitoringServiceGetScrapeTargetProcedure = "/tarn.v1.MonitoringService/GetScrapeTarget"
 )
 
 // MonitoringServiceClient is a client for the tarn.v1.MonitoringService service.
@@ -43,6 +49,11 @@ type MonitoringServiceClient interface {
 	// GetLagHistory returns the lag of a share's replicas during the last six hours. Only the leader
 	// answers. It keeps the points in memory, so a new leader begins without any.
 	GetLagHistory(context.Context, *v1.GetLagHistoryRequest) (*v1.LagHistory, error)
+	// ListScrapeTargets returns the admin listeners of all nodes and agents. Any node answers, also without
+	// a leader. GET /prometheus/targets gives the same in the format of Prometheus' HTTP service discovery.
+	ListScrapeTargets(context.Context, *v1.ListScrapeTargetsRequest) (*v1.ListScrapeTargetsResponse, error)
+	// GetScrapeTarget returns the admin listener of the node that is called. For control-plane nodes only.
+	GetScrapeTarget(context.Context, *v1.GetScrapeTargetRequest) (*v1.ScrapeTarget, error)
 }
 
 // NewMonitoringServiceClient constructs a client for the tarn.v1.MonitoringService service. By
@@ -62,12 +73,26 @@ func NewMonitoringServiceClient(httpClient connect.HTTPClient, baseURL string, o
 			connect.WithSchema(monitoringServiceMethods.ByName("GetLagHistory")),
 			connect.WithClientOptions(opts...),
 		),
+		listScrapeTargets: connect.NewClient[v1.ListScrapeTargetsRequest, v1.ListScrapeTargetsResponse](
+			httpClient,
+			baseURL+MonitoringServiceListScrapeTargetsProcedure,
+			connect.WithSchema(monitoringServiceMethods.ByName("ListScrapeTargets")),
+			connect.WithClientOptions(opts...),
+		),
+		getScrapeTarget: connect.NewClient[v1.GetScrapeTargetRequest, v1.ScrapeTarget](
+			httpClient,
+			baseURL+MonitoringServiceGetScrapeTargetProcedure,
+			connect.WithSchema(monitoringServiceMethods.ByName("GetScrapeTarget")),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
 // monitoringServiceClient implements MonitoringServiceClient.
 type monitoringServiceClient struct {
-	getLagHistory *connect.Client[v1.GetLagHistoryRequest, v1.LagHistory]
+	getLagHistory     *connect.Client[v1.GetLagHistoryRequest, v1.LagHistory]
+	listScrapeTargets *connect.Client[v1.ListScrapeTargetsRequest, v1.ListScrapeTargetsResponse]
+	getScrapeTarget   *connect.Client[v1.GetScrapeTargetRequest, v1.ScrapeTarget]
 }
 
 // GetLagHistory calls tarn.v1.MonitoringService.GetLagHistory.
@@ -79,11 +104,34 @@ func (c *monitoringServiceClient) GetLagHistory(ctx context.Context, req *v1.Get
 	return nil, err
 }
 
+// ListScrapeTargets calls tarn.v1.MonitoringService.ListScrapeTargets.
+func (c *monitoringServiceClient) ListScrapeTargets(ctx context.Context, req *v1.ListScrapeTargetsRequest) (*v1.ListScrapeTargetsResponse, error) {
+	response, err := c.listScrapeTargets.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
+// GetScrapeTarget calls tarn.v1.MonitoringService.GetScrapeTarget.
+func (c *monitoringServiceClient) GetScrapeTarget(ctx context.Context, req *v1.GetScrapeTargetRequest) (*v1.ScrapeTarget, error) {
+	response, err := c.getScrapeTarget.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // MonitoringServiceHandler is an implementation of the tarn.v1.MonitoringService service.
 type MonitoringServiceHandler interface {
 	// GetLagHistory returns the lag of a share's replicas during the last six hours. Only the leader
 	// answers. It keeps the points in memory, so a new leader begins without any.
 	GetLagHistory(context.Context, *v1.GetLagHistoryRequest) (*v1.LagHistory, error)
+	// ListScrapeTargets returns the admin listeners of all nodes and agents. Any node answers, also without
+	// a leader. GET /prometheus/targets gives the same in the format of Prometheus' HTTP service discovery.
+	ListScrapeTargets(context.Context, *v1.ListScrapeTargetsRequest) (*v1.ListScrapeTargetsResponse, error)
+	// GetScrapeTarget returns the admin listener of the node that is called. For control-plane nodes only.
+	GetScrapeTarget(context.Context, *v1.GetScrapeTargetRequest) (*v1.ScrapeTarget, error)
 }
 
 // NewMonitoringServiceHandler builds an HTTP handler from the service implementation. It returns
@@ -99,10 +147,26 @@ func NewMonitoringServiceHandler(svc MonitoringServiceHandler, opts ...connect.H
 		connect.WithSchema(monitoringServiceMethods.ByName("GetLagHistory")),
 		connect.WithHandlerOptions(opts...),
 	)
+	monitoringServiceListScrapeTargetsHandler := connect.NewUnaryHandlerSimple(
+		MonitoringServiceListScrapeTargetsProcedure,
+		svc.ListScrapeTargets,
+		connect.WithSchema(monitoringServiceMethods.ByName("ListScrapeTargets")),
+		connect.WithHandlerOptions(opts...),
+	)
+	monitoringServiceGetScrapeTargetHandler := connect.NewUnaryHandlerSimple(
+		MonitoringServiceGetScrapeTargetProcedure,
+		svc.GetScrapeTarget,
+		connect.WithSchema(monitoringServiceMethods.ByName("GetScrapeTarget")),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/tarn.v1.MonitoringService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case MonitoringServiceGetLagHistoryProcedure:
 			monitoringServiceGetLagHistoryHandler.ServeHTTP(w, r)
+		case MonitoringServiceListScrapeTargetsProcedure:
+			monitoringServiceListScrapeTargetsHandler.ServeHTTP(w, r)
+		case MonitoringServiceGetScrapeTargetProcedure:
+			monitoringServiceGetScrapeTargetHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -114,4 +178,12 @@ type UnimplementedMonitoringServiceHandler struct{}
 
 func (UnimplementedMonitoringServiceHandler) GetLagHistory(context.Context, *v1.GetLagHistoryRequest) (*v1.LagHistory, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.MonitoringService.GetLagHistory is not implemented"))
+}
+
+func (UnimplementedMonitoringServiceHandler) ListScrapeTargets(context.Context, *v1.ListScrapeTargetsRequest) (*v1.ListScrapeTargetsResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.MonitoringService.ListScrapeTargets is not implemented"))
+}
+
+func (UnimplementedMonitoringServiceHandler) GetScrapeTarget(context.Context, *v1.GetScrapeTargetRequest) (*v1.ScrapeTarget, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("tarn.v1.MonitoringService.GetScrapeTarget is not implemented"))
 }
