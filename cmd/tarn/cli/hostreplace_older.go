@@ -27,6 +27,9 @@ func (c *hostReplace) moveAll(ctx context.Context, a *app, r workflow.Replacemen
 	}
 	next := make([]*tarnv1.Replica, len(leaving))
 	for i, replica := range leaving {
+		if err := c.awaitSource(ctx, a, replica.GetShareId()); err != nil {
+			return err
+		}
 		if next[i], err = workflow.EnsureReplicaOn(ctx, a.api, &tarnv1.CreateReplicaRequest{ShareId: replica.GetShareId()}, r.By, r.Pool); err != nil {
 			return fmt.Errorf("share %s: %w", replica.GetShareId(), err)
 		}
@@ -41,6 +44,15 @@ func (c *hostReplace) moveAll(ctx context.Context, a *app, r workflow.Replacemen
 		now, err := a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: old.GetId()})
 		return drainProgress(now, max(old.GetReplicaCount(), 1)), err
 	})
+}
+
+// awaitSource waits until a share that has just failed over is available, since it gets no replica before.
+func (c *hostReplace) awaitSource(ctx context.Context, a *app, shareID string) error {
+	s, err := a.share(ctx, shareID)
+	if s.GetStatus() == tarnv1.Status_STATUS_REPLICATION_CHANGE {
+		_, err = awaitAvailable(ctx, a, waitFlags{Timeout: c.Timeout}, "share "+shareID, shareID, a.api.Shares.GetShare)
+	}
+	return err
 }
 
 func (c *hostReplace) move(ctx context.Context, a *app, old, next *tarnv1.Replica, lost bool) error {
