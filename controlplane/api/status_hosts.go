@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/controlplane/observe"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -125,7 +126,7 @@ func (t *tally) checkPool(h *tarnv1.Host, p *tarnv1.Pool, seen *observe.HostSeen
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_POOL_UNHEALTHY, about: about, since: timestampOrNil(seen.LostPools[p.GetName()]), command: "tarn doctor"},
 			"pool %s of host %s is %s: `tarn doctor` there says what to do", p.GetName(), h.GetName(), health)
 	}
-	if _, lost := seen.PoolLost(p.GetName()); !lost && free < total*float64(max(10, p.GetReservedPercentage()))/100 {
+	if _, lost := seen.PoolLost(p.GetName()); !lost && display.NearlyFull(p, free, total) {
 		t.addProblem(finding{kind: tarnv1.ProblemKind_PROBLEM_KIND_POOL_NEARLY_FULL, about: about, command: "tarn runbook full pool"},
 			"pool %s of host %s has %.1f of %.1f GiB free: see `tarn runbook full pool`", p.GetName(), h.GetName(), free, total)
 	}

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -169,4 +171,60 @@ func Problems(s *tarnv1.ClusterStatus, severity tarnv1.Severity) (n int32) {
 		}
 	}
 	return n
+}
+
+// Event describes the present state of an event's record.
+func Event(e *tarnv1.Event) string {
+	switch r := e.GetRecord().(type) {
+	case *tarnv1.Event_Share:
+		return Truncated(r.Share.GetName()) + ": " + Enum(r.Share.GetStatus())
+	case *tarnv1.Event_Replica:
+		return r.Replica.GetAvailabilityZone() + ": " + Enum(r.Replica.GetStatus()) + ", " + Enum(r.Replica.GetReplicaState())
+	case *tarnv1.Event_Snapshot:
+		return Truncated(r.Snapshot.GetName()) + ": " + Enum(r.Snapshot.GetStatus())
+	case *tarnv1.Event_Message:
+		return r.Message.GetUserMessage()
+	case *tarnv1.Event_Host:
+		return r.Host.GetName() + ": " + Enum(r.Host.GetState())
+	}
+	return "deleted"
+}
+
+// NearlyFull reports whether a pool with the given space has less than a tenth of it free, or less than
+// its reserve.
+func NearlyFull(p *tarnv1.Pool, free, total float64) bool {
+	return free < total*float64(max(10, p.GetReservedPercentage()))/100
+}
+
+// FailoverLoss describes the writes that a forced promotion would lose: those of the time behind
+// before the last contact. It returns "" if the loss is unknown.
+func FailoverLoss(behind *durationpb.Duration, loss *tarnv1.LossReport) string {
+	if loss == nil {
+		return ""
+	}
+	text := "the last " + Duration(behind)
+	if loss.GetLastContact() == nil { // the host may have been off for most of that time
+		text = "what was written after " + Stamp(loss.GetKeptCreatedAt())
+	}
+	if n := len(loss.GetLostSnapshots()); n > 0 {
+		text += ", " + Plural(n, "snapshot")
+	}
+	return text
+}
+
+// PromotionStep describes a step of a promotion.
+func PromotionStep(kind tarnv1.PromotionStepKind) string {
+	switch kind {
+	case tarnv1.PromotionStepKind_PROMOTION_STEP_KIND_CATCH_UP:
+		return "target catches up before anything stops"
+	case tarnv1.PromotionStepKind_PROMOTION_STEP_KIND_STOP_OWNER:
+		return "stopping writes on the old active"
+	case tarnv1.PromotionStepKind_PROMOTION_STEP_KIND_SEAL:
+		return "sealing the target"
+	case tarnv1.PromotionStepKind_PROMOTION_STEP_KIND_AWAIT_PROOF:
+		return "waiting for proof that the old active has stopped"
+	case tarnv1.PromotionStepKind_PROMOTION_STEP_KIND_LAST_SNAPSHOT:
+		return "target catches up with the last snapshot"
+	}
+	return Enum(kind)
 }

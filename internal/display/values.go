@@ -110,3 +110,14 @@ func Plural(n int, noun string) string {
 	}
 	return fmt.Sprintf("%d %ss", n, noun)
 }
+
+// widestName is the longest name that lists show in full, in characters.
+const widestName = 40
+
+// Truncated cuts a name to widestName, so that one long name does not widen a whole list.
+func Truncated(name string) string {
+	if text := []rune(name); len(text) > widestName {
+		return string(text[:widestName-1]) + "…"
+	}
+	return name
+}

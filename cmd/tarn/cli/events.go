@@ -9,6 +9,7 @@ import (
 
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -24,24 +25,8 @@ var eventView = view[*tarnv1.Event]{
 		{"AT", func(e *tarnv1.Event) string { return stampText(e.GetAt()) }},
 		{"TYPE", (*tarnv1.Event).GetType},
 		{"ID", (*tarnv1.Event).GetId},
-		{"NOW", eventText},
+		{"NOW", display.Event},
 	},
-}
-
-func eventText(e *tarnv1.Event) string {
-	switch r := e.GetRecord().(type) {
-	case *tarnv1.Event_Share:
-		return truncated((*tarnv1.Share).GetName)(r.Share) + ": " + enumText(r.Share.GetStatus())
-	case *tarnv1.Event_Replica:
-		return r.Replica.GetAvailabilityZone() + ": " + enumText(r.Replica.GetStatus()) + ", " + enumText(r.Replica.GetReplicaState())
-	case *tarnv1.Event_Snapshot:
-		return truncated((*tarnv1.Snapshot).GetName)(r.Snapshot) + ": " + enumText(r.Snapshot.GetStatus())
-	case *tarnv1.Event_Message:
-		return r.Message.GetUserMessage()
-	case *tarnv1.Event_Host:
-		return r.Host.GetName() + ": " + enumText(r.Host.GetState())
-	}
-	return "deleted"
 }
 
 // pollEvents is the timeout of the long poll for new events.
@@ -82,7 +67,7 @@ func (c *eventsCmd) Run(ctx context.Context, a *app, api *client.Client) (err er
 // event whose text equals the previous text for the same record; last holds those texts by id.
 func (a *app) printEvents(list []*tarnv1.Event, last map[string]string) error {
 	for _, e := range list {
-		text := command.Printable(eventText(e))
+		text := command.Printable(display.Event(e))
 		switch {
 		case a.Quiet:
 			fmt.Fprintln(a.stdout, e.GetId())

@@ -14,6 +14,7 @@ import (
 	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	"tarn/controlplane/workflow"
+	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -95,17 +96,7 @@ var shareFailoverView = view[*tarnv1.ShareFailover]{
 }
 
 func failoverLoss(s *tarnv1.ShareFailover) string {
-	if s.GetLoss() == nil {
-		return ""
-	}
-	text := "the last " + durationText(s.GetBehind())
-	if l := s.GetLoss(); l.GetLastContact() == nil { // the host may have been off for most of that time
-		text = "what was written after " + stampText(l.GetKeptCreatedAt())
-	}
-	if n := len(s.GetLoss().GetLostSnapshots()); n > 0 {
-		text += ", " + command.Plural(n, "snapshot")
-	}
-	return text
+	return display.FailoverLoss(s.GetBehind(), s.GetLoss())
 }
 
 func (p *failoverPlan) print(a *app, attested bool) error {

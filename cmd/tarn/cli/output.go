@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"tarn/cmd/tarn/command"
+	"tarn/internal/display"
 )
 
 // column is one column of a list, or one row in the display of a single record.
@@ -81,19 +82,9 @@ func (v view[T]) printAnswer(a *app, item T, err error) error {
 	return v.printOne(a, a.stdout, item)
 }
 
-// widestName is the longest name that lists show in full, in characters. -o json never truncates.
-const widestName = 40
-
-// truncated wraps a cell function and cuts its result to widestName, so that one long name does not
-// widen the whole list.
+// truncated wraps a cell function and cuts a long result. -o json never truncates.
 func truncated[T any](name func(T) string) func(T) string {
-	return func(item T) string {
-		text := []rune(name(item))
-		if len(text) <= widestName {
-			return string(text)
-		}
-		return string(text[:widestName-1]) + "…"
-	}
+	return func(item T) string { return display.Truncated(name(item)) }
 }
 
 func heads[T any](cols []column[T]) []string {

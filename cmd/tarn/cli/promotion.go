@@ -11,6 +11,7 @@ import (
 	"connectrpc.com/connect"
 
 	"tarn/cmd/tarn/command"
+	"tarn/internal/display"
 	"tarn/internal/promotion"
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -76,21 +77,13 @@ func promotionProgress(op *tarnv1.Promotion, r *tarnv1.Replica) (progress, error
 
 // stepProgress describes the step of a running promotion.
 func stepProgress(op *tarnv1.Promotion, r *tarnv1.Replica) progress {
-	out := progress{text: "target catches up with the last snapshot", fraction: -1}
-	switch step, waits := promotion.Step(op), notableWait(op); {
-	case waits != "":
-		out.text = "waits for " + command.Printable(waits)
-	case step == tarnv1.PromotionStepKind_PROMOTION_STEP_KIND_CATCH_UP:
-		out.text = "target catches up before anything stops"
-		if lag := r.GetObserved().GetLag(); lag != nil {
-			out.figures = ", " + durationText(lag) + " behind"
-		}
-	case step == tarnv1.PromotionStepKind_PROMOTION_STEP_KIND_STOP_OWNER:
-		out.text = "stopping writes on the old active"
-	case step == tarnv1.PromotionStepKind_PROMOTION_STEP_KIND_SEAL:
-		out.text = "sealing the target"
-	case step == tarnv1.PromotionStepKind_PROMOTION_STEP_KIND_AWAIT_PROOF:
-		out.text = "waiting for proof that the old active has stopped"
+	if waits := notableWait(op); waits != "" {
+		return progress{text: "waits for " + command.Printable(waits), fraction: -1}
+	}
+	step := promotion.Step(op)
+	out := progress{text: display.PromotionStep(step), fraction: -1}
+	if lag := r.GetObserved().GetLag(); lag != nil && step == tarnv1.PromotionStepKind_PROMOTION_STEP_KIND_CATCH_UP {
+		out.figures = ", " + durationText(lag) + " behind"
 	}
 	return out
 }
