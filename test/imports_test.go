@@ -15,7 +15,7 @@ import (
 var arrows = map[string][]string{
 	// controlplane/backup, controlplane/audit: saved states and audit files are read without a cluster.
 	"cmd/tarn": {"cmd/tarn", "controlplane", "controlplane/audit", "controlplane/backup", "controlplane/client", "controlplane/identity", "controlplane/problem", "controlplane/schedule", "controlplane/workflow",
-		"agent", "agent/lease", "zfs/dirzfs", "metrics", "docs", "proto/tarn/v1"},
+		"controlplane/web", "agent", "agent/lease", "zfs/dirzfs", "metrics", "docs", "proto/tarn/v1"},
 	"docs":                {},
 	"controlplane/pair":   {"controlplane/consensus", "proto/tarn/v1"},
 	"controlplane/notify": {"raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
@@ -25,12 +25,13 @@ var arrows = map[string][]string{
 	"controlplane/gate": {"controlplane/audit", "controlplane/keystone", "controlplane/client", "controlplane/consensus", "controlplane/identity", "controlplane/policy", "controlplane/schedule",
 		"raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
 	"controlplane/api": {"controlplane/gate", "controlplane/notify", "controlplane/problem", "controlplane/audit", "controlplane/backup", "controlplane/consensus", "controlplane/identity", "controlplane/observe", "controlplane/assignment",
-		"controlplane/reconcile", "controlplane/schedule", "controlplane/client", "controlplane/policy", "controlplane/identityv3", "controlplane/manila", "controlplane/workflow", "raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
+		"controlplane/reconcile", "controlplane/schedule", "controlplane/client", "controlplane/policy", "controlplane/identityv3", "controlplane/manila", "controlplane/web", "controlplane/workflow", "raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
 	"controlplane/api/apitest": {"controlplane/api", "controlplane/audit", "controlplane/client", "controlplane/consensus", "controlplane/gate", "controlplane/identity", "controlplane/observe",
 		"controlplane/policy", "controlplane/reconcile", "raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
 	"controlplane/identityv3": {"controlplane/policy", "proto/tarn/v1"}, // a client of the services: it has no way to the state
 	"controlplane/manila":     {"controlplane/client", "proto/tarn/v1"}, // a client of the services: it has no way to the state
 	"controlplane/workflow":   {"controlplane/client", "proto/tarn/v1"}, // a client of the services: it has no way to the state
+	"controlplane/web":        {"controlplane/client", "proto/tarn/v1"}, // a client of the services: it has no way to the state
 	"controlplane/keystone":   {},                                       // it asks another service, and knows nothing of this one
 	"controlplane/policy":     {},
 	"controlplane/problem":    {"proto/tarn/v1"},

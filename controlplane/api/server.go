@@ -148,9 +148,9 @@ func (c *Config) check() error {
 	return nil
 }
 
-// New returns the handler for all services of tarn.v1 and for Manila's API. Serve it over TLS that
-// verifies client certificates if they are given. Except for Join, it refuses a caller without a
-// certificate or token before reading the request.
+// New returns the handler for all services of tarn.v1, Manila's API and the pages. Serve it over TLS
+// that verifies client certificates if they are given. Except for Join and logins, it refuses a caller
+// without a certificate or token before reading the request.
 func New(cfg Config) (http.Handler, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
@@ -169,7 +169,7 @@ func New(cfg Config) (http.Handler, error) {
 	if cfg.Reflection {
 		mountReflection(mux)
 	}
-	return withOpenStackAPIs(g, cfg.State, g.Handler(mux)), nil
+	return withOtherAPIs(g, cfg.State, g.Handler(mux))
 }
 
 func mount(mux *http.ServeMux, c *core, g *gate.Gate) {

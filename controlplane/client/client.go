@@ -170,11 +170,18 @@ func New(cfg Config) (*Client, error) {
 }
 
 func assemble(transport *http.Transport, follow *follower) *Client {
-	caller := targeted{transport}
-	// The host part is replaced per attempt by targeted.
+	c := Over(targeted{transport}, connect.WithInterceptors(follow))
+	c.nodes, c.transport = follow.nodes, transport
+	return c
+}
+
+// Over returns a client that sends each call to caller once, for example to a handler of the same
+// process. It knows no nodes and has no connections: use only its services.
+func Over(caller connect.HTTPClient, options ...connect.ClientOption) *Client {
+	// The host part is never resolved: caller decides where a request goes.
 	const base = "https://control-plane"
 	opts := connect.WithClientOptions(
-		connect.WithInterceptors(follow),
+		connect.WithClientOptions(options...),
 		connect.WithReadMaxBytes(maxResponse),
 		// Nodes are near each other: compressing costs more than it saves.
 		connect.WithAcceptCompression("gzip", nil, nil),
@@ -197,7 +204,6 @@ func assemble(transport *http.Transport, follow *follower) *Client {
 		Operator:    tarnv1connect.NewOperatorServiceClient(caller, base, opts),
 		Agent:       tarnv1connect.NewAgentServiceClient(caller, base, opts),
 		Join:        tarnv1connect.NewJoinServiceClient(caller, base, opts),
-		nodes:       follow.nodes, transport: transport,
 	}
 }
 

@@ -45,6 +45,7 @@ type root struct {
 	Notify           notifyCmd   `cmd:"" help:"Receivers of notifications: mail, webhooks, ntfy and heartbeats."`
 	Operator         operatorCmd `cmd:"" help:"Administration of the control plane."`
 	Status           statusCmd   `cmd:"" help:"Show the health of the cluster, its shares and their replication lag."`
+	UI               uiCmd       `cmd:"" name:"ui" help:"Serve the web pages on loopback with your credentials, and print a link that logs in once."`
 	Check            checkCmd    `cmd:"" help:"Check the cluster for Nagios, Icinga or cron. Exit codes: 0 (OK), 1 (warning), 2 (critical), 3 (unknown). With -q it prints nothing if all is well."`
 
 	Prometheus prometheusCmd `cmd:"" help:"Print a scrape configuration with which Prometheus finds all nodes and agents."`

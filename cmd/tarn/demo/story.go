@@ -104,7 +104,7 @@ func (s *story) close(ctx context.Context, failed bool) error {
 		return nil
 	}
 	if s.cfg.Keep {
-		s.say("the cluster goes on running: export TARN_CONFIG=%s; tarn dev down ends it", s.cluster.ClientConfig())
+		s.say("the cluster goes on running: export TARN_CONFIG=%s; tarn ui opens its web pages; tarn dev down ends it", s.cluster.ClientConfig())
 		return nil
 	}
 	s.title("Stop everything and clean up")

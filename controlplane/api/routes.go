@@ -8,11 +8,16 @@ import (
 	"tarn/controlplane/gate"
 	"tarn/controlplane/identityv3"
 	"tarn/controlplane/manila"
+	"tarn/controlplane/web"
 )
 
-// withOpenStackAPIs returns a handler that routes by path to the Identity API, Manila's API, the event
-// streams, Prometheus' discovery, or services. The others call services on behalf of their callers.
-func withOpenStackAPIs(g *gate.Gate, state gate.State, services http.Handler) http.Handler {
+// withOtherAPIs returns a handler that routes by path to the Identity API, Manila's API, the pages, the
+// event streams, Prometheus' discovery, or services. The others call services on behalf of their callers.
+func withOtherAPIs(g *gate.Gate, state gate.State, services http.Handler) (http.Handler, error) {
+	pages, err := web.NewNode(web.Config{API: services, Guess: g.Guess})
+	if err != nil {
+		return nil, err
+	}
 	watching, watcher := newWatcher(state, services)
 	login := identityv3.New(identityv3.Config{API: services, Guess: g.Guess})
 	shares := manila.New(manila.Config{API: services, Caller: func(r *http.Request) (manila.Caller, error) {
@@ -25,6 +30,8 @@ func withOpenStackAPIs(g *gate.Gate, state gate.State, services http.Handler) ht
 			login.ServeHTTP(w, r)
 		case manila.Handles(r.URL.Path):
 			shares.ServeHTTP(w, r)
+		case web.Handles(r.URL.Path):
+			pages.ServeHTTP(w, r)
 		case strings.HasPrefix(r.URL.Path, watching):
 			watcher.ServeHTTP(w, r)
 		case r.URL.Path == client.DiscoveryPath:
@@ -32,5 +39,5 @@ func withOpenStackAPIs(g *gate.Gate, state gate.State, services http.Handler) ht
 		default:
 			services.ServeHTTP(w, r)
 		}
-	})
+	}), nil
 }

@@ -1,0 +1,126 @@
+package web
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/google/uuid"
+
+	"tarn/internal/display"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+const (
+	// logRows is the number of events or audit records on a page.
+	logRows = 50
+	// eventWindow is the number of the newest log entries whose events the page reads, unless it is
+	// about one share.
+	eventWindow = 1000
+)
+
+// eventRow is an event with the name of its share.
+type eventRow struct {
+	*tarnv1.Event
+	// ShareID and ShareName are empty for the event of a host or of a deleted share.
+	ShareID, ShareName, Text string
+}
+
+func loadEvents(v *visit) (any, error) {
+	inv, err := v.inventory()
+	if err != nil {
+		return nil, err
+	}
+	events, err := shared(v, &v.events, v.Query("share"), v.listEvents)
+	if err != nil {
+		return nil, err
+	}
+	var rows []eventRow
+	kind, filter, seen := v.Query("type"), strings.ToLower(v.Query("q")), map[[2]string]bool{}
+	for _, e := range slices.Backward(events) {
+		row, record := eventRow{Event: e, Text: display.Printable(display.Event(e))}, [2]string{e.GetType(), e.GetId()}
+		for _, id := range []string{e.GetId(), e.GetShareId()} {
+			if s := inv.byID[id]; s != nil {
+				row.ShareID, row.ShareName = id, s.Title
+			}
+		}
+		matches := strings.Contains(strings.ToLower(row.ShareName+"\n"+row.Text+"\n"+e.GetId()), filter)
+		if matches && (kind == "" || kind == e.GetType()) && !seen[record] && len(rows) < logRows {
+			rows = append(rows, row)
+		}
+		seen[record] = true
+	}
+	return rows, nil
+}
+
+func (v *visit) listEvents() (all []*tarnv1.Event, err error) {
+	req := &tarnv1.ListEventsRequest{AllProjects: v.AllProjects(), ShareId: v.Query("share")}
+	end := v.status.GetAppliedIndex()
+	if req.ShareId == "" && req.AllProjects {
+		req.AfterIndex = end - min(end, eventWindow)
+	}
+	for {
+		page, err := ask(v.ctx, v.api.Messages.ListEvents, req)
+		all, req.AfterIndex = append(all, page.GetEvents()...), page.GetIndex()
+		if err != nil || len(page.GetEvents()) == 0 || end > 0 && page.GetIndex() >= end {
+			return all, err
+		}
+	}
+}
+
+// auditPage is the content of the audit log's page.
+type auditPage struct {
+	// Records has the newest first.
+	Records []*tarnv1.AuditRecord
+	// Older is the query of the next page, or "".
+	Older  string
+	shares map[string]*shareRow
+}
+
+func loadAudit(v *visit) (any, error) {
+	inv, err := v.inventory()
+	if err != nil {
+		return nil, err
+	}
+	before, _ := strconv.ParseUint(v.Query("before"), 10, 64) // any other text selects the newest
+	list, err := ask(v.ctx, v.api.Operator.ListAuditRecords, &tarnv1.ListAuditRecordsRequest{
+		Consistency: v.consistency(), Limit: logRows, Newest: true, Kept: true, BeforeSeq: before,
+		Actor: v.Query("actor"), Action: v.Query("action"), ObjectId: v.Query("object"),
+	})
+	p := &auditPage{Records: list.GetRecords(), shares: inv.byID}
+	if len(p.Records) == logRows && p.Records[0].GetSeq() > 1 {
+		p.Older = v.With("before", strconv.FormatUint(p.Records[0].GetSeq(), 10))
+	}
+	slices.Reverse(p.Records)
+	return p, err
+}
+
+// ShareName returns the name of a share, or "" if there is none with that id.
+func (p *auditPage) ShareName(id string) string {
+	if s := p.shares[id]; s != nil {
+		return s.Title
+	}
+	return ""
+}
+
+// Actor shortens an actor for a column: it drops a user's id, and the cluster of a certificate.
+func (p *auditPage) Actor(actor string) string {
+	parts := strings.Split(actor, "/")
+	switch last := len(parts) - 1; {
+	case last == 0:
+		return actor
+	case strings.HasPrefix(actor, "user:"):
+		return strings.Join(parts[:last], "/")
+	default:
+		return parts[last-1] + "/" + shortID(parts[last])
+	}
+}
+
+// shortID returns the end of a UUID, because UUIDs of the same time begin alike. It returns any other
+// text whole.
+func shortID(id string) string {
+	if uuid.Validate(id) != nil {
+		return display.Printable(id)
+	}
+	return "…" + id[len(id)-8:]
+}

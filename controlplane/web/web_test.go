@@ -1,0 +1,146 @@
+package web_test
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"testing"
+
+	"tarn/controlplane/api/apitest"
+	"tarn/controlplane/web"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+const loginForm = `name="token"`
+
+func TestSessionEndsWithLogoutAndWithItsToken(t *testing.T) {
+	s := apitest.New(t)
+	op := s.Operator()
+	visitor(s).get("/ui").expect(t, http.StatusOK, loginForm)
+	visitor(s).post("/ui/login", url.Values{"token": {"wrong"}}).expect(t, http.StatusForbidden, loginForm, "token refused")
+	// A certificate is no login: a browser would send it along with every site's requests.
+	newBrowser(t, apitest.HTTPClient(t, s.TLS(apitest.OperatorSubject())), "https://"+s.Addr).get("/ui/").expect(t, http.StatusOK, loginForm)
+
+	secret := token(s, op, "ada", "member", "blue")
+	leaving, staying := loggedIn(s, secret), loggedIn(s, secret)
+	home := leaving.get("/ui/").expect(t, http.StatusOK, "ada", "!"+secret)
+	if policy := home.Header.Get("Content-Security-Policy"); !strings.HasPrefix(policy, "default-src 'none'") || strings.Contains(policy, "unsafe") {
+		t.Errorf("content security policy %q", policy)
+	}
+	cookie := home.Request.Header.Get("Cookie")
+	leaving.post("/ui/logout", nil).expect(t, http.StatusOK, loginForm)
+	visitor(s).get("/ui/", "Cookie", cookie).expect(t, http.StatusOK, loginForm)
+
+	staying.get("/ui/").expect(t, http.StatusOK, "Log out")
+	if _, err := op.Operator.RenewUser(t.Context(), &tarnv1.RenewUserRequest{User: "ada"}); err != nil {
+		t.Fatal(err)
+	}
+	if a := staying.get("/ui/", "HX-Request", "true").expect(t, http.StatusForbidden); a.Header.Get("HX-Refresh") != "true" {
+		t.Error("an open page is not sent to the login")
+	}
+	staying.get("/ui/").expect(t, http.StatusOK, loginForm)
+}
+
+func TestActionNeedsOwnOriginAndThePolicyAndIsAudited(t *testing.T) {
+	s := apitest.New(t)
+	op := s.Operator()
+	share, _ := s.AddPromotableShare(op)
+	page := "/ui/shares/" + share.GetId()
+	member, reader := loggedIn(s, token(s, op, "max", "member", "default")), loggedIn(s, token(s, op, "rita", "reader", "default"))
+	member.get(page).expect(t, http.StatusOK, "Promote…", "Take a snapshot…", "!Resync…")
+	reader.get(page).expect(t, http.StatusOK, "docs", "!…</a>", "!/hosts/")
+	form := member.get(page+"/snapshot").expect(t, http.StatusOK).confirmed(t, "before the upgrade")
+	before := s.Log.Proposals()
+
+	member.post(page+"/snapshot", form, "Sec-Fetch-Site", "same-site").expect(t, http.StatusForbidden)
+	member.post(page+"/snapshot", form, "Origin", "https://elsewhere.example").expect(t, http.StatusForbidden)
+	member.post(page+"/snapshot", url.Values{"request": {"?"}}).expect(t, http.StatusBadRequest, "the form is damaged")
+	reader.post(page+"/snapshot", form).expect(t, http.StatusForbidden, "share_snapshot:create")
+	if s.Log.Proposals() != before {
+		t.Fatal("a refused request has changed the state")
+	}
+	for range 2 { // a second click repeats the request
+		member.post(page+"/snapshot", form, "Sec-Fetch-Site", "same-origin").expect(t, http.StatusOK, `id="snapshots"`)
+	}
+	if list, err := op.Snapshots.ListSnapshots(t.Context(), &tarnv1.ListSnapshotsRequest{}); len(list.GetSnapshots()) != 1 {
+		t.Errorf("snapshots: %v, %v", list, err)
+	}
+	loggedIn(s, token(s, op, "olga", "operator", "")).get("/ui/audit?action=create_snapshot").expect(t, http.StatusOK, "user:max", "before the upgrade", "!create_share")
+
+	s.SetPolicy(`"share_snapshot:create": "role:operator"`)
+	member.get(page).expect(t, http.StatusOK, "Promote…", "!Take a snapshot…")
+}
+
+func TestPagesShowOnlyWhatThePolicyAllows(t *testing.T) {
+	s := apitest.New(t)
+	op := s.Operator()
+	share, _ := s.AddPromotableShare(op)
+	kind, err := op.ShareTypes.GetShareType(t.Context(), &tarnv1.GetRequest{Id: "gold"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	own := s.AddShare(s.Member("blue"), kind, "<script>")
+	operator, member := loggedIn(s, token(s, op, "olga", "operator", "")), loggedIn(s, token(s, op, "max", "member", "blue"))
+	other := loggedIn(s, token(s, op, "gil", "member", "green"))
+	s.Auditor.Take()
+	for _, page := range []string{"/ui/", "/ui/events"} {
+		operator.get(page).expect(t, http.StatusOK, "docs", "&lt;script&gt;", "!<script>")
+		member.get(page).expect(t, http.StatusOK, "!docs", "&lt;script&gt;", "!<script>", "!/hosts/")
+		other.get(page).expect(t, http.StatusOK, "!docs", "!script&gt;")
+	}
+	member.get("/ui/shares/"+own.GetId()).expect(t, http.StatusOK, "&lt;script&gt;", "!<script>")
+	member.get("/ui/shares/"+share.GetId()).expect(t, http.StatusNotFound, "!docs")
+	member.get("/ui/audit").expect(t, http.StatusForbidden)
+	member.get("/ui/nothing").expect(t, http.StatusNotFound)
+	operator.get("/ui/hosts/one").expect(t, http.StatusOK, "tank")
+
+	s.SetPolicy(`{"share:list": "role:operator", "cluster:status": "role:operator"}`)
+	member.get("/ui/").expect(t, http.StatusOK, "The policy hides", "!script&gt;")
+	if refused := s.Auditor.Take(); len(refused) > 0 {
+		t.Errorf("looking at pages was audited as %v", refused)
+	}
+}
+
+func TestUnknownIsNeverGood(t *testing.T) {
+	s := apitest.New(t)
+	op := s.Operator()
+	share, replica := s.AddPromotableShare(op)
+	s.MarkInSync(replica.GetId())
+	// The state says available and in_sync, but no host has reported.
+	loggedIn(s, token(s, op, "max", "member", "default")).get("/ui/").expect(t, http.StatusOK, "docs", `!good"`)
+
+	secret := token(s, op, "olga", "operator", "")
+	s.Log.BecomeFollower()
+	s.Deposed.Store(true)
+	b := loggedIn(s, secret)
+	for _, page := range []string{"", "shares/" + share.GetId(), "hosts/one", "events", "audit"} {
+		b.get("/ui/"+page).expect(t, http.StatusOK, "No node leads", `!good"`, "!…</a>")
+	}
+	visitor(s).post("/ui/login", url.Values{"token": {"wrong"}}).expect(t, http.StatusServiceUnavailable, loginForm)
+}
+
+func TestLinkOnLoopbackLogsInOnce(t *testing.T) {
+	s := apitest.New(t)
+	pages, link, err := web.NewLoopback(s.Operator())
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := httptest.NewServer(pages)
+	defer server.Close()
+	owner, other := newBrowser(t, &http.Client{}, server.URL), newBrowser(t, &http.Client{}, server.URL)
+
+	other.get("/ui/login?code=").expect(t, http.StatusForbidden)
+	other.get(link, "Host", "rebound.example").expect(t, http.StatusMisdirectedRequest)
+	base := owner.get(link).expect(t, http.StatusOK, "operator").Request.URL.Path
+	owner.get(base, "Host", "rebound.example").expect(t, http.StatusMisdirectedRequest)
+	for _, path := range []string{link, "/", "/ui", "/ui/", base, base + "audit"} {
+		other.get(path).expect(t, http.StatusForbidden, "not logged in", "!"+base)
+	}
+	// A server of another user, on another port, gets the cookie only if it knows the path.
+	for _, path := range []string{"/", "/ui/", "/ui/login"} {
+		if sent := owner.http.Jar.Cookies(&url.URL{Scheme: "http", Host: "127.0.0.1:1", Path: path}); len(sent) > 0 {
+			t.Errorf("the cookie is sent to %s", path)
+		}
+	}
+}
