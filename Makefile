@@ -36,6 +36,8 @@ CHAOS_TIME ?= 10m
 CHAOS_API  ?= 5m
 CHAOS_TIMEOUT ?= 24h
 SEED ?=
+SHOTS ?=
+PICTURE ?=
 GOTESTFLAGS ?=
 
 .PHONY: help
@@ -95,6 +97,14 @@ demo-kernel: ## The demo on the kernel's ZFS, in a virtual machine: 12 to 17 min
 e2e: build ## Real binaries on loopback: CLI scripts, 200 shares, chaos, lost control nodes.
 	TARN_E2E=1 go test -count=1 -timeout 30m -v ./test/e2e $(GOTESTFLAGS) -args -chaos $(CHAOS)
 
+.PHONY: test-browser
+test-browser: build ## The web pages in headless Chromium; SHOTS=dir saves screenshots of them all.
+	TARN_E2E=1 TARN_BINARY=$(CURDIR)/$(TARN) go test -count=1 -timeout 20m -v ./test/browser -args -shots '$(abspath $(SHOTS))' -picture '$(PICTURE)'
+
+.PHONY: screenshot
+screenshot: ## Make the picture of the README again.
+	@$(MAKE) test-browser PICTURE=$(CURDIR)/docs/use/pages.png
+
 .PHONY: test-install
 test-install: ## The installation commands of the manual, on machines that boot systemd, as root.
 	@test/install test
@@ -123,7 +133,7 @@ fuzz: ## Run each fuzz target for FUZZTIME.
 
 .PHONY: bench
 bench: ## The figures of docs/reference/benchmarks.md.
-	go test -run "^$$" -bench . -benchtime 1x -timeout 60m ./zfs/dirzfs ./agent/replicate ./controlplane/schedule ./controlplane/reconcile ./controlplane/api ./controlplane/manila ./raftfsm ./controlplane/consensus ./controlplane
+	go test -run "^$$" -bench . -benchtime 1x -timeout 60m ./zfs/dirzfs ./agent/replicate ./controlplane/schedule ./controlplane/reconcile ./controlplane/api ./controlplane/manila ./controlplane/web ./raftfsm ./controlplane/consensus ./controlplane
 
 .PHONY: bench-zfs
 bench-zfs: ## The figures of real ZFS beside the plain pipe, syncoid and zrepl.
