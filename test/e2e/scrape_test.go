@@ -211,7 +211,7 @@ func (c *cluster) prometheus(t *testing.T) *prometheus {
 	}
 	dir := t.TempDir()
 	// The same rules and targets, looked at often enough for a test.
-	rules := strings.ReplaceAll(readText(t, "../../metrics/rules/tarn.rules.yml"), "interval: 15s", "interval: 1s")
+	rules := regexp.MustCompile(`interval: \w+`).ReplaceAllString(readText(t, "../../metrics/rules/tarn.rules.yml"), "interval: 1s")
 	writeFile(t, filepath.Join(dir, "tarn.rules.yml"), rules)
 	config := "global: {scrape_interval: 1s, scrape_timeout: 1s, evaluation_interval: 1s}\nrule_files: [tarn.rules.yml]\n" +
 		strings.ReplaceAll(c.scrapeConfig(dir), "- url:", "- refresh_interval: 5s\n        url:")
