@@ -102,7 +102,7 @@ func (s *site) action(path, name string, plan func(*visit) (*preview, error), ta
 		if !readForm(v.w, v.r, maxForm) {
 			return
 		}
-		if err := v.take(take); err != nil {
+		if err := v.take(name, take); err != nil {
 			show(v, err)
 			return
 		}
@@ -111,12 +111,15 @@ func (s *site) action(path, name string, plan func(*visit) (*preview, error), ta
 	}))
 }
 
-// take calls an action with the request's form, and gives its reason to the audit log.
-func (v *visit) take(action func(context.Context, *client.Client, form) error) error {
+// take calls the action name with the request's form, and gives its reason to the audit log.
+func (v *visit) take(name string, action func(context.Context, *client.Client, form) error) error {
 	field := v.r.PostFormValue
 	f := form{
 		request: field("request"), name: strings.TrimSpace(field("name")), attested: field("attest") != "",
 		reason: strings.TrimSpace(strings.Join(strings.FieldsFunc(field("reason"), unicode.IsControl), " ")),
+	}
+	if f.reason == "" && slices.Contains(v.who.GetReasonRequired(), name) {
+		return connect.NewError(connect.CodeInvalidArgument, errors.New("the policy requires a reason for "+name))
 	}
 	ctx, cancel := context.WithTimeout(v.ctx, 2*nodePatience)
 	defer cancel()

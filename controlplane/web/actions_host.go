@@ -30,7 +30,7 @@ func previewDrain(v *visit) (*preview, error) {
 		Subject: name, Back: "hosts/" + h.GetId(), Title: "Drain " + name, Button: "Drain",
 		Request: &tarnv1.DisableHostRequest{Id: h.GetId()}, Command: "tarn host drain " + name + " --wait", Blockers: h.GetDrainBlockers(),
 		Effects: []string{
-			fmt.Sprintf("The host gets no new replicas, and the %s that it has move to other hosts.", display.Plural(int(h.GetReplicaCount()), "replica")),
+			fmt.Sprintf("The host gets no new replicas. Those that it has, now %d, move to other hosts.", h.GetReplicaCount()),
 			"Active replicas move by planned promotion: writes pause for a moment, and nothing is lost.",
 			"`tarn host enable " + name + "` stops the drain.",
 		},

@@ -23,6 +23,10 @@ func fleet(b *testing.B) (s *apitest.Server, report func()) {
 		id := s.AddHost(fmt.Sprint("host", i), fmt.Sprint("az", i%2))
 		reports[id] = &tarnv1.ReportRequest{HostId: id, SessionId: "first", Full: true}
 	}
+	unlimited := map[string]int64{"shares": -1, "gigabytes": -1, "share_replicas": -1, "replica_gigabytes": -1}
+	if _, err := op.Quotas.UpdateQuota(b.Context(), &tarnv1.QuotaLimits{ProjectId: "default", Limits: unlimited}); err != nil {
+		b.Fatal(err)
+	}
 	kind := s.AddShareType(op, "gold")
 	for i := range 1000 {
 		share := s.AddShare(op, kind, fmt.Sprint("share", i))

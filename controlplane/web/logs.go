@@ -31,7 +31,12 @@ func loadEvents(v *visit) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	events, err := shared(v, &v.events, v.Query("share"), v.listEvents)
+	var events []*tarnv1.Event
+	if v.Query("share") == "" {
+		events, err = shared(v, &v.events, "", v.listEvents)
+	} else { // few events, and a query must not choose the keys of a memo
+		events, err = v.listEvents()
+	}
 	if err != nil {
 		return nil, err
 	}

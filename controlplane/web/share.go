@@ -52,6 +52,9 @@ func loadShare(v *visit) (any, error) {
 	for _, r := range s.Replicas {
 		ids = append(ids, r.GetId())
 	}
+	if s.Served.Tone == critical && s.Owner != nil { // the shares of a silent host have one problem together
+		ids = append(ids, s.Owner.GetHostId())
+	}
 	p := &sharePage{shareRow: s, Problems: v.problemsOf(ids...)}
 	for _, load := range []func(*visit) error{p.loadSnapshots, p.loadRules, p.loadPromotions} {
 		// A public share of another project shows none of these, and older nodes keep no promotions.

@@ -180,11 +180,13 @@ func (v *visit) replicaMark(r *replicaRow) mark {
 	case v.Stale:
 		return v.mark(neutral, word)
 	case r.IsOwner() && !r.Writes && r.Share.Served.Tone != good:
-		return mark{r.Share.Served.Tone, word}
+		return mark{r.Share.Served.Tone, word + ", " + r.Share.Served.Word}
 	case r.Late > 100:
 		return mark{warning, "beyond RPO"}
 	case o.GetError() != nil:
 		return mark{warning, "failing"}
+	case o.GetWaitingFor() != "":
+		return mark{warning, word}
 	case state == tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC:
 		return mark{busy, word}
 	case o.GetReportedAt() == nil || r.Lag == "unknown" || o.GetLagIsMinimum():

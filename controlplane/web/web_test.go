@@ -72,6 +72,21 @@ func TestActionNeedsOwnOriginAndThePolicyAndIsAudited(t *testing.T) {
 	member.get(page).expect(t, http.StatusOK, "Promote…", "!Take a snapshot…")
 }
 
+func TestDrainChangesNothingBeforeItIsConfirmed(t *testing.T) {
+	s := apitest.New(t)
+	op := s.Operator()
+	s.AddPromotableShare(op)
+	s.SetPolicy(`"host:drain": {allow: "role:operator", reason: required}`)
+	b := loggedIn(s, token(s, op, "olga", "operator", ""))
+	before := s.Log.Proposals()
+	preview := b.get("/ui/hosts/one/drain").expect(t, http.StatusOK, "tarn host drain one", " required>", "!hx-get")
+	if s.Log.Proposals() != before {
+		t.Fatal("the preview has changed the state")
+	}
+	b.post("/ui/hosts/one/drain", preview.confirmed(t, "")).expect(t, http.StatusBadRequest, "reason")
+	b.post("/ui/hosts/one/drain", preview.confirmed(t, "new disks")).expect(t, http.StatusOK, "draining", "new disks")
+}
+
 func TestPagesShowOnlyWhatThePolicyAllows(t *testing.T) {
 	s := apitest.New(t)
 	op := s.Operator()

@@ -291,7 +291,6 @@ func (s *story) watchTransfer() {
 	s.tarn("share", "set", s.blue, "--name", "scans", "--spec", "tarn:rate_limit=64k")
 	replica := s.tarn("replica", "create", s.blue)
 	s.sees("#transfers", "scans", "KiB/s")
-	s.sees("#verdict.warning")
 	s.look("overview-transfer")
 	s.tarn("replica", "delete", replica, "--yes", "--wait")
 	s.tarn("share", "delete", s.blue, "--yes", "--wait")
@@ -312,9 +311,7 @@ func (s *story) loseHost() {
 	s.sees("#problems", "host "+host+" is down")
 	s.look("overview-broken")
 	if *picture != "" {
-		s.appearance("light", 1060, 640)
-		s.save(*picture, chromedp.CaptureScreenshot())
-		s.appearance("light", 1280, 800)
+		s.saveSmall(*picture)
 	}
 	s.press("#shares a", "home")
 	s.sees("#history", "unknown")

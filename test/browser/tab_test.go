@@ -1,11 +1,18 @@
 package browser
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"image"
+	"image/color"
+	"image/draw"
+	"image/png"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -31,7 +38,8 @@ func newTab(t *testing.T) *tab {
 	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(program), chromedp.DisableGPU, chromedp.StartTimeout(patience),
 		chromedp.IgnoreCertErrors, // the cluster has its own authority
 		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true), chromedp.Flag("no-proxy-server", true),
-		chromedp.Flag("hide-scrollbars", true), chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.*"))
+		chromedp.Flag("hide-scrollbars", true), chromedp.Flag("disable-lcd-text", true),
+		chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.*"))
 	if os.Geteuid() == 0 {
 		options = append(options, chromedp.NoSandbox)
 	}
@@ -178,4 +186,29 @@ func (b *tab) save(path string, shot chromedp.Action[[]byte]) {
 	if err != nil {
 		b.t.Fatal(err)
 	}
+}
+
+// saveSmall saves the top of the page with its 256 most frequent colours, which halves the file.
+func (b *tab) saveSmall(path string) {
+	b.t.Helper()
+	b.save(path, func(ctx context.Context, t *chromedp.Target) ([]byte, error) {
+		data, err := chromedp.CaptureScreenshot()(ctx, t)
+		if err != nil {
+			return nil, err
+		}
+		full, err := png.Decode(bytes.NewReader(data))
+		if err != nil {
+			return nil, err
+		}
+		counts, size := map[color.Color]int{}, full.Bounds()
+		for i := range size.Dx() * size.Dy() {
+			counts[full.At(i%size.Dx(), i/size.Dx())]++
+		}
+		colours := slices.SortedFunc(maps.Keys(counts), func(a, b color.Color) int { return counts[b] - counts[a] })
+		small := image.NewPaletted(size, colours[:min(len(colours), 256)])
+		draw.Draw(small, size, full, image.Point{}, draw.Src)
+		var out bytes.Buffer
+		err = png.Encode(&out, small)
+		return out.Bytes(), err
+	})
 }

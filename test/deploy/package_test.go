@@ -108,7 +108,7 @@ func TestPackageContents(t *testing.T) {
 		}
 	}
 	copyright := run(t, "sh", "-c", `dpkg-deb --fsys-tarfile "$1" | tar -xO ./usr/share/doc/tarn/copyright`, "sh", deb)
-	for _, part := range []string{"Go's standard library\n\nCopyright", "github.com/hashicorp/raft v", "Mozilla Public License"} {
+	for _, part := range []string{"Go's standard library\n\nCopyright", "github.com/hashicorp/raft v", "Mozilla Public License", "uplot, in the web pages\n\nThe MIT License"} {
 		if !strings.Contains(copyright, part) {
 			t.Errorf("copyright lacks %q", part)
 		}
