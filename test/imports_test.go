@@ -28,11 +28,11 @@ var arrows = map[string][]string{
 		"controlplane/reconcile", "controlplane/schedule", "controlplane/client", "controlplane/policy", "controlplane/identityv3", "controlplane/manila", "controlplane/web", "controlplane/workflow", "raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
 	"controlplane/api/apitest": {"controlplane/api", "controlplane/audit", "controlplane/client", "controlplane/consensus", "controlplane/gate", "controlplane/identity", "controlplane/observe",
 		"controlplane/policy", "controlplane/reconcile", "raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},
-	"controlplane/identityv3": {"controlplane/policy", "proto/tarn/v1"}, // a client of the services: it has no way to the state
-	"controlplane/manila":     {"controlplane/client", "proto/tarn/v1"}, // a client of the services: it has no way to the state
-	"controlplane/workflow":   {"controlplane/client", "proto/tarn/v1"}, // a client of the services: it has no way to the state
-	"controlplane/web":        {"controlplane/client", "proto/tarn/v1"}, // a client of the services: it has no way to the state
-	"controlplane/keystone":   {},                                       // it asks another service, and knows nothing of this one
+	"controlplane/identityv3": {"controlplane/policy", "proto/tarn/v1"},                         // a client of the services: it has no way to the state
+	"controlplane/manila":     {"controlplane/client", "proto/tarn/v1"},                         // a client of the services: it has no way to the state
+	"controlplane/workflow":   {"controlplane/client", "proto/tarn/v1"},                         // a client of the services: it has no way to the state
+	"controlplane/web":        {"controlplane/client", "controlplane/problem", "proto/tarn/v1"}, // a client of the services: it has no way to the state
+	"controlplane/keystone":   {},                                                               // it asks another service, and knows nothing of this one
 	"controlplane/policy":     {},
 	"controlplane/problem":    {"proto/tarn/v1"},
 	"controlplane/audit":      {"raftfsm", "proto/tarn/v1", "proto/tarn/raft/v1"},

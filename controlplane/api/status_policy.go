@@ -8,6 +8,7 @@ import (
 	"tarn/controlplane/gate"
 	"tarn/controlplane/policy"
 	"tarn/internal/nearest"
+	"tarn/controlplane/problem"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
@@ -53,19 +54,14 @@ func unknownNames(v *raftfsm.View, p *policy.Policy) (all []string) {
 	return all
 }
 
-// tokenWarning is the longest time before its expiry at which a token becomes a problem, since a
-// program may depend on it. The warning begins in the last quarter of the token's life at the
-// earliest. Tokens that live shorter than tokenWarning get none.
-const tokenWarning = 14 * 24 * time.Hour
-
 // checkTokens finds the user tokens that expire soon. Operators see all of them, others only their
 // own.
 func (t *tally) checkTokens() {
 	for u := range t.view.Users() {
 		end := u.GetExpiresAt().AsTime()
 		life, left := end.Sub(u.GetCreatedAt().AsTime()), end.Sub(t.now)
-		warning := min(tokenWarning, life/4)
-		if u.GetRevokedAt() != nil || life < tokenWarning || left <= 0 || left > warning || !t.who.IsOperator() && u.GetId() != t.who.Identity.ID {
+		warning := min(problem.TokenWarning, life/4)
+		if u.GetRevokedAt() != nil || life < problem.TokenWarning || left <= 0 || left > warning || !t.who.IsOperator() && u.GetId() != t.who.Identity.ID {
 			continue
 		}
 		f := finding{

@@ -5,6 +5,7 @@ package problem
 import (
 	"slices"
 	"strings"
+	"time"
 
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -18,6 +19,11 @@ type Kind struct {
 	// Runbook is the heading of the section of docs.Runbooks that describes the remedy.
 	Runbook string
 }
+
+// TokenWarning is the longest time before its expiry at which a token becomes a problem, since a
+// program may depend on it. The warning begins in the last quarter of the token's life at the
+// earliest. Tokens that live shorter than TokenWarning get none.
+const TokenWarning = 14 * 24 * time.Hour
 
 // AnyAlert is the alert that fires for kinds without a dedicated alert.
 const AnyAlert = "TarnProblem"

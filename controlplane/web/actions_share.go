@@ -181,7 +181,9 @@ func previewRevert(v *visit) (*preview, error) {
 	if err != nil && connect.CodeOf(err) != connect.CodeFailedPrecondition {
 		return nil, err
 	}
-	i := slices.IndexFunc(h.GetStates(), func(s *tarnv1.HistoryState) bool { return req.GetAt() != nil || s.GetSnapshotId() == req.GetSnapshotId() })
+	i := slices.IndexFunc(h.GetStates(), func(s *tarnv1.HistoryState) bool {
+		return req.GetAt() != nil || s.GetSnapshotId() == req.GetSnapshotId()
+	})
 	if i < 0 {
 		p.Obstacle = errorText(cmp.Or(err, errors.New("no host has reported that state")))
 		return p, nil

@@ -4,7 +4,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync/atomic"
+	"time"
 
+	"tarn/controlplane/problem"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -30,9 +33,10 @@ func (v *visit) readStatus() error {
 	if !v.May("cluster:status") {
 		return nil
 	}
-	key := v.User().GetId() // a project's people are each told about their own token
-	if v.User().GetRole() == "operator" {
-		key = ""
+	key, user := "", v.User()
+	// Of a project's people, only its owner is told that a token ends.
+	if end := user.GetExpiresAt(); user.GetRole() != "operator" && end != nil && time.Until(end.AsTime()) < problem.TokenWarning+time.Hour {
+		key = user.GetId()
 	}
 	h, err := shared(v, &v.statuses, key, v.askStatus)
 	if err == nil {
@@ -67,7 +71,7 @@ func (v *visit) NoLeader() *tarnv1.Problem {
 }
 
 // problemsOf returns the problems of the resources with the given ids.
-func (v *visit) problemsOf(ids ...string) (found []problem) {
+func (v *visit) problemsOf(ids ...string) (found []problemRow) {
 	for _, p := range v.problems() {
 		if slices.Contains(ids, p.GetResource().GetId()) {
 			found = append(found, p)
@@ -84,6 +88,8 @@ type inventory struct {
 	byID   map[string]*shareRow
 	// complete is false if the policy hides shares or replicas.
 	complete bool
+	// overview is the last overview without a query that was made of this inventory.
+	overview atomic.Pointer[overview]
 }
 
 func (v *visit) inventory() (*inventory, error) {

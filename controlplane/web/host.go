@@ -3,7 +3,7 @@ package web
 // hostPage is the content of a host's page.
 type hostPage struct {
 	*hostRow
-	Problems []problem
+	Problems []problemRow
 	Rows     paged[*replicaRow]
 	// Serves counts the shares whose active replica is on the host, and Unserved those of them that
 	// clients cannot reach.

@@ -10,7 +10,7 @@ import (
 // An answer is kept for lifePerCost times as long as it took to get, within these bounds. So the
 // open pages of a large cluster cost a node a bounded part of its time.
 const (
-	lifePerCost = 50
+	lifePerCost = 100
 	minLife     = time.Second
 	maxLife     = 6 * time.Second
 )

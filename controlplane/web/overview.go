@@ -3,6 +3,7 @@ package web
 import (
 	"cmp"
 	"fmt"
+	"html/template"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,7 +25,7 @@ type overview struct {
 	Status   *tarnv1.ClusterStatus
 	Verdict  mark
 	Headline string
-	Problems []problem
+	Problems []problemRow
 	// MoreProblems, MoreTransfers and MoreHosts count the rows that are left out.
 	MoreProblems, MoreTransfers, MoreHosts int
 	Transfers                              []*replicaRow
@@ -32,6 +33,8 @@ type overview struct {
 	// Empty is set if the person has no shares at all.
 	Empty bool
 	Zones []zone
+	// HTML is the template "overview", executed with the other fields.
+	HTML template.HTML
 }
 
 type zone struct {
@@ -39,11 +42,25 @@ type zone struct {
 	Hosts []*hostRow
 }
 
+// loadOverview renders the same facts only once, because many browsers keep this page open.
 func loadOverview(v *visit) (any, error) {
 	inv, err := v.inventory()
 	if err != nil {
 		return nil, err
 	}
+	plain := v.r.URL.RawQuery == ""
+	if kept := inv.overview.Load(); plain && kept != nil && kept.Status == v.status {
+		return kept, nil
+	}
+	o := v.overview(inv)
+	v.Page = o
+	if o.HTML, err = v.views.render("overview", "overview", v); err == nil && plain {
+		inv.overview.Store(o)
+	}
+	return o, err
+}
+
+func (v *visit) overview(inv *inventory) *overview {
 	o := &overview{Status: v.status, Empty: inv.complete && len(inv.shares) == 0, Problems: v.problems()}
 	o.Verdict, o.Headline = v.verdict(inv)
 	if v.Query("problems") != "all" {
@@ -71,7 +88,7 @@ func loadOverview(v *visit) (any, error) {
 		hosts, o.MoreHosts = first(hosts, maxHostsShown)
 	}
 	o.Zones = byZone(hosts)
-	return o, nil
+	return o
 }
 
 // matches reports whether the share's name, id, project or one of its places contains filter, which

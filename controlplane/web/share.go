@@ -17,7 +17,7 @@ const maxSnapshots = 20
 // sharePage is the content of a share's page.
 type sharePage struct {
 	*shareRow
-	Problems []problem
+	Problems []problemRow
 	// Snapshots are the newest ones, and MoreSnapshots counts the others.
 	Snapshots     []marked[*tarnv1.Snapshot]
 	MoreSnapshots int

@@ -261,8 +261,8 @@ func poolRowOf(p *tarnv1.Pool, reported bool) poolRow {
 	return row
 }
 
-// problem is a problem with the page of its resource.
-type problem struct {
+// problemRow is a problem with the page of its resource.
+type problemRow struct {
 	*tarnv1.Problem
 	Mark mark
 	// Link is the path of the resource's page below the site's base, or "".
@@ -271,12 +271,12 @@ type problem struct {
 
 // problems returns the status's problems, the worst first. The banner shows that no node leads, so
 // that problem is left out then.
-func (v *visit) problems() (all []problem) {
+func (v *visit) problems() (all []problemRow) {
 	for _, p := range v.status.GetProblemDetails() {
 		if v.Stale && p == v.NoLeader() {
 			continue
 		}
-		out := problem{Problem: p, Mark: mark{warning, "warning"}}
+		out := problemRow{Problem: p, Mark: mark{warning, "warning"}}
 		if p.GetSeverity() == tarnv1.Severity_SEVERITY_CRITICAL {
 			out.Mark = mark{critical, "critical"}
 		}

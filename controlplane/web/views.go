@@ -1,12 +1,12 @@
 package web
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"embed"
 	"encoding/hex"
 	"fmt"
 	"html/template"
+	"io"
 	"io/fs"
 	"net/http"
 	"strings"
@@ -45,7 +45,7 @@ func newViews(base string) (*views, error) {
 		"list": func(items ...string) []string { return items },
 	}
 	for _, name := range []string{"overview", "share", "host", "events", "audit", "action", "error", "login"} {
-		v.pages[name], err = template.New(name).Funcs(funcs).ParseFS(files, "templates/frame.html", "templates/parts.html", "templates/"+name+".html")
+		v.pages[name], err = template.New("page").Funcs(funcs).ParseFS(files, "templates/frame.html", "templates/parts.html", "templates/"+name+".html")
 		if err != nil {
 			return nil, fmt.Errorf("parse the templates of page %s: %w", name, err)
 		}
@@ -53,16 +53,23 @@ func newViews(base string) (*views, error) {
 	return v, nil
 }
 
-// write answers with one template of a page's set. An error in it yields no partial page.
+// render executes one template of a page's set.
+func (v *views) render(page, part string, data any) (template.HTML, error) {
+	var out strings.Builder
+	err := v.pages[page].ExecuteTemplate(&out, part, data)
+	return template.HTML(out.String()), err
+}
+
+// write answers with the result of render. An error in a template yields no partial page.
 func (v *views) write(w http.ResponseWriter, status int, page, part string, data any) {
-	var out bytes.Buffer
-	if err := v.pages[page].ExecuteTemplate(&out, part, data); err != nil {
+	out, err := v.render(page, part, data)
+	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.WriteHeader(status)
-	_, _ = out.WriteTo(w) // it fails only if the browser has gone
+	_, _ = io.WriteString(w, string(out)) // it fails only if the browser has gone
 }
 
 // staticVersion returns a hash of the static files. It is part of their paths, so that browsers may
