@@ -55,7 +55,7 @@ func TestMemoKeepsAnswersForAMoment(t *testing.T) {
 			n, _, _ := m.get(t.Context(), key, func() (int, error) { loads++; return loads, err })
 			return n
 		}
-		if get("a", errors.New("failed")); get("a", nil) != 2 || get("a", nil) != 2 || get("b", nil) != 3 {
+		if got := [...]int{get("a", errors.New("failed")), get("a", nil), get("a", nil), get("b", nil)}; got != [...]int{1, 2, 2, 3} {
 			t.Error("an answer has to be kept under its key, and an error not at all")
 		}
 		if time.Sleep(minLife); get("a", nil) != 4 {
