@@ -1,20 +1,17 @@
 package web
 
 import (
+	"context"
 	"encoding/json"
 	"net/http"
 	"slices"
 	"time"
-
-	"google.golang.org/protobuf/types/known/durationpb"
 
 	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
 const (
-	// hostPatience is how long the leader waits for the hosts' answers. It is shorter than patience.
-	hostPatience = 3 * time.Second
 	// maxStates is the number of states that the history lists. The timeline shows all.
 	maxStates = 6
 	// timelineSlots is the number of positions on the timeline. States that share one are drawn once.
@@ -48,10 +45,12 @@ type tick struct {
 
 func (s *site) serveHistory(v *visit) {
 	h := history{ShareID: v.r.PathValue("id")}
-	share, err := ask(v.ctx, v.api.Shares.GetShare, v.byID())
+	ctx, cancel := context.WithTimeout(v.ctx, nodePatience) // a host learns of the question with its next report
+	defer cancel()
+	share, err := ask(ctx, v.api.Shares.GetShare, v.byID())
 	var found *tarnv1.ShareHistory
 	if err == nil {
-		found, err = ask(v.ctx, v.api.Shares.GetShareHistory, &tarnv1.GetShareHistoryRequest{Id: h.ShareID, MaxWait: durationpb.New(hostPatience)})
+		found, err = ask(ctx, v.api.Shares.GetShareHistory, &tarnv1.GetShareHistoryRequest{Id: h.ShareID})
 	}
 	if err != nil {
 		h.Error = errorText(err)

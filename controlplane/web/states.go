@@ -111,7 +111,7 @@ func (v *visit) shareRow(s *tarnv1.Share, replicas []*tarnv1.Replica) *shareRow 
 	return row
 }
 
-const noFailover = "no copy can take over"
+const noFailover = "(no copy can take over)"
 
 func (v *visit) servedMark(s *tarnv1.Share) mark {
 	switch state := s.GetServing().GetState(); {

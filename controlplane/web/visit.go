@@ -17,7 +17,7 @@ import (
 const (
 	// patience is the timeout of a read. After it a page falls back on the state of any node.
 	patience = 5 * time.Second
-	// nodePatience is the timeout of a call that may have to try several nodes.
+	// nodePatience is the timeout of a call that may have to try several nodes, or to ask hosts.
 	nodePatience = 15 * time.Second
 )
 
