@@ -7,8 +7,8 @@ import (
 
 	"tarn/controlplane/gate"
 	"tarn/controlplane/policy"
-	"tarn/internal/nearest"
 	"tarn/controlplane/problem"
+	"tarn/internal/nearest"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/raftfsm"
 )
