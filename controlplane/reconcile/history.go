@@ -65,7 +65,7 @@ func (r *round) losesHistory(share *tarnv1.Share, rep *tarnv1.Replica) string {
 	switch {
 	case r.givenUp(rep.GetHostId()):
 		return ""
-	case rep.GetManagedFrom() != "" && r.drainTarget(rep) != nil:
+	case rep.GetManagedFrom() != "":
 		return "was the dataset " + rep.GetManagedFrom() + ", and may have older snapshots that no other replica has"
 	case extraspec.Keep(share, rep) == nil:
 		return ""
