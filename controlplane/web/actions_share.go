@@ -42,7 +42,10 @@ func previewPromote(v *visit) (*preview, error) {
 	if err != nil {
 		return nil, err
 	}
-	plan, err := ask(v.ctx, v.api.Replicas.PreviewPromotion, &tarnv1.GetRequest{Id: r.GetId()})
+	// The policy may demand a reason even for a preview.
+	ctx, call := connect.NewClientContext(v.ctx)
+	call.RequestHeader().Set(client.ReasonHeader, "preview")
+	plan, err := ask(ctx, v.api.Replicas.PreviewPromotion, &tarnv1.GetRequest{Id: r.GetId()})
 	if err != nil {
 		return nil, err
 	}

@@ -100,6 +100,15 @@ func TestDrainChangesNothingBeforeItIsConfirmed(t *testing.T) {
 	b.post("/ui/hosts/one/drain", preview.confirmed(t, "new disks")).expect(t, http.StatusOK, "draining", "new disks")
 }
 
+func TestPreviewOfAPromotionAsksForTheRequiredReason(t *testing.T) {
+	s := apitest.New(t)
+	op := s.Operator()
+	share, replica := s.AddPromotableShare(op)
+	s.SetPolicy(`"share_replica:promote": {allow: "role:operator", reason: required}`)
+	b := loggedIn(s, token(s, op, "olga", "operator", ""))
+	b.get("/ui/shares/"+share.GetId()+"/promote?replica="+replica.GetId()).expect(t, http.StatusOK, " required>")
+}
+
 func TestPagesShowOnlyWhatThePolicyAllows(t *testing.T) {
 	s := apitest.New(t)
 	op := s.Operator()
