@@ -40,6 +40,10 @@ func (tx *txn) registerHost(c *raftv1.RegisterHost) (*tarnv1.Host, *Error) {
 }
 
 func (tx *txn) saveHost(old, next *tarnv1.Host) *tarnv1.Host {
+	// The operator has given up a host that was down. That does not cover its next outage.
+	if t := next.GetDrainTarget(); t.GetForce() && next.GetState() != tarnv1.HostState_HOST_STATE_DOWN {
+		next.DrainTarget = &tarnv1.DrainTarget{HostId: t.GetHostId(), Pool: t.GetPool()}
+	}
 	if proto.Equal(old, next) {
 		return old
 	}

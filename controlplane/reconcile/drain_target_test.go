@@ -89,6 +89,25 @@ func TestDrainWithTargetKeepsTheLongerHistory(t *testing.T) {
 	}
 }
 
+// TestForceEndsWhenTheHostIsBack: its next outage must not cost the history that only it has.
+func TestForceEndsWhenTheHostIsBack(t *testing.T) {
+	w := copiedWorld(t)
+	for name, h := range w.hosts {
+		h.adds = &tarnv1.ReplicaReport{History: &tarnv1.HistoryExtent{KeptStates: map[string]int32{"a": 30, "b": 42, "c": 30}[name]}}
+	}
+	w.must(&raftv1.Command{Verb: &raftv1.Command_SetReplicaKeep{SetReplicaKeep: &raftv1.SetReplicaKeep{Id: w.replicaOn("s", "b").GetId(), Keep: "1825d:30d"}}})
+	w.hosts["b"].cut, w.hosts["c"].cut = true, true
+	w.run(time.Minute)
+	w.must(replacement("b", &tarnv1.DrainTarget{HostId: "c", Force: true}))
+	for _, cut := range []string{"c", "", "b"} {
+		w.hosts["b"].cut, w.hosts["c"].cut = cut == "b", cut == "c"
+		w.run(time.Minute)
+	}
+	if left := w.drainObstacles("b"); w.replicaOn("s", "b") == nil || w.stateOn("c") != tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC || len(left) != 1 {
+		t.Errorf("the replicas are %v, the obstacles %q", w.fsm.View().ReplicasOfShare("s"), left)
+	}
+}
+
 func TestDrainOfAWritableShareWithTarget(t *testing.T) {
 	for _, c := range []struct {
 		target string

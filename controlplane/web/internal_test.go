@@ -81,7 +81,7 @@ func TestStatesOfAShare(t *testing.T) {
 		{served, &seen{ReportedAt: now, Lag: seconds(4), LagBytes: 2048}, good, "the last 4s, 2.0 KiB"},
 		{served, &seen{ReportedAt: now, Lag: seconds(11)}, warning, "the last 11s"},
 		{served, &seen{Lag: seconds(1), LagIsMinimum: true}, unknown, "at least the last 1s"},
-		{served, &seen{ReportedAt: now, Lag: seconds(30), WaitingFor: "its host"}, warning, noFailover},
+		{served, &seen{ReportedAt: now, Lag: seconds(3), HostSilent: true}, warning, noFailover},
 		{served, nil, unknown, "unknown"},
 		{0, &seen{ReportedAt: now, Lag: seconds(0)}, unknown, "unknown"},
 		{notServed, &seen{ReportedAt: now, Lag: seconds(0), HeadCreatedAt: now}, critical, "writes after 1970-01-01T00:00:00Z"},

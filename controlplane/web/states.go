@@ -133,8 +133,7 @@ func (v *visit) servedMark(s *tarnv1.Share) mark {
 func (v *visit) failoverLoss(s *shareRow, copies []*replicaRow) string {
 	served := s.GetServing().GetState() != tarnv1.ServingState_SERVING_STATE_NOT_SERVED
 	i := slices.IndexFunc(copies, func(r *replicaRow) bool {
-		silent := served && r.GetObserved().GetWaitingFor() != "" // otherwise the silent host may be the owner's
-		return r.GetLaunchedAt() != nil && r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_ERROR && !silent
+		return r.GetLaunchedAt() != nil && r.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_ERROR && !r.GetObserved().GetHostSilent()
 	})
 	if i < 0 {
 		return noFailover
@@ -181,6 +180,8 @@ func (v *visit) replicaMark(r *replicaRow) mark {
 		return v.mark(neutral, word)
 	case r.IsOwner() && !r.Writes && r.Share.Served.Tone != good:
 		return mark{r.Share.Served.Tone, word + ", " + r.Share.Served.Word}
+	case o.GetHostSilent():
+		return mark{warning, "host silent"}
 	case r.Late > 100:
 		return mark{warning, "beyond RPO"}
 	case o.GetError() != nil:

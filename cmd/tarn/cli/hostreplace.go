@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -20,7 +21,7 @@ type hostReplace struct {
 	command.YesFlag
 	By               string        `required:"" help:"Replacement host, as HOST or HOST#POOL." placeholder:"HOST"`
 	AttestHostIsDown bool          `help:"Attest that you have made sure that the host is off. This is recorded in the audit log."`
-	Timeout          time.Duration `help:"How long to wait until the replicas have moved." default:"24h"`
+	Timeout          time.Duration `help:"How long to wait for each step." default:"24h"`
 }
 
 // Run has the cluster move the old host's replicas to the new host, and then removes the old host. It
@@ -34,12 +35,13 @@ func (c *hostReplace) Run(ctx context.Context, a *app, api *client.Client) error
 	if err != nil {
 		return err
 	}
-	_, err = api.Hosts.ReplaceHost(ctx, &tarnv1.ReplaceHostRequest{Id: r.Old.GetId(), By: c.By, Force: lost})
+	req := &tarnv1.ReplaceHostRequest{Id: r.Old.GetId(), By: c.By, Force: lost, Reason: c.reason()}
+	_, err = api.Hosts.ReplaceHost(ctx, req)
 	switch {
 	case connect.CodeOf(err) == connect.CodeUnimplemented:
 		err = c.moveAll(ctx, a, r, lost)
 	case err == nil:
-		err = c.awaitReplaced(ctx, a, r)
+		err = c.awaitReplaced(ctx, a, r, req)
 	}
 	if err != nil {
 		return err
@@ -66,24 +68,43 @@ func (c *hostReplace) begin(ctx context.Context, a *app, old *tarnv1.Host) (lost
 
 func (c *hostReplace) reason() string { return "is replaced by " + c.By }
 
-// obstaclePatience is how long a drain's obstacles have to last before they count. A new leader sees
-// some until all hosts have reported to it.
-const obstaclePatience = 5 * time.Second
+const (
+	// obstaclePatience is how long a drain's obstacles have to last before they count. A new leader sees
+	// some until all hosts have reported to it.
+	obstaclePatience = 5 * time.Second
+	// downPatience takes its place while a silent host is not marked as down yet.
+	downPatience = time.Minute
+)
 
-// awaitReplaced waits until the old host has no replicas. It fails if all that are left need an operator.
-func (c *hostReplace) awaitReplaced(ctx context.Context, a *app, r workflow.Replacement) error {
-	name, total, moving := r.Old.GetName(), max(r.Old.GetReplicaCount(), 1), time.Now()
+// awaitReplaced waits until the old host has no replicas. It fails if all that are left need an operator,
+// or if none has left within the timeout.
+func (c *hostReplace) awaitReplaced(ctx context.Context, a *app, r workflow.Replacement, req *tarnv1.ReplaceHostRequest) error {
+	name, total := r.Old.GetName(), max(r.Old.GetReplicaCount(), 1)
+	left, moved, moving := total, time.Now(), time.Now()
 	a.SetPending("the replicas are moved all the same", "the same command goes on waiting, and removes the host; `tarn host enable "+name+"` stops the move")
-	return a.await(ctx, waitFlags{Timeout: c.Timeout}, "host "+name, func(ctx context.Context) (progress, error) {
+	return a.await(ctx, waitFlags{Timeout: math.MaxInt64}, "host "+name, func(ctx context.Context) (progress, error) {
 		h, err := a.api.Hosts.GetHost(ctx, &tarnv1.GetRequest{Id: r.Old.GetId()})
+		// The cluster gives a host up only once that is down, which is later than silent.
+		patience, unforced := obstaclePatience, req.GetForce() && !h.GetDrainTarget().GetForce()
+		if unforced {
+			patience = downPatience
+		}
 		switch obstacles := h.GetDrainObstacles(); {
 		case err != nil || h.GetReplicaCount() == 0:
 		case h.GetDrainTarget().GetHostId() != r.By.GetId():
 			a.Pending = command.Pending{}
 			err = fail(exitRefused, "the replacement of host %s was stopped meanwhile", name).next("the same command goes on with what is left")
+		case req.GetForce() && h.GetLastReportAt().AsTime().After(r.Old.GetLastReportAt().AsTime()):
+			req.Force = false // the host is back
+		case unforced && h.GetState() == tarnv1.HostState_HOST_STATE_DOWN:
+			_, err = a.api.Hosts.ReplaceHost(ctx, req)
+		case h.GetReplicaCount() < left:
+			left, moved = h.GetReplicaCount(), time.Now()
+		case time.Since(moved) > c.Timeout:
+			err = timedOut("host "+name, c.Timeout, drainProgress(h, total).text)
 		case len(obstacles) < int(h.GetReplicaCount()):
 			moving = time.Now()
-		case time.Since(moving) > obstaclePatience:
+		case time.Since(moving) > patience:
 			a.Pending = command.Pending{}
 			err = fail(exitRefused, "%s of host %s cannot move:\n  %s", command.Plural(len(obstacles), "replica"), name, command.PrintableLines(strings.Join(obstacles, "\n  "))).
 				next("do what the lines above say; then repeat the command")

@@ -4468,8 +4468,10 @@ type ReplicaObservation struct {
 	// ZFS properties that decide who may use the files, and that differ from the active replica's.
 	// While there are any, the replica is neither exported nor in sync.
 	DifferingProperties []string `protobuf:"bytes,261,rep,name=differing_properties,json=differingProperties,proto3" json:"differing_properties,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// The replica's own host sends no reports, so the other fields may be out of date.
+	HostSilent    bool `protobuf:"varint,262,opt,name=host_silent,json=hostSilent,proto3" json:"host_silent,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReplicaObservation) Reset() {
@@ -4633,6 +4635,13 @@ func (x *ReplicaObservation) GetDifferingProperties() []string {
 		return x.DifferingProperties
 	}
 	return nil
+}
+
+func (x *ReplicaObservation) GetHostSilent() bool {
+	if x != nil {
+		return x.HostSilent
+	}
+	return false
 }
 
 // TransferProgress describes one running stream.
@@ -6960,8 +6969,8 @@ type DrainTarget struct {
 	HostId string                 `protobuf:"bytes,1,opt,name=host_id,json=hostId,proto3" json:"host_id,omitempty"`
 	// Empty for any pool.
 	Pool string `protobuf:"bytes,2,opt,name=pool,proto3" json:"pool,omitempty"`
-	// The drained host is lost: while it is silent, its replaced replicas are deleted without it, even
-	// if they had a longer history.
+	// The drained host is lost: its replaced replicas are deleted without it, even if they had a longer
+	// history. It is stored only for a host that is down, and ends for good when that host is up again.
 	Force         bool `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -9250,7 +9259,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\vManualReset\x12'\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\x12:\n" +
 	"\rreplica_state\x18\x02 \x01(\x0e2\x15.tarn.v1.ReplicaStateR\freplicaState\x12J\n" +
-	"\x13replica_state_until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11replicaStateUntil\"\xb6\x06\n" +
+	"\x13replica_state_until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11replicaStateUntil\"\xd8\x06\n" +
 	"\x12ReplicaObservation\x12;\n" +
 	"\vreported_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"reportedAt\x12+\n" +
@@ -9276,7 +9285,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"waitingFor\x12%\n" +
 	"\x0elag_is_minimum\x18\xbe\x01 \x01(\bR\flagIsMinimum\x121\n" +
 	"\ahistory\x18\x84\x02 \x01(\v2\x16.tarn.v1.HistoryExtentR\ahistory\x122\n" +
-	"\x14differing_properties\x18\x85\x02 \x03(\tR\x13differingProperties\"\xae\x02\n" +
+	"\x14differing_properties\x18\x85\x02 \x03(\tR\x13differingProperties\x12 \n" +
+	"\vhost_silent\x18\x86\x02 \x01(\bR\n" +
+	"hostSilent\"\xae\x02\n" +
 	"\x10TransferProgress\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1b\n" +
 	"\tfrom_guid\x18\x02 \x01(\x06R\bfromGuid\x12\x17\n" +
