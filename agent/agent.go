@@ -123,12 +123,16 @@ func (a *Agent) assemble(cfg Config, peers *peers, held *heldSettings, counters 
 	if a.renewer, err = newRenewer(cfg, peers); err != nil {
 		return err
 	}
-	reports, inquiries := newReports(a.nfs, news), newInquiries((&examiner{cfg, a.storage, a.workers}).answer, news)
+	places, err := openPlaces(cfg, a.storage, a.workers)
+	if err != nil {
+		return err
+	}
+	reports, inquiries := newReports(a.nfs, news), newInquiries((&examiner{cfg, a.storage, a.workers, places}).answer, news)
 	a.reporter = &reporter{
 		cfg: cfg, control: a.control, lease: a.lease, pools: a.pools, peers: peers, ring: a.ring, inquiries: inquiries, reports: reports, live: a.liveness,
 		clients: &a.nfs.clients,
 	}
-	a.workers.factory, err = newWorkerFactory(cfg, a.storage, a.exports, a.mirrors, a.lease, a.pools, a.streams, a.nfs, reports, counters)
+	a.workers.factory, err = newWorkerFactory(cfg, a.storage, places, a.exports, a.mirrors, a.lease, a.pools, a.streams, a.nfs, reports, counters)
 	host := &registration{
 		cfg: cfg, control: a.control, storage: a.storage, lease: a.lease, pools: a.pools, peers: peers, ring: a.ring, held: held,
 		able: counters.StorageCapability, exports: exportFeatures(cfg.Export.Server), server: a.exports, mirrors: a.mirrors,

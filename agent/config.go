@@ -263,6 +263,9 @@ func (c Config) pool(name string) (p PoolConfig, ok bool) {
 func (c Config) root(pool string) string { return path.Join(pool, c.Base) }
 
 // dataset returns the name of an assigned replica's dataset.
-func (c Config) dataset(as *tarnv1.Assignment) string {
+func (c Config) dataset(as *tarnv1.Assignment) string { return cmp.Or(c.place(as), c.belowBase(as)) }
+
+// belowBase returns the name that an assigned replica's dataset has unless it is in place.
+func (c Config) belowBase(as *tarnv1.Assignment) string {
 	return path.Join(c.root(as.GetPool()), as.GetReplicaId())
 }

@@ -40,7 +40,7 @@ func PlanDeparture(ctx context.Context, pools []string) (*Departure, error) {
 func (d *Departure) OpenBy(ctx context.Context) (all []string, err error) {
 	find := users{processes: zfs.NewUsers()}
 	for _, l := range d.Datasets {
-		if !l.Dataset.Mounted {
+		if !l.Dataset.Mounted || l.Stays() {
 			continue
 		}
 		by, failed := find.local(ctx, l.Dataset.Mountpoint)

@@ -23,6 +23,7 @@ type examiner struct {
 	cfg     Config
 	storage Storage
 	workers *workers
+	places  replicate.Places
 }
 
 // errQuestion is the answer to a kind of inquiry that this version does not support.
@@ -92,15 +93,19 @@ func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 	if _, ok := e.cfg.pool(pool); !ok {
 		return nil, fmt.Errorf("pool %s is none of this host's: %w", pool, errNotHere)
 	}
-	found, err := replicate.Foresee(ctx, e.storage, e.cfg.root(pool), e.cfg.Helper.Socket != "", q)
+	found, err := replicate.Foresee(ctx, replicate.Config{
+		Engine: e.storage, Pool: pool, Base: e.cfg.Base, Places: e.places, Assigned: e.workers.datasetOf,
+		Unprivileged: e.cfg.Helper.Socket != "", Lacks: replicate.Lacks{MountProperties: e.cfg.Storage == StorageDir},
+	}, q)
 	if err != nil {
 		return nil, fmt.Errorf("look at the dataset: %w", err)
 	}
 	if err := e.checkAdoptable(pool, q.GetDataset(), found); found.GetObstacle() == "" && err != nil {
 		found.Obstacle = err.Error()
 	}
-	if found.GetMounted() && found.GetMountpoint() != "" {
-		found.OpenBy, _ = users{e.cfg, zfs.NewUsers()}.local(ctx, found.GetMountpoint()) // best effort: the adoption itself checks again
+	stays := found.GetInPlace() && !q.GetSecondary() && found.GetMountpoint() != ""
+	if at := cmp.Or(found.GetMountpoint(), found.GetPath()); found.GetMounted() && at != "" && !stays {
+		found.OpenBy, _ = users{e.cfg, zfs.NewUsers()}.local(ctx, at) // best effort: the adoption itself checks again
 	}
 	found.Dataset = q.GetDataset()
 	return found, nil
@@ -108,7 +113,7 @@ func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 
 // checkAdoptable returns the reason why the helper or the NFS server would refuse the dataset, or nil.
 func (e *examiner) checkAdoptable(pool, dataset string, found *tarnv1.ManageFinding) error {
-	if e.cfg.Helper.Socket != "" && path.Dir(dataset) != e.cfg.root(pool) {
+	if e.cfg.Helper.Socket != "" && path.Dir(dataset) != e.cfg.root(pool) && !found.GetInPlace() {
 		if !e.cfg.Helper.Adopt {
 			return fmt.Errorf("the helper may not touch datasets outside of %s: write `adopt = true` below [helper] in /etc/tarn/agent.toml, then `systemctl restart tarn-agent`", e.cfg.root(pool))
 		}
@@ -123,7 +128,7 @@ func (e *examiner) checkAdoptable(pool, dataset string, found *tarnv1.ManageFind
 	if e.cfg.Export.Server != exportKernel {
 		return nil
 	}
-	return cmp.Or(export.KernelObstacle(export.KernelConfig{}, found.GetMountpoint(), slices.Contains(found.GetSwitchedOff(), propShareNFS)), e.cfg.CheckExports())
+	return cmp.Or(export.KernelObstacle(export.KernelConfig{}, cmp.Or(found.GetMountpoint(), found.GetPath()), slices.Contains(found.GetSwitchedOff(), propShareNFS)), e.cfg.CheckExports())
 }
 
 // foreseeCopy finds the dataset outside of tarn's base that has the newest of the snapshots in
@@ -145,7 +150,9 @@ func (e *examiner) foreseeCopy(ctx context.Context, q *tarnv1.ManageQuestion) (*
 	}
 	for _, guid := range q.GetCopyOf() {
 		if name := holders[guid]; name != "" {
-			return e.foreseeAdoption(ctx, &tarnv1.ManageQuestion{Dataset: name, Secondary: true, Encrypted: q.GetEncrypted()})
+			return e.foreseeAdoption(ctx, &tarnv1.ManageQuestion{
+				Dataset: name, Secondary: true, Encrypted: q.GetEncrypted(), InPlace: q.GetInPlace(), Path: q.GetPath(),
+			})
 		}
 	}
 	return &tarnv1.ManageFinding{}, nil

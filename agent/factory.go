@@ -30,16 +30,16 @@ type workerFactory struct {
 }
 
 // newWorkerFactory builds the workers' common configuration from the agent's other components.
-func newWorkerFactory(cfg Config, storage *hostStorage, exports Exporter, m *mirrors, l *hostLease, p *hostPools, s *streams, nfs *nfsServer, r *reports, counters *metrics.Agent) (f *workerFactory, err error) {
+func newWorkerFactory(cfg Config, storage *hostStorage, places replicate.Places, exports Exporter, m *mirrors, l *hostLease, p *hostPools, s *streams, nfs *nfsServer, r *reports, counters *metrics.Agent) (f *workerFactory, err error) {
 	f = &workerFactory{storage: storage, mirrors: m, pools: p, surveys: map[string]*retention.Survey{}, lease: l, nfs: nfs, reports: r, counters: counters}
 	f.slots, f.deletions = make(slots, endpointsAtOnce), make(slots, deletionsAtOnce)
 	for _, pool := range cfg.Pools {
-		f.surveys[pool.Name] = retention.NewSurvey(storage, cfg.root(pool.Name))
+		f.surveys[pool.Name] = retention.NewSurvey(replicaListing{storage, l.workers, cfg.root(pool.Name)}, cfg.root(pool.Name))
 	}
 	f.common = replicate.Config{
 		Base: cfg.Base, Engine: storage, Source: s.peers.client, Feed: s.feed, Board: p.board,
-		PaceDeletion: f.deletions.take,
-		Damage:       p.damages.Of, Exports: exports, Publish: f.publish, Pause: f.pause, Settle: s.server.Settle, Users: users{cfg, zfs.NewUsers()}.of, Hooks: f.hooks(), Logger: cfg.Logger,
+		PaceDeletion: f.deletions.take, Places: places, Assigned: l.workers.datasetOf, Unprivileged: cfg.Helper.Socket != "",
+		Damage: p.damages.Of, Exports: exports, Publish: f.publish, Pause: f.pause, Settle: s.server.Settle, Users: users{cfg, zfs.NewUsers()}.of, Hooks: f.hooks(), Logger: cfg.Logger,
 	}
 	if cfg.Storage != StorageDir { // storage "dir" cannot encrypt
 		f.common.Keys, err = keys.Open(cfg.Encryption.KeyDir)
@@ -67,6 +67,7 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (driver, error) {
 	c.Cadence, c.Survey, c.Lease = cadence, f.surveys[as.GetPool()], ownLease{f.lease.Keeper, as.GetReplicaId()}
 	c.Exports = leasedExports{c.Exports, f.slots, f.lease, &f.nfs.clients, as.GetShareId(), as.GetReplicaId()}
 	c.Lacks, c.Can, c.Crowded = replicate.LacksOf(*able), able.StreamFlags(), f.pools.rooms[as.GetPool()].Crowded
+	c.Place, c.Lacks.MountProperties = f.lease.cfg.place(as), f.lease.cfg.Storage == StorageDir
 	switch {
 	case as.GetRole() == tarnv1.Role_ROLE_DELETING:
 		c.Exports = f.mirrors.stopping(c.Exports)

@@ -1,15 +1,18 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
+	"path"
 	"time"
 
 	"tarn/agent/endpoint"
 	"tarn/agent/gluster"
 	"tarn/agent/lease"
+	"tarn/agent/place"
 	"tarn/zfs"
 	"tarn/zfs/dirzfs"
 )
@@ -39,7 +42,10 @@ func fence(dir string, clients *endpoint.Severer, t lease.Target) error {
 		defer cancel()
 		return gluster.Sever(ctx, dir, t.Dataset)
 	}
-	severed := sever(clients, t.Dataset)
+	if t.Replica != "" && place.Unclaimed(dir, t.Replica, t.Dataset) {
+		return nil // it was not adopted yet, has been given back, or has another name now
+	}
+	severed := sever(clients, cmp.Or(t.Replica, path.Base(t.Dataset)), t.Dataset)
 	switch t.Engine {
 	case "":
 		return errors.Join(severed, dirzfs.Fence(t.PoolDir, t.Dataset))
@@ -53,8 +59,8 @@ func fence(dir string, clients *endpoint.Severer, t lease.Target) error {
 }
 
 // sever disconnects clients from every mountpoint at which the dataset was exported.
-func sever(clients *endpoint.Severer, dataset string) error {
+func sever(clients *endpoint.Severer, replica, dataset string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), severTimeout)
 	defer cancel()
-	return clients.Sever(ctx, dataset)
+	return clients.Sever(ctx, replica, dataset)
 }

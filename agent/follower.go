@@ -133,6 +133,7 @@ func (f *follower) assign(c assigned.Change, purges []*tarnv1.PurgeOrder) {
 	} else {
 		f.lease.Change(f.lease.wanted(c.Before), f.lease.wanted(c.After))
 	}
+	f.lease.spareInPlace(c.After)
 	f.reports.expect(c)
 	f.purges.Want(purges)
 	f.workers.apply(c)

@@ -17,10 +17,10 @@ import (
 	"tarn/agent/export"
 	"tarn/agent/lease"
 	"tarn/agent/mirror"
+	"tarn/agent/place"
 	"tarn/agent/privsep"
 	"tarn/agent/replicate"
 	"tarn/internal/account"
-	"tarn/zfs"
 )
 
 // HelperOptions are the parameters of a helper that do not come from agent.toml.
@@ -73,7 +73,12 @@ func RunHelper(ctx context.Context, cfg Config, o HelperOptions) error {
 			return err
 		}
 		serve.Exporter, serve.Addresses = exporter, exporter
-		if serve.Policy.Adopted, err = privsep.OpenAdopted(cfg.Helper.DataDir, cfg.Helper.Adopt); err != nil {
+		storage, err := rootStorage(cfg)
+		if err != nil {
+			return err
+		}
+		defer storage.Close() //nolint:errcheck // the process ends
+		if serve.Policy.Adopted, serve.Policy.Places, err = openRecords(cfg, storage); err != nil {
 			return err
 		}
 		group.Go(func() error { return exporter.Run(ctx) })
@@ -94,6 +99,18 @@ func RunHelper(ctx context.Context, cfg Config, o HelperOptions) error {
 	log.Info("helper serves", "socket", socket, "uid", uid, "pools", serve.Policy.Pools, "base", serve.Policy.Base)
 	group.Go(func() error { return privsep.NewServer(serve).Run(ctx, listener) })
 	return group.Wait()
+}
+
+// openRecords loads the helper's records of the datasets outside of the base.
+func openRecords(cfg Config, storage Storage) (*privsep.Adopted, *place.Store, error) {
+	adopted, err := privsep.OpenAdopted(cfg.Helper.DataDir, cfg.Helper.Adopt)
+	if err != nil {
+		return nil, nil, err
+	}
+	settings := cfg.placeConfig(storage)
+	settings.Taken = adopted.Mounted
+	places, err := place.Open(settings)
+	return adopted, places, err
 }
 
 // helperExports creates the NFS servers in the helper, and records them on disk so that the dead-man
@@ -166,10 +183,13 @@ func CheckHelperFile(file string) error {
 }
 
 // RunDeadmanWithin is RunDeadman for a dead-man that the helper starts. It does not trust the agent's
-// orders, and fences only ZFS datasets at or below those in within.
+// orders, and fences only ZFS datasets at or below those in within, and claimed ones in place.
 func RunDeadmanWithin(dir string, within []string, log *slog.Logger) error {
 	clients := endpoint.NewSeverer(dir)
 	return lease.DeadmanMain(dir, func(t lease.Target) error {
+		if t.Engine == StorageZFS && t.Replica != "" {
+			return fence(dir, clients, t)
+		}
 		for _, root := range within {
 			if (t.Engine == StorageZFS || t.Engine == targetAddress) && (t.Dataset == root || strings.HasPrefix(t.Dataset, root+"/")) {
 				return fence(dir, clients, t)
@@ -179,27 +199,27 @@ func RunDeadmanWithin(dir string, within []string, log *slog.Logger) error {
 	}, log)
 }
 
-// RecallAdopted rebuilds the helper's record of adopted datasets from the marks on the pools, so that
-// adopted replicas keep their mountpoints in a new installation. It must run as root, before the
-// helper starts.
+// RecallAdopted rebuilds the helper's records of adopted datasets and of replicas in place from the marks
+// on the pools, so that they keep their mountpoints in a new installation. It must run as root, before
+// the helper starts.
 func RecallAdopted(ctx context.Context, cfg Config) error {
-	adopted, err := privsep.OpenAdopted(cfg.Helper.DataDir, true)
+	storage, err := rootStorage(cfg)
 	if err != nil {
 		return err
 	}
-	cfg.Helper.Socket = ""
-	storage, err := openZFS(cfg, nil)
+	adopted, places, err := openRecords(cfg, storage)
 	if err != nil {
-		return err
+		return errors.Join(err, storage.Close())
 	}
 	var errs []error
 	for _, pool := range cfg.Pools {
-		list, err := storage.Datasets(ctx, cfg.root(pool.Name))
-		if !errors.Is(err, zfs.ErrNotExist) {
-			errs = append(errs, err)
-		}
+		list, err := storage.Datasets(ctx, pool.Name)
+		errs = append(errs, unlessMissing(err))
 		for _, d := range list {
-			if name, assignments := replicate.Former(d); name != "" && path.Dir(d.Name) == cfg.root(pool.Name) {
+			name, assignments := replicate.Former(d)
+			if id := replicate.PlacedBy(d, cfg.root(pool.Name)); id != "" {
+				errs = append(errs, places.Recall(place.Record{Place: place.Place{Replica: id, Dataset: d.Name, Path: d.Mountpoint}, Original: assignments}))
+			} else if name != "" && path.Dir(d.Name) == cfg.root(pool.Name) {
 				errs = append(errs, adopted.Recall(name, d.Mountpoint, assignments))
 			}
 		}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"path"
 	"path/filepath"
 	"slices"
 	"time"
@@ -89,8 +88,8 @@ func (l *hostLease) endStandingIfRejected(ctx context.Context, err error) {
 }
 
 // covers reports whether the host currently holds the right to write the dataset.
-func (l *hostLease) covers(dataset string) bool {
-	r, ok := l.Right(path.Base(dataset))
+func (l *hostLease) covers(replicaID, dataset string) bool {
+	r, ok := l.Right(replicaID)
 	return ok && r.Target.Dataset == dataset && r.Target.Engine != targetAddress && l.Held(r.ShareID, r.ReplicaID, r.Epoch)
 }
 
@@ -146,9 +145,25 @@ func (l *hostLease) wanted(assignments []*tarnv1.Assignment) []lease.Share {
 // markSettled lets the dead-man forget a replica that can no longer be written on this host.
 func (l *hostLease) markSettled(as *tarnv1.Assignment) { l.Settled(l.target(as)) }
 
+// spareInPlace lets the dead-man forget an owner in place that stays mounted although its right to write
+// ends: its share is being unmanaged, or its dataset has a new name. Call it before the workers get next.
+func (l *hostLease) spareInPlace(next []*tarnv1.Assignment) {
+	for _, as := range next {
+		old := l.workers.assignment(as.GetReplicaId())
+		renamed := as.GetRole() == tarnv1.Role_ROLE_ACTIVE && as.GetDataset() != old.GetDataset()
+		if l.cfg.place(old) != "" && old.GetRole() == tarnv1.Role_ROLE_ACTIVE && old.GetEpoch() == as.GetEpoch() &&
+			(renamed || as.GetRole() == tarnv1.Role_ROLE_RELEASING) {
+			l.markSettled(old)
+		}
+	}
+}
+
 // target returns the dataset that the dead-man must fence when the assignment's right to write ends.
 func (l *hostLease) target(as *tarnv1.Assignment) lease.Target {
 	t := lease.Target{Engine: l.cfg.Storage, Dataset: l.cfg.dataset(as)}
+	if l.cfg.place(as) != "" {
+		t.Replica = as.GetReplicaId()
+	}
 	if as.GetMirror() != nil {
 		t.Engine = targetAddress
 	} else if pool, _ := l.cfg.pool(as.GetPool()); l.cfg.Storage == StorageDir {

@@ -23,7 +23,7 @@ type hostPools struct {
 	damages    *pools.Damages
 	orphans    *pools.Orphans
 	purges     *pools.Purges
-	sharing    *sharing
+	sharing    []*sharing
 	cadences   map[string]*cadence.Cadence // by pool
 	rooms      map[string]*pools.Room      // by pool
 	properties []*pools.Properties
@@ -43,7 +43,7 @@ func newHostPools(cfg Config, storage *hostStorage, exports Exporter, workers *w
 		p.watchReplicas(storage, pool.Name, roots[pool.Name], cfg.Logger)
 		var err error
 		p.cadences[pool.Name], err = cadence.New(cadence.Config{
-			Engine: storage, Root: roots[pool.Name], Board: p.board, Logger: cfg.Logger, Sync: storage.syncFunc(pool.Name),
+			Engine: replicaListing{storage, workers, roots[pool.Name]}, Root: roots[pool.Name], Board: p.board, Logger: cfg.Logger, Sync: storage.syncFunc(pool.Name),
 			CheapCalls: cfg.Storage == StorageDir,
 		})
 		if err != nil {
@@ -59,19 +59,20 @@ func newHostPools(cfg Config, storage *hostStorage, exports Exporter, workers *w
 		Changed: p.changed, Log: cfg.Logger,
 	}
 	p.damages = &pools.Damages{Storage: storage, Names: names, Log: cfg.Logger}
-	p.sharing = &sharing{storage: storage, roots: slices.Collect(maps.Values(roots)), log: cfg.Logger}
 	purger := &purger{cfg, storage, p.orphans, workers}
 	p.purges = pools.NewPurges(purger.purge, func(result string) { counters.Purges.WithLabelValues(result).Inc() }, news.send, cfg.Logger)
 	return p, nil
 }
 
-// watchReplicas sets up the monitoring of one pool's free space and of its replicas' properties.
+// watchReplicas sets up the monitoring of one pool's free space and of its replicas' properties and exports.
 func (p *hostPools) watchReplicas(storage *hostStorage, pool, root string, log *slog.Logger) {
-	p.properties = append(p.properties, &pools.Properties{Storage: storage, Root: root, Log: log, Workers: func() []*replicate.Worker {
+	listing := replicaListing{storage, p.workers, root}
+	p.sharing = append(p.sharing, &sharing{storage: listing, roots: []string{root}, log: log})
+	p.properties = append(p.properties, &pools.Properties{Storage: listing, Root: root, Log: log, Workers: func() []*replicate.Worker {
 		all, _ := p.workers.on(pool)
 		return all
 	}})
-	p.rooms[pool] = &pools.Room{Storage: storage, Root: root, Freeing: storage.freeingFunc(pool), Log: log, Replicas: func() (list []pools.Shedder, serving bool) {
+	p.rooms[pool] = &pools.Room{Storage: listing, Root: root, Freeing: storage.freeingFunc(pool), Log: log, Replicas: func() (list []pools.Shedder, serving bool) {
 		all, serving := p.workers.on(pool)
 		for _, w := range all {
 			list = append(list, w)
@@ -82,12 +83,12 @@ func (p *hostPools) watchReplicas(storage *hostStorage, pool, root string, log *
 
 // Run runs all background tasks of the pools until ctx ends.
 func (p *hostPools) Run(ctx context.Context) error {
-	parts := []func(context.Context) error{p.Watch.Run, p.damages.Run, p.orphans.Run, p.purges.Run, p.sharing.run}
+	parts := []func(context.Context) error{p.Watch.Run, p.damages.Run, p.orphans.Run, p.purges.Run}
 	for pool, cadence := range p.cadences {
 		parts = append(parts, cadence.Run, p.rooms[pool].Run)
 	}
-	for _, watch := range p.properties {
-		parts = append(parts, watch.Run)
+	for i, watch := range p.properties {
+		parts = append(parts, watch.Run, p.sharing[i].run)
 	}
 	return runAll(ctx, parts...)
 }

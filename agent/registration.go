@@ -94,14 +94,14 @@ func (s *hostStorage) features(ctx context.Context, cfg Config) map[string]strin
 	able, err := s.Capabilities(ctx)
 	if err != nil {
 		cfg.Logger.Error("storage does not tell what it can do", "err", err)
-		return map[string]string{"storage_engine": cfg.Storage, standingFeature: "true"}
+		return map[string]string{"storage_engine": cfg.Storage, standingFeature: "true", inPlaceFeature: "true"}
 	}
 	all := map[string]string{"storage_engine": able.Engine, "storage_version": able.Version}
 	for name, on := range map[string]bool{
 		"zfs_resume": able.Resume, "zfs_bookmarks": able.Bookmarks, "zfs_written": able.Written,
 		"zfs_multi_snapshot": able.MultiSnapshot, "zfs_holds_listed": able.HoldsListed, "zfs_clones": able.Clones,
 		"zfs_compressed": able.Compressed, "zfs_large_blocks": able.LargeBlocks, "zfs_raw": able.Raw,
-		encryptionFeature: able.Encryption, revertFeature: true, standingFeature: true,
+		encryptionFeature: able.Encryption, revertFeature: true, standingFeature: true, inPlaceFeature: true,
 	} {
 		all[name] = strconv.FormatBool(on)
 	}
@@ -115,6 +115,9 @@ const revertFeature = extraspec.RevertKey
 // standingFeature is the capability to hold standing rights. The leader assumes that a host without it
 // holds none.
 const standingFeature = "standing_rights"
+
+// inPlaceFeature is the capability to keep replicas in place.
+const inPlaceFeature = "in_place"
 
 // encryptionFeature is the capability that share types with tarn:encryption=on require.
 const encryptionFeature = extraspec.EncryptionKey

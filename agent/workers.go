@@ -100,15 +100,14 @@ func (w *workers) apply(change assigned.Change) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	pools := make(map[string]string, len(change.After))
+	datasets := make(map[string]string, len(change.After))
 	for _, a := range change.After {
-		pools[a.GetReplicaId()] = a.GetPool()
+		datasets[a.GetReplicaId()] = w.cfg.dataset(a)
 	}
 	for _, a := range change.Before {
 		id, u := a.GetReplicaId(), w.units[a.GetReplicaId()]
-		// A replica that moved to another pool of this host has another dataset, and needs a new
-		// worker.
-		if pool, wanted := pools[id]; u != nil && (!wanted || pool != a.GetPool()) {
+		// A replica that was renamed, or moved to another pool of this host, needs a new worker.
+		if u != nil && datasets[id] != w.cfg.dataset(a) {
 			w.leaving[id] = append(w.leaving[id], u)
 			delete(w.units, id)
 			u.stop()
@@ -352,7 +351,7 @@ func (w *workers) exportedByHost(r *tarnv1.ReplicaReport) bool {
 func (w *workers) Datasets() map[string]bool {
 	names := map[string]bool{}
 	for _, as := range w.assignments() {
-		names[w.cfg.dataset(as)] = true
+		names[w.cfg.belowBase(as)] = true
 	}
 	return names
 }
@@ -361,7 +360,7 @@ func (w *workers) Datasets() map[string]bool {
 func (w *workers) Tended(dataset string) bool {
 	pool, _, _ := strings.Cut(dataset, "/")
 	as := w.assignment(path.Base(dataset))
-	return as != nil && w.cfg.dataset(as) == dataset || w.isLeaving(path.Base(dataset), pool)
+	return as != nil && w.cfg.belowBase(as) == dataset || w.isLeaving(path.Base(dataset), pool)
 }
 
 // Revision implements pools.Replicas.

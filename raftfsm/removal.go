@@ -49,7 +49,7 @@ func (tx *txn) orderRemoval(r *tarnv1.Replica) {
 	}
 	tx.putRemoval(&tarnv1.PurgeOrder{
 		HostId: r.GetHostId(), Pool: r.GetPool(), ShareId: r.GetShareId(), ReplicaId: r.GetId(), Epoch: s.GetFencing().GetEpoch(),
-		RequestedBy: tx.actor, RequestedAt: tx.now, Reason: "deleted by force", KeepUnsent: true,
+		RequestedBy: tx.actor, RequestedAt: tx.now, Reason: "deleted by force", KeepUnsent: true, Dataset: r.GetDataset(),
 	})
 }
 
@@ -86,7 +86,7 @@ func (tx *txn) purgeUnknown(c *raftv1.PurgeUnknownReplica) (*tarnv1.PurgeOrder, 
 	}
 	order := &tarnv1.PurgeOrder{
 		HostId: host.GetId(), Pool: asked.GetPool(), ShareId: asked.GetShareId(), ReplicaId: asked.GetReplicaId(), Epoch: asked.GetEpoch(),
-		RequestedBy: tx.actor, RequestedAt: tx.now, Reason: asked.GetReason(),
+		RequestedBy: tx.actor, RequestedAt: tx.now, Reason: asked.GetReason(), Dataset: asked.GetDataset(),
 	}
 	tx.putRemoval(order)
 	return order, nil

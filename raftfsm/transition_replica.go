@@ -31,6 +31,7 @@ func (tx *txn) moveReplica(t *raftv1.ReplicaTransition) bool {
 		old.GetReplicaState() != tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC && !tx.mayBeInSync(next) {
 		return false
 	}
+	s = tx.followMove(s, next, t)
 	tx.saveReplica(old, next)
 	if t.GetStatus() == tarnv1.Status_STATUS_AVAILABLE {
 		s = tx.settleSize(s, next, next.GetAppliedSizeGib())

@@ -1,6 +1,7 @@
 package raftfsm
 
 import (
+	"cmp"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -53,7 +54,7 @@ func (tx *txn) createReplica(c *raftv1.CreateReplica) (*tarnv1.Replica, *Error) 
 	if err := tx.checkReplicaPool(s, host, pool); err != nil {
 		return nil, err
 	}
-	if err := tx.checkManaged(asked, host); err != nil {
+	if err := cmp.Or(tx.checkManaged(asked, host), tx.checkPlace(asked, s, host)); err != nil {
 		return nil, err
 	}
 	if err := tx.checkMetadataFits(nil, asked.GetMetadata()); err != nil {

@@ -34,7 +34,7 @@ func (tx *txn) createShare(c *raftv1.CreateShare) (*tarnv1.Share, *Error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := tx.checkManaged(replica, host); err != nil {
+	if err := cmp.Or(tx.checkManaged(replica, host), tx.checkPlace(replica, share, host)); err != nil {
 		return nil, err
 	}
 	if err := cmp.Or(tx.checkCloneSource(share, host, pool), tx.startMirror(share, replica), tx.checkOrigin(share, replica)); err != nil {
@@ -198,7 +198,7 @@ func (tx *txn) newReplica(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host
 		Status: tarnv1.Status_STATUS_CREATING, AvailabilityZone: tx.zoneOf(h, asked.GetPool()),
 		Host: fullName(h, asked.GetPool()), HostId: h.GetId(), Pool: asked.GetPool(),
 		CreatedAt: tx.now, Metadata: asked.GetMetadata(), ManagedFrom: asked.GetManagedFrom(), ShareServer: asked.GetShareServer(),
-		Keep: asked.GetKeep(), NoHistory: asked.GetNoHistory(),
+		Keep: asked.GetKeep(), NoHistory: asked.GetNoHistory(), Dataset: tx.datasetOf(asked, s, h),
 	}
 	if r.GetManagedFrom() != "" {
 		r.Status = tarnv1.Status_STATUS_MANAGE_STARTING

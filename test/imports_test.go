@@ -52,7 +52,7 @@ var arrows = map[string][]string{
 	"internal/display":      {"proto/tarn/v1"},
 	"internal/promotion":    {"proto/tarn/v1"},
 	"internal/extraspec":    {"proto/tarn/v1"},
-	"agent": {"agent/assigned", "agent/cadence", "agent/endpoint", "agent/export", "agent/gluster", "agent/mirror", "controlplane/gossip", "agent/keys", "agent/lease", "agent/pools", "agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "controlplane/client",
+	"agent": {"agent/assigned", "agent/cadence", "agent/endpoint", "agent/export", "agent/gluster", "agent/mirror", "controlplane/gossip", "agent/keys", "agent/lease", "agent/place", "agent/pools", "agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "controlplane/client",
 		"controlplane/identity", "metrics", "zfs", "zfs/dirzfs", "proto/tarn/v1"},
 	"agent/assigned":              {"proto/tarn/v1"},
 	"agent/export":                {"agent/export", "agent/export/nfs3", "agent/netns", "proto/tarn/v1"},
@@ -65,13 +65,14 @@ var arrows = map[string][]string{
 	"controlplane/gossip/control": {"controlplane/gossip", "controlplane/consensus", "controlplane/observe", "raftfsm", "proto/tarn/v1"},
 	"agent/keys":                  {}, // names of files, for the storage to read: nobody is to see their content
 	"agent/lease":                 {"proto/tarn/v1"},
+	"agent/place":                 {"zfs"},
 	"agent/pools":                 {"agent/replicate", "agent/retention", "zfs", "proto/tarn/v1"},
-	"agent/privsep":               {"agent/endpoint", "agent/export", "agent/mirror", "zfs", "proto/tarn/v1"}, // the helper serves exports and starts zfs; nothing decides there
+	"agent/privsep":               {"agent/endpoint", "agent/export", "agent/mirror", "agent/place", "zfs", "proto/tarn/v1"}, // the helper serves exports and starts zfs; nothing decides there
 	"agent/cadence":               {"agent/catalog", "agent/naming", "agent/stream", "zfs"},
 	"agent/catalog":               {"zfs"},
 	"agent/properties":            {"zfs"},
 	"agent/naming":                {"zfs"},
-	"agent/replicate":             {"agent/cadence", "agent/catalog", "agent/naming", "agent/properties", "agent/retention", "agent/stream", "zfs", "proto/tarn/v1"},
+	"agent/replicate":             {"agent/cadence", "agent/catalog", "agent/naming", "agent/place", "agent/properties", "agent/retention", "agent/stream", "zfs", "proto/tarn/v1"},
 	"agent/retention":             {"agent/catalog", "agent/naming", "zfs", "proto/tarn/v1"},
 	"agent/stream":                {"agent/naming", "zfs", "proto/tarn/v1"},
 	"metrics":                     {},

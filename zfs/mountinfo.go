@@ -23,6 +23,15 @@ func mountsOf(dataset string) ([]mount, error) {
 	return zfsMounts(table, func(m *mounts.Mount) bool { return m.Source == dataset }), err
 }
 
+// MountedAt returns the directories at which a dataset is mounted, also with mountpoint=legacy.
+func MountedAt(dataset string) (dirs []string) {
+	list, _ := mountsOf(dataset) // an unreadable table has no mounts
+	for _, m := range list {
+		dirs = append(dirs, m.dir)
+	}
+	return dirs
+}
+
 func deviceMounted(device string) (bool, error) {
 	table, err := mounts.Current()
 	return len(zfsMounts(table, func(m *mounts.Mount) bool { return m.Device == device })) > 0, err

@@ -43,7 +43,7 @@ func (c *Cadence) tick(ctx context.Context) error {
 		return err
 	}
 	unsure := c.needListing(due, there, begun)
-	if err := c.list(ctx, unsure); err != nil {
+	if err := c.list(ctx, c.present(unsure, there)); err != nil {
 		return err
 	}
 	c.recordChangeTimes(unsure, there, begun)
@@ -171,6 +171,19 @@ func (c *Cadence) recordChangeTimes(listed []*entry, there map[string]*zfs.Datas
 	}
 }
 
+// present returns the entries whose datasets are there. The others have no versions, although another
+// dataset may have their name.
+func (c *Cadence) present(entries []*entry, there map[string]*zfs.Dataset) (found []*entry) {
+	for _, e := range entries {
+		if there[e.Dataset] == nil {
+			c.recordVersions(e, catalog.Now(), nil)
+		} else {
+			found = append(found, e)
+		}
+	}
+	return found
+}
+
 // list lists the versions of the entries, and updates their catalogs and heads.
 func (c *Cadence) list(ctx context.Context, entries []*entry) error {
 	asked := catalog.Now()
@@ -217,7 +230,7 @@ func (c *Cadence) selectSnapshots(due []*entry, there map[string]*zfs.Dataset, b
 	defer c.mu.Unlock()
 	var batch []pending
 	c.quiet = false
-	below := naming.Children(there, c.cfg.Root)
+	below := naming.Children(there)
 	for _, e := range due {
 		d := there[e.Dataset]
 		if d == nil { // renamed or destroyed outside tarn

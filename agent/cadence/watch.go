@@ -62,7 +62,7 @@ func (c *Cadence) untilPoll(now time.Time) time.Duration {
 func (c *Cadence) recordWritten(there map[string]*zfs.Dataset, begun time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	below := naming.Children(there, c.cfg.Root)
+	below := naming.Children(there)
 	now := time.Now()
 	c.restUntil = now.Add(max(pollEvery, pollShare*now.Sub(begun)))
 	for _, e := range c.all {

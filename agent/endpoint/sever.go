@@ -29,9 +29,9 @@ type Severer struct {
 // NewSeverer returns a Severer for the agent or helper that uses dataDir. It starts nothing.
 func NewSeverer(dataDir string) *Severer { return &Severer{dataDir: dataDir} }
 
-// Sever disconnects the dataset's service address, and then unexports the dataset from every server.
-func (s *Severer) Sever(ctx context.Context, dataset string) error {
-	service := filepath.Join(DirOf(s.dataDir), addresses, path.Base(dataset))
+// Sever disconnects the replica's service address, and then unexports its dataset from every server.
+func (s *Severer) Sever(ctx context.Context, replica, dataset string) error {
+	service := filepath.Join(DirOf(s.dataDir), addresses, replica)
 	err := namespaceIn(service).Disconnect()
 	var all []*export.Severer
 	if namespaceIn(service).Exists() {
@@ -47,7 +47,7 @@ func (s *Severer) Sever(ctx context.Context, dataset string) error {
 		go func() {
 			results <- server.Sever(ctx, func(e export.Export) bool {
 				// An adopted share keeps its original mountpoint.
-				return path.Base(e.Mountpoint) == path.Base(dataset) || e.Source == dataset
+				return path.Base(e.Mountpoint) == replica || e.Source == dataset
 			})
 		}()
 	}

@@ -21,6 +21,8 @@ type Target struct {
 	PoolDir string `json:"pool_dir,omitempty"`
 	// Dataset is the full name, pool first.
 	Dataset string `json:"dataset"`
+	// Replica is the id of a replica in place, whose dataset is not named after it.
+	Replica string `json:"replica,omitempty"`
 }
 
 // Armed is a target and the time, on the BootTime clock, at which the right to write it ends.
@@ -91,6 +93,9 @@ func (t Target) check() error {
 	}
 	if (t.Engine == "" || t.PoolDir != "") && (!filepath.IsAbs(t.PoolDir) || filepath.Clean(t.PoolDir) != t.PoolDir) {
 		return fmt.Errorf("%w: pool directory %q is not a clean absolute path", errMessage, t.PoolDir)
+	}
+	if strings.ContainsAny(t.Replica, "/.\x00") {
+		return fmt.Errorf("%w: replica %q", errMessage, t.Replica)
 	}
 	for part := range strings.SplitSeq(t.Dataset, "/") {
 		if part == "" || part == "." || part == ".." || strings.ContainsAny(part, "\x00\\@#") {

@@ -125,19 +125,12 @@ func CursorOwner(v zfs.Version) string {
 	return replica
 }
 
-// Children maps each replica dataset that has child datasets to the first of them by name. The keys of
-// there are the datasets below root, the pool's base dataset. Staging datasets and divergent copies
-// are ignored.
-func Children[D any](there map[string]D, root string) map[string]string {
+// Children maps each parent of the datasets in there to its first child by name.
+func Children[D any](there map[string]D) map[string]string {
 	children := map[string]string{}
 	for name := range there {
-		replica, _, below := strings.Cut(strings.TrimPrefix(name, root+"/"), "/")
-		if !below || strings.HasPrefix(replica, ".") {
-			continue
-		}
-		of := path.Join(root, replica)
-		if first, ok := children[of]; !ok || name < first {
-			children[of] = name
+		if first, ok := children[path.Dir(name)]; !ok || name < first {
+			children[path.Dir(name)] = name
 		}
 	}
 	return children

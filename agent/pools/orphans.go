@@ -24,7 +24,8 @@ import (
 // when it is set locally.
 const markReplica = "tarn:replica"
 
-// Replicas describes the replicas that are assigned to the host.
+// Replicas describes the replicas that are assigned to the host. It names each as POOL/BASE/ID, also if it
+// is in place.
 type Replicas interface {
 	Datasets() map[string]bool  // the datasets of all assigned replicas
 	Tended(dataset string) bool // the dataset is assigned now, or its worker is still stopping
@@ -39,9 +40,9 @@ type Orphans struct {
 	Exports  replicate.Exporter
 	Roots    map[string]string // the base dataset of each pool
 	Replicas Replicas
-	Wake     <-chan struct{}           // triggers a sweep
-	Told     func()                    // called after each sweep of Run, to trigger a report
-	Leased   func(dataset string) bool // reports whether the dataset may be written; if nil, none may
+	Wake     <-chan struct{}                    // triggers a sweep
+	Told     func()                             // called after each sweep of Run, to trigger a report
+	Leased   func(replica, dataset string) bool // reports whether the dataset may be written; if nil, none may
 	// Endpoints returns the replica of each mountpoint that has an address of its own. Optional.
 	Endpoints func(context.Context) (map[string]string, error)
 	Log       *slog.Logger
@@ -126,7 +127,7 @@ func (o *Orphans) Sweep(ctx context.Context) error {
 	var unknown []*tarnv1.UnknownReplica
 	swept, under := true, o.Replicas.Revision()
 	for pool, root := range o.Roots {
-		list, err := o.Storage.Datasets(ctx, root)
+		list, err := o.list(ctx, pool)
 		if errors.Is(err, zfs.ErrNotExist) {
 			swept = false
 			continue
@@ -139,10 +140,10 @@ func (o *Orphans) Sweep(ctx context.Context) error {
 		copies = append(copies, unassignedCopies(list, root, taken)...)
 		found[pool] = 0
 		for _, d := range list {
-			if isReplica(d, root) && !taken[d.Name] {
+			if id := replicaOf(d, root); id != "" && !taken[path.Join(root, id)] {
 				found[pool]++
 				unknown = append(unknown, replicate.UnknownOf(d))
-				if o.Replicas.Tended(d.Name) { // assigned since the listing and perhaps exported, or its worker is still stopping
+				if o.Replicas.Tended(path.Join(root, id)) { // assigned since the listing and perhaps exported, or its worker is still stopping
 					continue
 				}
 				told[d.Name] = true
@@ -176,13 +177,24 @@ func (o *Orphans) closeEndpoints(ctx context.Context) error {
 	return err
 }
 
-// isReplica reports whether d is the main dataset of a replica, rather than a staging dataset, a
+// list returns the datasets of a pool. The error is zfs.ErrNotExist if the pool has no base.
+func (o *Orphans) list(ctx context.Context, pool string) ([]zfs.Dataset, error) {
+	all, err := o.Storage.Datasets(ctx, pool)
+	if err == nil && !slices.ContainsFunc(all, func(d zfs.Dataset) bool { return d.Name == o.Roots[pool] }) {
+		return nil, zfs.ErrNotExist
+	}
+	return all, err
+}
+
+// replicaOf returns the id of the replica whose main dataset d is. It returns "" for a staging dataset, a
 // divergent copy or a foreign dataset. Only a local mark counts: a received or inherited one belongs
 // to another dataset.
-func isReplica(d zfs.Dataset, root string) bool {
+func replicaOf(d zfs.Dataset, root string) string {
 	mark := d.User[markReplica]
-	return mark.Source == zfs.SourceLocal && path.Dir(d.Name) == root && mark.Value == path.Base(d.Name) &&
-		!strings.HasPrefix(path.Base(d.Name), ".")
+	if mark.Source == zfs.SourceLocal && d.Name == root+"/"+mark.Value && path.Dir(d.Name) == root && !strings.HasPrefix(mark.Value, ".") {
+		return mark.Value
+	}
+	return replicate.PlacedBy(d, root)
 }
 
 func (o *Orphans) hide(ctx context.Context, d zfs.Dataset) error {
@@ -210,13 +222,13 @@ func withdraw(ctx context.Context, storage replicate.Mounter, exports replicate.
 
 // writable returns the replica datasets of a pool that are mounted read-write without a lease.
 func (o *Orphans) writable(ctx context.Context, pool string) ([]zfs.Dataset, error) {
-	root := o.Roots[pool]
-	list, err := o.Storage.Datasets(ctx, root)
+	list, err := o.list(ctx, pool)
 	if errors.Is(err, zfs.ErrNotExist) {
 		return nil, nil
 	}
 	return slices.DeleteFunc(list, func(d zfs.Dataset) bool {
-		return !isReplica(d, root) || !d.Mounted || d.ReadOnly || o.Leased != nil && o.Leased(d.Name)
+		id := replicaOf(d, o.Roots[pool])
+		return id == "" || !d.Mounted || d.ReadOnly || o.Leased != nil && o.Leased(id, d.Name)
 	}), err
 }
 
@@ -261,7 +273,7 @@ func (o *Orphans) withdrawAll(ctx context.Context, datasets []zfs.Dataset) error
 func unassignedCopies(list []zfs.Dataset, root string, assigned map[string]bool) []*tarnv1.DivergentCopy {
 	var copies []*tarnv1.DivergentCopy
 	for _, d := range list {
-		if c := replicate.CopyOf(d); c != nil && !assigned[path.Join(root, c.GetReplicaId())] {
+		if c := replicate.CopyOf(d); c != nil && strings.HasPrefix(d.Name, root+"/") && !assigned[path.Join(root, c.GetReplicaId())] {
 			copies = append(copies, c)
 		}
 	}

@@ -9,12 +9,13 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"sync"
 
+	"tarn/agent/place"
 	"tarn/internal/durable"
+	"tarn/internal/mounts"
 )
 
 // Adopted is the helper's persistent record of the datasets outside of the base that the agent may
@@ -79,15 +80,23 @@ func (a *Adopted) mountedAt(dir string) bool {
 	return false
 }
 
-// systemPath matches the directories that hold the operating system's files.
-var systemPath = regexp.MustCompile(`^/($|(s?bin|boot|etc|lib(32|64)?|nix|opt|root|run|usr|var)(/|$))`)
+// Mounted returns the directories at which adopted datasets are mounted now, under their names below the base.
+func (a *Adopted) Mounted() (dirs []string) {
+	table, _ := mounts.Current() // an unreadable table has no mounts
+	for name, o := range a.list() {
+		if here, ok := table.At(o.Mountpoint); o.Taken && ok && here.Dir == o.Mountpoint && here.Source != name {
+			dirs = append(dirs, o.Mountpoint)
+		}
+	}
+	return dirs
+}
 
 // CheckPath returns an error if a dataset mounted at dir must not be adopted: if dir is a system path,
 // or lies above or below one of the replica mountpoints in taken. Shares must not nest, because their
 // users can create symbolic links in them.
 func CheckPath(dir string, taken []string) error {
 	const next = "mount the dataset elsewhere first (zfs set mountpoint=/srv/NAME)"
-	if systemPath.MatchString(dir) {
+	if place.IsSystemPath(dir) {
 		return fmt.Errorf("%w: %s is a path of the operating system: %s", ErrRefused, dir, next)
 	}
 	for _, other := range taken {
@@ -165,6 +174,9 @@ func (s *Server) noteAdoption(ctx context.Context, args []string) error {
 		return err
 	}
 	o.Assignments = append(o.Assignments, rights...)
+	if err := CheckPath(o.Mountpoint, p.Places.Paths()); err != nil {
+		return err
+	}
 	was := p.Adopted.list()[dataset]
 	o.Taken = was.Taken && was.Mountpoint == o.Mountpoint
 	return p.Adopted.put(dataset, o)
@@ -187,18 +199,22 @@ func (s *Server) rights(ctx context.Context, dataset string) (assignments []stri
 
 // beforeRename sets setuid=off and devices=off on an adopted dataset that is renamed into or out of
 // the base, so that files written by the agent cannot grant privileges on this machine. It marks an
-// entering dataset as Taken.
+// entering dataset as Taken. A dataset that moves into a place is made harmless.
 func (s *Server) beforeRename(ctx context.Context, args []string) error {
-	adopted := s.config.Policy.Adopted
-	if len(args) != 3 || args[0] != "rename" || !adopted.has(args[1]) && !adopted.has(args[2]) {
+	p, adopted := s.config.Policy, s.config.Policy.Adopted
+	if len(args) != 3 || args[0] != "rename" || !adopted.has(args[1]) && !adopted.has(args[2]) && !p.inPlace(args[2]) {
 		return nil
 	}
-	for _, assignment := range []string{"setuid=off", "devices=off"} {
+	assignments := []string{"setuid=off", "devices=off"}
+	if p.inPlace(args[2]) {
+		assignments = append(slices.Clone(harmless), "canmount=noauto")
+	}
+	for _, assignment := range assignments {
 		if _, err := s.zfs(ctx, "set", assignment, args[1]); err != nil {
 			return err
 		}
 	}
-	if o, enters := adopted.list()[args[1]]; enters {
+	if o, enters := adopted.list()[args[1]]; enters && !p.inPlace(args[1]) {
 		o.Taken = true
 		return adopted.put(args[1], o)
 	}

@@ -19,10 +19,13 @@ const (
 	kindKept         // POOL/BASE/.DIR/NAME: being received, or a divergent copy
 )
 
-// kind classifies a dataset by its name alone.
+// kind classifies a dataset by its name. A replica in place is a kindReplica, too.
 func (p Policy) kind(dataset string) kind {
 	if p.Owned(dataset) != nil {
 		return kindNone
+	}
+	if p.inPlace(dataset) {
+		return kindReplica
 	}
 	parts := strings.Split(dataset, "/")[2:]
 	hidden := len(parts) > 0 && strings.HasPrefix(parts[0], ".")
@@ -55,6 +58,9 @@ func (p Policy) is(kinds ...kind) func(dataset string) error {
 // allowedMountpoint returns the only directory at which a dataset may be mounted, or "" if there is
 // none.
 func (p Policy) allowedMountpoint(dataset string) string {
+	if r, ok := p.Places.Of(dataset); ok {
+		return r.Path
+	}
 	pool, rest, _ := strings.Cut(dataset, "/")
 	known, _ := p.pool(pool)
 	switch p.kind(dataset) {
@@ -71,7 +77,7 @@ func (p Policy) allowedMountpoint(dataset string) string {
 func (p Policy) checkMountpoints(dataset string, assignments []string) error {
 	for _, a := range assignments {
 		dir, ok := strings.CutPrefix(a, "mountpoint=")
-		former := p.kind(dataset) == kindReplica && p.Adopted.mountedAt(dir)
+		former := p.kind(dataset) == kindReplica && !p.inPlace(dataset) && p.Adopted.mountedAt(dir)
 		if ok && dir != "none" && !former && (dir == "" || dir != p.allowedMountpoint(dataset)) {
 			return fmt.Errorf("%.300q is not where dataset %s is mounted", dir, dataset)
 		}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"tarn/agent/place"
 	"tarn/zfs"
 )
 
@@ -29,6 +30,8 @@ type Policy struct {
 	KeyDir string
 	// Adopted records the adopted datasets outside of the base. It may be nil.
 	Adopted *Adopted
+	// Places records the replicas in place. It may be nil.
+	Places *place.Store
 
 	also  []string // additional assignments to allow, for tests
 	trees bool     // allow datasets at any depth, for the engine's tests
@@ -96,8 +99,8 @@ func (p Policy) visible(name string) error {
 	return nil
 }
 
-// Owned returns nil if the dataset is the base of a configured pool or lies below it, so that the
-// agent may change it.
+// Owned returns nil if the dataset is the base of a configured pool or lies below it, or is a
+// replica in place, so that the agent may change it.
 func (p Policy) Owned(dataset string) error {
 	if err := zfs.ValidateDataset(dataset); err != nil {
 		return err
@@ -106,7 +109,7 @@ func (p Policy) Owned(dataset string) error {
 	if _, ok := p.pool(pool); !ok {
 		return fmt.Errorf("pool %s is not configured", pool)
 	}
-	if rest != p.Base && !strings.HasPrefix(rest, p.Base+"/") {
+	if rest != p.Base && !strings.HasPrefix(rest, p.Base+"/") && !p.inPlace(dataset) {
 		return fmt.Errorf("dataset %s is not below %s/%s", dataset, pool, p.Base)
 	}
 	return nil
@@ -117,7 +120,7 @@ func (p Policy) below(dataset string) error {
 	if err := p.Owned(dataset); err != nil {
 		return err
 	}
-	if strings.Count(dataset, "/") < 2 {
+	if strings.Count(dataset, "/") < 2 && !p.inPlace(dataset) {
 		return fmt.Errorf("dataset %s is the base itself", dataset)
 	}
 	return nil
@@ -147,13 +150,13 @@ func (p Policy) mounts(pool Pool) string {
 	return "/" + pool.Name + "/" + p.Base
 }
 
-// mountable accepts a pool's mount directory, paths below it, and the original mountpoints of adopted
-// datasets.
+// mountable accepts a pool's mount directory, paths below it, and the mountpoints of adopted datasets
+// and of replicas in place.
 func (p Policy) mountable(dir string) error {
 	if !filepath.IsAbs(dir) || filepath.Clean(dir) != dir || strings.ContainsAny(dir, "\x00\n") {
 		return fmt.Errorf("%.300q is not a clean absolute path", dir)
 	}
-	if p.Adopted.mountedAt(dir) {
+	if p.ownPath(dir) {
 		return nil
 	}
 	for _, pool := range p.Pools {
@@ -164,11 +167,16 @@ func (p Policy) mountable(dir string) error {
 	return fmt.Errorf("%s is not below a pool's mountpoint", dir)
 }
 
+// ownPath reports whether dir is the mountpoint of an adopted dataset or of a replica in place.
+func (p Policy) ownPath(dir string) bool {
+	return p.Adopted.mountedAt(dir) || slices.Contains(p.Places.Paths(), dir)
+}
+
 // exportable accepts only the mountpoint of a single replica. Exporting the parent directory would
 // export all replicas. A path inside a replica could be a symbolic link made by a client, which the
 // NFS server would follow.
 func (p Policy) exportable(dir string) error {
-	if err := p.mountable(dir); err != nil || p.Adopted.mountedAt(dir) {
+	if err := p.mountable(dir); err != nil || p.ownPath(dir) {
 		return err
 	}
 	for _, pool := range p.Pools {

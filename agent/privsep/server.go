@@ -315,6 +315,9 @@ func (s *Server) service(ctx context.Context, asked call) (a answer, changes boo
 			return a, true, fmt.Errorf("%w: %w", ErrRefused, err)
 		}
 		return a, true, zfs.Unmount(asked.Args[0])
+	case verbPlaceCheck, verbPlaceClaim, verbPlaceRelease:
+		a, err = s.place(ctx, asked)
+		return a, asked.Verb != verbPlaceCheck, err
 	case verbRoot:
 		return a, true, s.root(asked.Args)
 	case verbHolders:

@@ -199,13 +199,14 @@ func (p Policy) checkSend(args []string) error {
 
 func (p Policy) checkCreate(args []string) error {
 	return checkArgs(args, options{"-o": p.assignment}, one(func(dataset string) error {
-		return errors.Join(p.is(kindBase, kindDir, kindReplica)(dataset), p.checkMountpoints(dataset, args), p.checkNotMounted(dataset, args), p.checkBaseProperties(dataset, args))
+		return errors.Join(p.is(kindBase, kindDir, kindReplica)(dataset), p.checkMountpoints(dataset, args), p.checkNotMounted(dataset, args),
+			p.checkBaseProperties(dataset, args), p.checkHarmless(dataset, args))
 	}))
 }
 
 func (p Policy) checkClone(args []string) error {
 	return checkArgs(args, options{"-o": p.assignment}, two(p.snapshot, func(dataset string) error {
-		return errors.Join(p.is(kindReplica, kindKept)(dataset), p.checkMountpoints(dataset, args), p.checkNotMounted(dataset, args))
+		return errors.Join(p.is(kindReplica, kindKept)(dataset), p.checkMountpoints(dataset, args), p.checkNotMounted(dataset, args), p.checkHarmless(dataset, args))
 	}))
 }
 
@@ -237,7 +238,7 @@ func (p Policy) checkRename(args []string) error {
 			}
 			return two(p.snapshot, p.snapshot)(args)
 		}
-		if len(args) == 2 && p.Adopted.has(args[1]) {
+		if len(args) == 2 && p.Adopted.has(args[1]) && !p.inPlace(args[1]) {
 			return p.is(kindReplica)(args[0])
 		}
 		return two(p.orAdopted(p.below), p.is(kindReplica, kindKept))(args)
@@ -250,7 +251,7 @@ func (p Policy) checkSet(args []string) error {
 			return errors.New("properties and a dataset are needed")
 		}
 		dataset := args[len(args)-1]
-		changes := slices.DeleteFunc(slices.Clone(args[:len(args)-1]), func(a string) bool { return slices.Contains(p.Adopted.list()[dataset].Assignments, a) })
+		changes := slices.DeleteFunc(slices.Clone(args[:len(args)-1]), func(a string) bool { return slices.Contains(p.originals(dataset), a) })
 		// A replica that tarn created is given back in place, and is then mounted at boot like any
 		// dataset.
 		if len(changes) == 0 || slices.Equal(changes, []string{"canmount=on"}) && p.kind(dataset) == kindReplica {
@@ -272,8 +273,11 @@ func (p Policy) checkInherit(args []string) error {
 		if (args[0] == "readonly" || args[0] == "mountpoint") && p.Adopted.has(args[1]) {
 			return nil
 		}
-		if slices.Contains(p.Adopted.list()[args[1]].Assignments, args[0]+inheritedValue) {
+		if slices.Contains(p.originals(args[1]), args[0]+inheritedValue) {
 			return nil
+		}
+		if p.inPlace(args[1]) && (slices.Contains(harmless, args[0]+"=off") || args[0] == "mountpoint") {
+			return fmt.Errorf("dataset %s did not inherit %s before", args[1], args[0])
 		}
 		if _, known := natives[args[0]]; known || zfs.ClassOf(args[0]) != zfs.ClassLocal {
 			// Not on the base itself: its properties keep all datasets below it harmless.

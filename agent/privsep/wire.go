@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"tarn/agent/endpoint"
+	"tarn/agent/place"
 	"tarn/zfs"
 )
 
@@ -36,6 +37,10 @@ const (
 	verbExported = "exported" // no args
 	verbRenew    = "renew"    // no args; with Ends
 	verbFeatures = "features" // no args
+
+	verbPlaceCheck   = "place-check"   // args: replica, path, dataset
+	verbPlaceClaim   = "place-claim"   // the same
+	verbPlaceRelease = "place-release" // the same; only the replica counts
 
 	verbMirrorCheck   = "mirror-check"   // no args
 	verbMirrorApply   = "mirror-apply"   // args: mountpoint; with Assignment
@@ -90,6 +95,8 @@ type answer struct {
 	Features  map[string]string `json:"features,omitempty"`
 	// Report is an encoded tarn.v1.ReplicaReport.
 	Report []byte `json:"report,omitempty"`
+	// Obstacle is the reason why a place is not granted.
+	Obstacle place.Refusal `json:"obstacle,omitempty"`
 }
 
 const (

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -61,12 +62,19 @@ func (w *Worker) recordFormer(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if w.s.adoptsOrphan() && before.props[zfs.PropMountpoint] == "" {
+	if earlier, err := parseWas(local(d, markWas)); err == nil && local(d, markWas) != "" && w.s.inPlace() && w.s.adoptsOrphan() {
+		before = earlier
+	} else if w.s.adoptsOrphan() && !w.s.inPlace() && before.props[zfs.PropMountpoint] == "" {
 		before.path = "" // an orphan's default path is named after a replica that no longer exists
 	}
 	err = w.cfg.Engine.Set(ctx, d.Name, map[string]string{markFrom: d.Name, markWas: before.String()})
 	if err != nil {
 		return fmt.Errorf("record what the dataset is like: %w", err)
+	}
+	if local(d, markPlace) != "" { // with it, the new marks would complete the adoption
+		if err := w.cfg.Engine.Inherit(ctx, d.Name, markPlace); err != nil {
+			return fmt.Errorf("remove mark: %w", err)
+		}
 	}
 	return w.cfg.Engine.Set(ctx, d.Name, map[string]string{markShare: w.cfg.ShareID, markReplica: w.cfg.ReplicaID})
 }
@@ -111,6 +119,11 @@ func Former(d zfs.Dataset) (name string, assignments []string) {
 	for _, prop := range before.inheritedRights() {
 		assignments = append(assignments, prop+"=inherit")
 	}
+	for _, prop := range []string{zfs.PropMountpoint, propShareNFS, propShareSMB} {
+		if local(d, markPlace) != "" && local(d, markWas) != "" && before.props[prop] == "" {
+			assignments = append(assignments, prop+"=inherit")
+		}
+	}
 	return local(d, markFrom), append(assignments, zfs.PropCanMount+"="+on)
 }
 
@@ -139,7 +152,7 @@ func (w *Worker) adoptDataset(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("make room: %w", err)
 	}
-	if err := w.pinInherited(ctx, d.Name); err != nil {
+	if err := w.pinInherited(ctx, d.Name, w.l.root()); err != nil {
 		return fmt.Errorf("keep inherited properties: %w", err)
 	}
 	if err := w.cfg.Engine.Rename(ctx, d.Name, w.l.dataset()); err != nil {
@@ -261,15 +274,24 @@ func (w *Worker) restoreProps(ctx context.Context, d zfs.Dataset) error {
 	if err != nil {
 		return err
 	}
-	if len(before.props) > 0 {
-		if err := w.cfg.Engine.Set(ctx, d.Name, before.props); err != nil {
+	changed, inherited := maps.Clone(before.props), append(managedProps(), before.inheritedRights()...)
+	// Setting or inheriting a mountpoint unmounts the dataset, even if the value stays the same.
+	stays := text == "" || w.l.place != "" && d.Mounted
+	if w.l.place != "" && text != "" && !w.cfg.Lacks.MountProperties {
+		inherited = append(inherited, propShareNFS, propShareSMB)
+	}
+	if stays {
+		delete(changed, zfs.PropMountpoint)
+	}
+	if len(changed) > 0 {
+		if err := w.cfg.Engine.Set(ctx, d.Name, changed); err != nil {
 			return fmt.Errorf("put properties back: %w", err)
 		}
 	}
-	for _, prop := range append(managedProps(), before.inheritedRights()...) {
+	for _, prop := range inherited {
 		_, own := before.props[prop]
 		switch {
-		case own, prop == zfs.PropMountpoint && text == "":
+		case own, prop == zfs.PropMountpoint && stays:
 			continue
 		case prop == zfs.PropQuota, prop == zfs.PropRefQuota: // quotas and canmount cannot be inherited, so set their defaults
 			err = w.cfg.Engine.Set(ctx, d.Name, map[string]string{prop: none})
@@ -282,7 +304,7 @@ func (w *Worker) restoreProps(ctx context.Context, d zfs.Dataset) error {
 			return fmt.Errorf("put property %s back: %w", prop, err)
 		}
 	}
-	if !before.mounted {
+	if !before.mounted || before.path == "" && !stays { // zfs does not mount a legacy dataset
 		return nil
 	}
 	if err := w.cfg.Engine.Mount(ctx, d.Name); err != nil {

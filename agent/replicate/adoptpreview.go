@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"path"
 	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
+	"tarn/agent/place"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -19,33 +19,67 @@ import (
 const maxForeseen = 4096
 
 // Foresee is a dry run of an adoption: it describes the dataset and any obstacle that a Worker would
-// meet, and changes nothing. root is the parent of all replicas of the pool. unprivileged means that
-// the agent uses the root helper, which turns setuid and devices off on every adopted dataset.
-func Foresee(ctx context.Context, e Engine, root string, unprivileged bool, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
+// meet, and changes nothing. Of c it uses Engine, Pool, Base, Places, Assigned, Unprivileged and Lacks.
+func Foresee(ctx context.Context, c Config, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	name := q.GetDataset()
 	if err := zfs.ValidateDataset(name); err != nil {
 		return nil, fmt.Errorf("check name: %w", err)
 	}
-	pool, base, _ := strings.Cut(root, "/")
-	s := &state{a: &tarnv1.Assignment{ManagedFrom: name, SizeGib: q.GetSizeGib(), Role: tarnv1.Role_ROLE_ACTIVE, Encrypted: q.GetEncrypted(), TakesOrphan: q.GetTakesOrphan()}, l: layout{pool: pool, base: base}}
+	s := &state{l: layout{pool: c.Pool, base: c.Base}, a: &tarnv1.Assignment{
+		ManagedFrom: name, SizeGib: q.GetSizeGib(), Role: tarnv1.Role_ROLE_ACTIVE, Encrypted: q.GetEncrypted(), TakesOrphan: q.GetTakesOrphan(), Path: q.GetPath(),
+	}}
+	if q.GetCreate() || q.GetInPlace() && !strings.HasPrefix(name, s.l.root()+"/") {
+		s.l.place = name
+	}
 	if q.GetSecondary() {
 		s.a.Role = tarnv1.Role_ROLE_SECONDARY
 	}
 	var err error
-	if s.f.former, err = lookFormer(ctx, e, name); err != nil {
+	if s.f.former, err = lookFormer(ctx, c.Engine, name); err != nil {
 		return nil, err
 	}
-	if s.f.former == nil {
+	switch {
+	case q.GetCreate() && s.f.former != nil:
+		return &tarnv1.ManageFinding{Obstacle: fmt.Sprintf("dataset %s exists already, and is not taken as the copy", name)}, nil
+	case q.GetCreate():
+		return foreseePlace(ctx, c, s, &tarnv1.ManageFinding{})
+	case s.f.former == nil:
 		return &tarnv1.ManageFinding{Obstacle: fmt.Sprintf("dataset %s does not exist on this host: name one that does", name)}, nil
+	case s.inPlace() && !q.GetSecondary() && !c.Lacks.MountProperties:
+		s.a.Path = PathOf(s.f.former.ds)
 	}
+	s.f.former.findStray(s.l.root(), c.Assigned)
+	out, err := describeFormer(ctx, c, s)
+	if err != nil || !s.inPlace() {
+		return out, err
+	}
+	return foreseePlace(ctx, c, s, out)
+}
+
+// foreseePlace adds to out the name and path of a replica in place, and the reason if they would be refused.
+func foreseePlace(ctx context.Context, c Config, s *state, out *tarnv1.ManageFinding) (*tarnv1.ManageFinding, error) {
+	out.InPlace, out.Path = true, s.a.GetPath()
+	if out.GetObstacle() != "" {
+		return out, nil
+	}
+	err := c.Places.Check(ctx, place.Place{Dataset: s.l.place, Path: s.wantedPath()})
+	if why, refused := errors.AsType[place.Refusal](err); refused {
+		out.Obstacle, err = why.Error(), nil
+	}
+	return out, err
+}
+
+// describeFormer describes the dataset that s would adopt.
+func describeFormer(ctx context.Context, c Config, s *state) (*tarnv1.ManageFinding, error) {
+	e, name := c.Engine, s.a.GetManagedFrom()
 	d := s.f.former.ds
 	like, err := readFormerState(ctx, e, d)
 	if err != nil {
 		return nil, err
 	}
 	out := &tarnv1.ManageFinding{
-		Obstacle: s.adoptionObstacle().Error(), UsedBytes: d.Used, SizeGib: q.GetSizeGib(), Mounted: d.Mounted, Mountpoint: d.Mountpoint,
-		RenamedBelow: path.Join(pool, base), SwitchedOff: like.exports(), HasQuota: d.Quota != 0 || d.RefQuota != 0,
+		Obstacle: s.adoptionObstacle().Error(), UsedBytes: d.Used, SizeGib: s.a.GetSizeGib(), Mounted: d.Mounted, Mountpoint: d.Mountpoint,
+		RenamedBelow: s.l.root(), SwitchedOff: like.exports(), HasQuota: d.Quota != 0 || d.RefQuota != 0,
 	}
 	if out.SizeGib == 0 {
 		out.SizeGib = foundSize(&d)
@@ -54,14 +88,14 @@ func Foresee(ctx context.Context, e Engine, root string, unprivileged bool, q *t
 	if err != nil {
 		return nil, fmt.Errorf("list snapshots: %w", err)
 	}
-	if err := addAccess(ctx, e, name, unprivileged, out); err != nil {
+	if err := addAccess(ctx, c, s, out); err != nil {
 		return nil, err
 	}
 	addSnapshots(out, versions)
-	if !q.GetSecondary() {
+	if !s.following() {
 		addBookmarks(out, versions)
 	}
-	if q.GetSecondary() && out.GetSnapshots() == 0 && out.GetObstacle() == "" {
+	if s.following() && out.GetSnapshots() == 0 && out.GetObstacle() == "" {
 		out.Obstacle = unfitf("dataset %s has no snapshot: there is nothing to go on from", name).Error()
 	}
 	return out, nil
@@ -90,7 +124,8 @@ func addBookmarks(out *tarnv1.ManageFinding, versions zfs.History) {
 
 // addAccess adds to out the properties that control access to the files (sharenfs, acltype, setuid
 // and devices), including inherited ones.
-func addAccess(ctx context.Context, e Properties, name string, unprivileged bool, out *tarnv1.ManageFinding) error {
+func addAccess(ctx context.Context, c Config, s *state, out *tarnv1.ManageFinding) error {
+	e, name := c.Engine, s.a.GetManagedFrom()
 	shared, err := getKnown(ctx, e, name, propShareNFS)
 	if v := shared[propShareNFS].Value; v != "" && v != off && v != "-" && !slices.Contains(out.SwitchedOff, propShareNFS) {
 		out.SwitchedOff = append(out.SwitchedOff, propShareNFS)
@@ -101,7 +136,7 @@ func addAccess(ctx context.Context, e Properties, name string, unprivileged bool
 	}
 	rights, hidden := getKnown(ctx, e, name, zfs.PropSetuid, zfs.PropDevices)
 	for _, prop := range slices.Sorted(maps.Keys(rights)) {
-		if p := rights[prop]; p.Value == on && (unprivileged || p.Source != zfs.SourceLocal) {
+		if p := rights[prop]; p.Value == on && !keepsRight(p, c.Unprivileged, s.inPlace() && !s.following()) {
 			out.SuspendedProperties = append(out.SuspendedProperties, prop)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"strconv"
 	"time"
 
@@ -105,6 +106,7 @@ func (w *Worker) rebase(ctx context.Context) error {
 	m := w.newMarks(roleReplica)
 	m.epoch = max(m.epoch, marksOf(*w.s.f.moved).epoch)
 	props := restingProps(m)
+	maps.Copy(props, w.placeProps())
 	// Copy the marks that still apply: the peers' holds move with the snapshots, the clone shares the
 	// blocks that the stream flags describe, and an adopted dataset must keep its path and the record
 	// for giving it back.
@@ -121,7 +123,7 @@ func (w *Worker) rebase(ctx context.Context) error {
 // finishAside marks the dataset that was put aside as a divergent copy, which is kept until an
 // operator purges it.
 func (w *Worker) finishAside(ctx context.Context) error {
-	if moved := *w.s.f.moved; local(moved, markWas) != "" { // mounted at the adopted path, it would hide the replica
+	if moved := *w.s.f.moved; local(moved, markWas) != "" || w.s.inPlace() { // mounted at the adopted path, it would hide the replica
 		if err := ignore(w.cfg.Engine.Inherit(ctx, moved.Name, zfs.PropMountpoint), zfs.ErrUnsupported); err != nil {
 			return fmt.Errorf("give up the replica's path: %w", err)
 		}

@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -63,6 +64,9 @@ type testHost struct {
 	tls     *identity.Material
 	keys    Keys
 	damage  func(string) error
+	// place and path are those of a replica in place.
+	place, path string
+	places      Places
 
 	stop   context.CancelFunc
 	done   chan error
@@ -158,9 +162,11 @@ func (h *testHost) start() {
 	h.c.must(err)
 	cadence, err := cadence.New(cadence.Config{Engine: h.fs, Root: h.root(), Board: h.board, Logger: log, Sync: syncOf(h)})
 	h.c.must(err)
+	lacks := lacksOf(h.fs)
+	_, lacks.MountProperties = h.fs.(*dirStorage)
 	h.worker, err = NewWorker(Config{
-		ReplicaID: h.replica, ShareID: h.c.share, Pool: h.pool, Base: testBase, Engine: h.fs, Lacks: lacksOf(h.fs), Can: flagsOf(h.fs),
-		Source: h.client, Feed: feed, Board: h.board, Cadence: cadence, Exports: h.exports, Lease: h.lease, Keys: h.keys, Damage: h.damage,
+		ReplicaID: h.replica, ShareID: h.c.share, Pool: h.pool, Base: testBase, Engine: h.fs, Lacks: lacks, Can: flagsOf(h.fs),
+		Place: h.place, Places: h.places, Source: h.client, Feed: feed, Board: h.board, Cadence: cadence, Exports: h.exports, Lease: h.lease, Keys: h.keys, Damage: h.damage,
 		Publish: func(*tarnv1.ReplicaReport) { h.c.poke() }, Logger: log, KeepRecent: 4, AwayBudget: h.away, Settle: h.settle,
 		Hooks: Hooks{
 			Step: h.stepped, Bytes: func(_, _ string, n int64) { h.hear("bytes", int(n)) },
@@ -334,7 +340,7 @@ func (l *logOnFailure) Write(b []byte) (int, error) {
 }
 
 func (h *testHost) root() string    { return h.pool + "/" + testBase }
-func (h *testHost) dataset() string { return h.root() + "/" + h.replica }
+func (h *testHost) dataset() string { return cmp.Or(h.place, h.root()+"/"+h.replica) }
 
 // exported tells how clients reach the dataset, if they do.
 func (h *testHost) exported() (readOnly, exported bool) {
@@ -361,7 +367,7 @@ func (h *testHost) assignment(role tarnv1.Role, epoch uint64) *tarnv1.Assignment
 	return &tarnv1.Assignment{
 		ReplicaId: h.replica, ShareId: h.c.share, Pool: h.pool, Role: role, Epoch: epoch,
 		Exports: &tarnv1.Exports{Revision: 1}, SizeGib: 1, Cadence: durationpb.New(cadenceOf(h.fs)),
-		ReplicationType: tarnv1.ReplicationType_REPLICATION_TYPE_READABLE, Encrypted: h.c.encrypted,
+		ReplicationType: tarnv1.ReplicationType_REPLICATION_TYPE_READABLE, Encrypted: h.c.encrypted, Dataset: h.place, Path: h.path,
 	}
 }
 

@@ -1,9 +1,11 @@
 package replicate
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
+	"path"
 	"strconv"
 
 	"tarn/agent/naming"
@@ -35,6 +37,9 @@ func (w *Worker) create(ctx context.Context) error {
 func (w *Worker) cloneLocal(ctx context.Context) error {
 	src := w.s.a.GetCloneSource()
 	from := layout{pool: w.l.pool, base: w.l.base, replica: src.GetSource().GetReplicaId()}.dataset()
+	if w.cfg.Assigned != nil {
+		from = cmp.Or(w.cfg.Assigned(src.GetSource().GetReplicaId()), from)
+	}
 	versions, err := w.cfg.Engine.Versions(ctx, from)
 	if err != nil {
 		return fmt.Errorf("list snapshots of the clone's source: %w", err)
@@ -54,6 +59,7 @@ func (w *Worker) cloneLocal(ctx context.Context) error {
 func (w *Worker) installStaging(ctx context.Context) error {
 	props := restingProps(w.newMarks(roleReplica))
 	maps.Copy(props, w.s.f.managed())
+	maps.Copy(props, w.placeProps())
 	set := func(props map[string]string) error { return w.cfg.Engine.Set(ctx, w.l.staging(), props) }
 	props[markReceived] = retention.Always.String()
 	var err error
@@ -71,6 +77,11 @@ func (w *Worker) installStaging(ctx context.Context) error {
 	if w.s.a.GetCloneSource() != nil {
 		if err := w.renameCloned(ctx); err != nil {
 			return err
+		}
+	}
+	if w.s.inPlace() {
+		if err := w.pinInherited(ctx, w.l.staging(), path.Dir(w.l.place)); err != nil {
+			return fmt.Errorf("keep inherited properties: %w", err)
 		}
 	}
 	w.s.released = true // it was never mounted

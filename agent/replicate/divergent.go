@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -65,17 +66,17 @@ type Copies struct {
 // NewCopies returns the Copies for the datasets below root, which has the form pool/base.
 func NewCopies(engine Engine, root string) Copies { return Copies{engine: engine, root: root} }
 
-// find returns the dataset with the given GUID, or nil, and all datasets below the root.
+// find returns the dataset with the given GUID, or nil, and all datasets of the pool.
 func (c Copies) find(ctx context.Context, guid zfs.GUID) (found *zfs.Dataset, all []zfs.Dataset, err error) {
-	all, err = c.engine.Datasets(ctx, c.root)
-	if errors.Is(err, zfs.ErrNotExist) {
+	all, err = c.engine.Datasets(ctx, path.Dir(c.root)) // a replica in place may be a clone, too
+	if errors.Is(err, zfs.ErrNotExist) || err == nil && !slices.ContainsFunc(all, func(d zfs.Dataset) bool { return d.Name == c.root }) {
 		return nil, nil, fmt.Errorf("%s: %w", c.root, errRootGone)
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("list datasets: %w", err)
 	}
 	for i := range all {
-		if all[i].GUID == guid {
+		if all[i].GUID == guid && strings.HasPrefix(all[i].Name+"/", c.root+"/") {
 			found = &all[i]
 		}
 	}

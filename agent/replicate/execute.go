@@ -22,6 +22,8 @@ func (w *Worker) execute(ctx context.Context, a action) error {
 		return w.startPull(ctx, a)
 	case doExport, doUnexport:
 		return w.expose(ctx, a)
+	case doClaim:
+		return w.claim(ctx)
 	case doRoot:
 		return w.setRoot(ctx)
 	case doAskProperties:
@@ -90,8 +92,7 @@ func (w *Worker) transform(ctx context.Context, a action) error {
 	case doDropStaging:
 		return w.dropStaging(ctx)
 	case doGone:
-		w.s.gone = true
-		return nil
+		return w.finish(ctx)
 	}
 	return w.manage(ctx, a)
 }
@@ -110,7 +111,12 @@ func (w *Worker) manage(ctx context.Context, a action) error {
 		w.s.formerFree = true
 		return nil
 	case doAdoptDataset:
+		if w.s.inPlace() {
+			return w.adoptInPlace(ctx)
+		}
 		return w.adoptDataset(ctx)
+	case doLeaveLegacy:
+		return w.leaveLegacy(ctx)
 	case doPath:
 		return w.keepPath(ctx)
 	case doUnbar:

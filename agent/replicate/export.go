@@ -29,6 +29,14 @@ func (w *Worker) expose(ctx context.Context, a action) error {
 	if want == nil {
 		want = &tarnv1.Exports{}
 	}
+	if w.s.inPlace() && len(want.GetRules()) == 0 && !HasEndpoint(want) {
+		// Even an export without clients keeps the dataset busy, so that its user could not rename or destroy it.
+		if err := w.unexport(ctx, mountpoint); err != nil {
+			return fmt.Errorf("remove export: %w", err)
+		}
+		w.paths, w.ruleErrs, w.s.export = nil, nil, &exportState{active: true, revision: want.GetRevision(), readOnly: a.readOnly, at: mountpoint}
+		return nil
+	}
 	paths, ruleErrs, err := w.cfg.Exports.Apply(ctx, mountpoint, want, a.readOnly)
 	if err != nil {
 		if HasEndpoint(want) {

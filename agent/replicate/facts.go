@@ -15,6 +15,8 @@ import (
 type facts struct {
 	ds       *zfs.Dataset // the replica's dataset; nil if it does not exist
 	away     string       // the dataset's current name, if it was renamed outside tarn
+	awayPath string       // its mountpoint under that name
+	astray   bool         // ds is in place and mounted, but not at its mountpoint, as after zfs rename -u
 	marks    marks
 	received retention.Periods // in which ds followed another replica
 	versions zfs.History       // of ds, as the catalog had them when the step began
@@ -98,6 +100,10 @@ type former struct {
 	marks marks
 	// below is the name of one child dataset, or "".
 	below string
+	// stray means that the dataset is a replica in place that is not assigned to this host.
+	stray bool
+	// inFstab means that /etc/fstab mounts the dataset at boot.
+	inFstab bool
 	// volume means that the dataset is not a filesystem.
 	volume bool
 	// keyRoot is the encryption root, or "" if the dataset is not encrypted. locked means that its key

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"tarn/agent/place"
 	"tarn/agent/stream"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -111,6 +112,9 @@ func explain(doing kind, err error) (code tarnv1.ReplicaErrorCode, sentence stri
 		// A secondary has no quota, so the limit is on a parent dataset; extending the share would not
 		// help.
 		return tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_OUT_OF_SPACE, sentence + " (a copy has no quota of its own: look above it on its host)"
+	}
+	if why, refused := errors.AsType[place.Refusal](err); refused {
+		return tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_NOT_MANAGEABLE, why.Error()
 	}
 	if _, refused := errors.AsType[propertiesRefused](err); refused {
 		return tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PROPERTIES_DIFFER,

@@ -49,7 +49,7 @@ func PlanLeave(ctx context.Context, e Engine, pool string) (all []Leaving, aside
 		case m.replica == "" || dir == stagingDir:
 		case dir == divergentDir:
 			aside = append(aside, d.Name)
-		case from == "" || taken[from] || !taken[path.Dir(from)]:
+		case from == "" || local(d, markPlace) != "" || taken[from] || !taken[path.Dir(from)]:
 			all = append(all, l)
 		default:
 			taken[from], l.Name = true, from
@@ -59,18 +59,24 @@ func PlanLeave(ctx context.Context, e Engine, pool string) (all []Leaving, aside
 	return all, aside, nil
 }
 
+// Stays reports whether the dataset remains mounted while it is given back.
+func (l Leaving) Stays() bool { return l.Active && local(l.Dataset, markPlace) != "" }
+
 // GiveBack turns the replica into a plain dataset and keeps all its snapshots. The agent must not be
 // running. After an interruption, call PlanLeave and GiveBack again.
 func (l Leaving) GiveBack(ctx context.Context, e Engine) error {
 	d, m := l.Dataset, marksOf(l.Dataset)
 	id, released := strings.CutPrefix(m.replica, releasedPrefix)
 	w := &Worker{cfg: Config{Engine: e, ReplicaID: id}, log: slog.New(slog.DiscardHandler)}
+	if local(d, markPlace) != "" {
+		w.l.place = d.Name
+	}
 	if !released && !l.AsBefore {
 		if err := cmp.Or(w.dropHolds(ctx, d), l.settle(ctx, e)); err != nil {
 			return err
 		}
 	}
-	if !released && !l.AsBefore || l.Name != d.Name { // restore mounts it again with its new properties
+	if !released && !l.AsBefore && !l.Stays() || l.Name != d.Name { // restore mounts it again with its new properties
 		if err := e.Unmount(ctx, d.Name, false); err != nil {
 			return err
 		}
@@ -114,14 +120,16 @@ func (l Leaving) settle(ctx context.Context, e Engine) error {
 	if err != nil {
 		return err
 	}
-	if l.Name != local(d, markFrom) { // it is not renamed back, so it keeps its current mountpoint
+	if l.Name != local(d, markFrom) || l.Stays() && d.Mountpoint != to.path { // it keeps its current mountpoint
 		now, err := readFormerState(ctx, e, d)
 		if err != nil {
 			return err
 		}
 		to = was{props: map[string]string{zfs.PropReadOnly: off}, path: d.Mountpoint, mounted: true} // it would inherit readonly=on from its parent
-		if own := now.props[zfs.PropMountpoint]; own != "" {
-			to.props[zfs.PropMountpoint] = own
+		for _, name := range []string{zfs.PropMountpoint, propShareNFS, propShareSMB} {
+			if own := now.props[name]; own != "" {
+				to.props[name] = own
+			}
 		}
 	}
 	switch {

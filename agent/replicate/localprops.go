@@ -54,11 +54,11 @@ func refusedValue(err error) bool {
 }
 
 // pinInherited sets locally the inherited or default properties, such as acltype, whose values would
-// change when the dataset is renamed below the base dataset. A storage property that is at its default
-// is not pinned, and follows the base.
-func (w *Worker) pinInherited(ctx context.Context, name string) error {
+// change when the dataset is renamed below parent. A storage property that is at its default is not
+// pinned, and follows the parent.
+func (w *Worker) pinInherited(ctx context.Context, name, parent string) error {
 	now, err := allProperties(ctx, w.cfg.Engine, name)
-	base, unread := allProperties(ctx, w.cfg.Engine, w.l.root())
+	base, unread := allProperties(ctx, w.cfg.Engine, parent)
 	if err = errors.Join(err, unread); err != nil {
 		return err
 	}

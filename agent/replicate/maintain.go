@@ -83,7 +83,7 @@ func (w *Worker) runRetention(ctx context.Context, pile bool) error {
 		return err
 	}
 	versions, listed := seen.Versions[w.l.dataset()]
-	if !listed && len(w.s.f.versions) > 0 {
+	if _, own := seen.Datasets[w.l.dataset()]; !listed && len(w.s.f.versions) > 0 || w.s.inPlace() && !own {
 		w.Look() // the dataset was destroyed or renamed outside tarn
 		return nil
 	}
@@ -129,6 +129,9 @@ func (w *Worker) differs(d zfs.Dataset, begun time.Time) bool {
 // prune updates the holds and destroys the snapshots that retention does not keep.
 func (w *Worker) prune(ctx context.Context) error {
 	begun := time.Now()
+	if err := w.checkIdentity(ctx); err != nil {
+		return err
+	}
 	if err := w.settle(ctx); err != nil {
 		return err
 	}

@@ -45,21 +45,29 @@ func (s *state) recorded() bool {
 
 // adoptionRules returns the rules that adopt an existing dataset: compare it with the source, record its
 // properties, unmount it, and only then mark and rename it. Every change before the rename can be
-// undone from the record.
+// undone from the record. A dataset in place is not renamed, and an active one stays mounted.
 func adoptionRules(s *state) []rule {
 	f := s.f.former
 	if f == nil {
 		return []rule{must(true, refuseManaging(nothingThere(s.a.GetManagedFrom())))}
 	}
-	unfit := s.adoptionObstacle()
+	unfit, staying := s.adoptionObstacle(), s.inPlace() && !s.following()
 	return []rule{
 		must(unfit != "", refuseManaging(unfit)),
 		must(s.following() && s.a.GetSource() == nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoSource)),
 		must(s.following() && !s.compared, do(doCompare)),
+		// Without a lease, the rules of an active replica would unmount it at once.
+		must(staying && !s.lease, do(doIdle)),
+		must(s.unclaimed(), do(doClaim)),
 		must(!s.recorded(), do(doRecord)),
-		must(f.ds.Mounted || !s.formerFree, do(doFree)),
+		must(s.place.path != "" && legacyMount(f.ds), do(doLeaveLegacy)),
+		must(!staying && (f.ds.Mounted || !s.formerFree), do(doFree)),
 		must(true, do(doAdoptDataset)),
 	}
+}
+
+func nameTaken(name string) unmanageable {
+	return unfitf("dataset %s exists, and is not this replica's: tarn does not touch it. Rename it, or make the replica anew with --into DATASET", name)
 }
 
 func nothingThere(name string) unmanageable {
@@ -87,8 +95,10 @@ func (s *state) adoptionObstacle() unmanageable {
 		return unfitf("dataset %s is a clone of %s, which is a share's own: make a share of that snapshot instead (tarn share create --snapshot), or adopt a copy (zfs send | zfs receive)", d.Name, d.Origin)
 	case d.Origin != "":
 		return unfitf("dataset %s is a clone of %s: promote it first (zfs promote)", d.Name, d.Origin)
-	case d.Mounted && d.Mountpoint == "":
+	case legacyMount(*d) && (!s.inPlace() || s.a.GetPath() == ""):
 		return unfitf("dataset %s is mounted from /etc/fstab or by hand (mountpoint=legacy): unmount it (umount) and take it out of there", d.Name)
+	case s.inPlace() && f.inFstab:
+		return unfitf("dataset %s is in /etc/fstab, which would mount it at boot although another host may have taken over: take it out of there", d.Name)
 	case d.ResumeToken != "":
 		return unfitf("dataset %s is half received: finish that, or drop it (zfs receive -A)", d.Name)
 	case s.keyObstacle() != "":
@@ -103,7 +113,7 @@ func (s *state) adoptionObstacle() unmanageable {
 // know, as after a restore of the control plane.
 func (s *state) adoptsOrphan() bool {
 	f := s.f.former
-	return s.a.GetTakesOrphan() && path.Dir(f.ds.Name) == s.l.root() && f.marks.replica != "" && (f.marks.replica == path.Base(f.ds.Name) || s.marked(f.marks))
+	return f.stray && s.inPlace() || s.a.GetTakesOrphan() && path.Dir(f.ds.Name) == s.l.root() && f.marks.replica != "" && (f.marks.replica == path.Base(f.ds.Name) || s.marked(f.marks))
 }
 
 // keyObstacle returns the reason why the dataset's encryption prevents its adoption, or "". The
@@ -140,11 +150,18 @@ func releaseRules(s *state) []rule {
 	mine := f.ds != nil && s.marked(f.marks)
 	under := f.former != nil && s.marked(f.former.marks)
 	taken := f.former != nil && !under
+	// The active replica in place, and a dataset whose adoption did not end, stay mounted.
+	stays := s.inPlace() && (f.marks.role == rolePrimary || f.marks.role == "")
+	if s.inPlace() {
+		from = ""
+	}
 	return []rule{
+		must(s.inPlace() && f.away != "", refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING, renamedAway{f.away, s.l.dataset()})),
+		must(mine && s.unclaimed(), do(doClaim)),
 		must(mine && s.reachable(), do(doUnexport)),
-		must(mine && s.open(), do(doUnmount)),
+		must(mine && s.open() && !stays, do(doUnmount)),
 		must(mine && s.token(), do(doAbort)),
-		must(mine && !s.untied, do(doUntie)),
+		must(mine && !s.untied && (!stays || f.marks.role != ""), do(doUntie)),
 		must(mine && from != "" && taken, refuseManaging(unfitf("the name %s is taken: rename that dataset, then the share's can have it back", from))),
 		must(mine && from != "" && f.orphan, refuseManaging(unfitf("%s does not exist any more: create it, then %s can be put back", path.Dir(from), from))),
 		must(mine && from != "", do(doGiveBack)),

@@ -460,7 +460,7 @@ func foresees(t *testing.T, on maker) {
 	h, ctx := c.hosts[0], t.Context()
 	h.foreign(foreignName)
 	before := h.portrait(foreignName)
-	f, err := Foresee(ctx, h.fs, testRoot, false, &tarnv1.ManageQuestion{Dataset: foreignName})
+	f, err := Foresee(ctx, Config{Engine: h.fs, Pool: h.pool, Base: testBase}, &tarnv1.ManageQuestion{Dataset: foreignName})
 	if err != nil || f.GetObstacle() != "" || f.GetSizeGib() != 3 || !f.GetMounted() || f.GetSnapshots() != 3 ||
 		f.GetNewestSnapshot() != "daily-2" || len(f.GetGuids()) != 3 || f.GetRenamedBelow() != testRoot {
 		t.Errorf("foresaw %v, %v", f, err)
@@ -475,7 +475,7 @@ func foresees(t *testing.T, on maker) {
 		}
 	}
 	for name, says := range map[string]string{testPool + "/nothing": "does not exist", testPool: "not on pool"} {
-		if f, err := Foresee(ctx, h.fs, testRoot, false, &tarnv1.ManageQuestion{Dataset: name}); err != nil || !strings.Contains(f.GetObstacle(), says) {
+		if f, err := Foresee(ctx, Config{Engine: h.fs, Pool: h.pool, Base: testBase}, &tarnv1.ManageQuestion{Dataset: name}); err != nil || !strings.Contains(f.GetObstacle(), says) {
 			t.Errorf("%s: foresaw %v, %v", name, f, err)
 		}
 	}

@@ -10,8 +10,12 @@ import (
 // This file repairs the properties that a dataset needs to be mounted. That is done on secondaries
 // too, so that a changed property is not first discovered during a failover.
 
-// formerPath returns the dataset's mountpoint from before its adoption, or "" if there is none.
+// formerPath returns the dataset's mountpoint from before its adoption, or the granted one of a replica in
+// place. It returns "" if there is none.
 func (s *state) formerPath() string {
+	if s.inPlace() {
+		return s.place.path
+	}
 	before, err := parseWas(local(*s.f.ds, markWas))
 	if err != nil {
 		return ""

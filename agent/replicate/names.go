@@ -1,6 +1,7 @@
 package replicate
 
 import (
+	"cmp"
 	"path"
 	"strconv"
 	"strings"
@@ -34,6 +35,8 @@ const (
 	// markReceived holds the periods in which the dataset followed another replica, as the text of
 	// retention.Periods.
 	markReceived = "tarn:received"
+	// markPlace is the agent's base, on a dataset in place. Several agents may share a pool.
+	markPlace = "tarn:place"
 )
 
 // Marks of an adopted dataset.
@@ -49,7 +52,7 @@ const (
 // Marks returns the names of the user properties that this package reads.
 func Marks() []string {
 	return []string{markShare, markReplica, markRole, markEpoch, markOp, markPeers, markSince, markFrom, markWas, markBase, markFlags, markRoot,
-		markReceived, properties.Mark}
+		markReceived, markPlace, properties.Mark}
 }
 
 // Values of tarn:role.
@@ -74,11 +77,13 @@ const (
 // layout provides the names of all datasets that one replica may touch.
 type layout struct {
 	pool, base, share, replica string
+	// place is the name of the dataset of a replica in place, and otherwise "".
+	place string
 }
 
 func (l layout) root() string { return path.Join(l.pool, l.base) }
 
-func (l layout) dataset() string { return path.Join(l.root(), l.replica) }
+func (l layout) dataset() string { return cmp.Or(l.place, path.Join(l.root(), l.replica)) }
 
 func (l layout) staging() string { return path.Join(l.root(), stagingDir, l.replica) }
 

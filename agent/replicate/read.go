@@ -1,10 +1,13 @@
 package replicate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -17,16 +20,12 @@ import (
 func (w *Worker) readFacts(ctx context.Context, l layout) (facts, error) {
 	var f facts
 	var err error
-	if f.ds, err = w.dataset(ctx, l.dataset()); err == nil && f.ds == nil {
-		f.ds, f.away, err = w.confirmMissing(ctx, l)
-	} else if err != nil {
-		f.ds, err = w.readUnmeasured(ctx, l, err)
-	}
-	if err != nil {
+	if err = w.readDataset(ctx, l, &f); err != nil {
 		return f, err
 	}
 	if f.ds != nil {
-		w.seek = true
+		w.seek = w.seek || !w.s.inPlace() || marksOf(*f.ds).replica == l.replica
+		f.astray = w.s.inPlace() && !f.ds.Mounted && len(zfs.MountedAt(f.ds.Name)) > 0
 		f.marks, f.received = marksOf(*f.ds), retention.ParsePeriods(local(*f.ds, markReceived))
 		if f.versions, err = w.catalog.Read(ctx, w.cfg.Engine, l.dataset()); err != nil {
 			return f, err
@@ -40,6 +39,26 @@ func (w *Worker) readFacts(ctx context.Context, l layout) (facts, error) {
 		return f, err
 	}
 	return f, w.readAsides(ctx, l, &f)
+}
+
+// readDataset sets f.ds to the dataset under the replica's name, and f.away if the replica has another
+// name now.
+func (w *Worker) readDataset(ctx context.Context, l layout, f *facts) (err error) {
+	switch f.ds, err = w.dataset(ctx, l.dataset()); {
+	case err != nil && w.s.inPlace() && errors.Is(err, zfs.ErrInvalid) && !w.s.a.GetEstablished(): // a volume
+		err = nil
+	case err != nil:
+		f.ds, err = w.readUnmeasured(ctx, l, err)
+	case f.ds == nil:
+		err = w.confirmMissing(ctx, l, f)
+	case w.s.adoptionPending(*f.ds):
+		f.ds = nil
+	case w.s.inPlace() && !w.s.marked(marksOf(*f.ds)):
+		if err = w.findRenamed(ctx, l, f); f.away != "" {
+			f.ds = nil
+		}
+	}
+	return err
 }
 
 func (w *Worker) listVersions(ctx context.Context) error {
@@ -79,23 +98,24 @@ func (w *Worker) tokenBase(ctx context.Context, token string) zfs.GUID {
 }
 
 // confirmMissing double-checks a dataset that was not found. It fails if the pool is not imported,
-// because the dataset must then be neither recreated nor reported as removed. away is the dataset's
-// new name if it was renamed outside tarn.
-func (w *Worker) confirmMissing(ctx context.Context, l layout) (ds *zfs.Dataset, away string, err error) {
+// because the dataset must then be neither recreated nor reported as removed.
+func (w *Worker) confirmMissing(ctx context.Context, l layout, f *facts) (err error) {
 	// Probe with Versions, because Dataset would add up the space of the whole pool.
 	_, err = w.cfg.Engine.Versions(ctx, l.pool)
 	if errors.Is(err, zfs.ErrNotExist) {
 		err = &zfs.Error{Op: "get", Object: l.pool, Class: zfs.ErrPoolUnavailable, Text: "the pool is not imported"}
 	}
 	if err == nil {
-		away, err = w.findRenamed(ctx, l)
+		err = w.findRenamed(ctx, l, f)
 	}
-	if err != nil || away != "" {
-		return nil, away, err
+	if err != nil || f.away != "" {
+		return err
 	}
 	// Meanwhile the pool may have been imported, or the dataset renamed back.
-	ds, err = w.dataset(ctx, l.dataset())
-	return ds, "", err
+	if f.ds, err = w.dataset(ctx, l.dataset()); f.ds != nil && w.s.adoptionPending(*f.ds) {
+		f.ds = nil
+	}
+	return err
 }
 
 // renamedAway is the error of a replica whose dataset was renamed outside tarn. The replica is neither
@@ -108,25 +128,22 @@ func (r renamedAway) Error() string {
 		"or, to go on without it, take tarn's mark off with `zfs inherit %s %s`", r.now, r.now, r.name, markReplica, r.now)
 }
 
-// findRenamed searches the pool for a dataset with this replica's marks under another name, and
-// returns that name or "". It searches only if the dataset existed before: once, and then again as
-// long as the search succeeds.
-func (w *Worker) findRenamed(ctx context.Context, l layout) (string, error) {
+// findRenamed searches the pool for a dataset with this replica's marks under another name, and sets
+// f.away to that name. It searches only if the dataset existed before: once, and then again as long as
+// the search succeeds.
+func (w *Worker) findRenamed(ctx context.Context, l layout, f *facts) error {
 	if !w.seek || w.s.a.GetRole() == tarnv1.Role_ROLE_DELETING {
-		return "", nil
+		return nil
 	}
 	list, err := w.cfg.Engine.Datasets(ctx, l.pool)
 	if err != nil && !errors.Is(err, zfs.ErrNotExist) {
-		return "", fmt.Errorf("look for a renamed dataset: %w", err)
+		return fmt.Errorf("look for a renamed dataset: %w", err)
 	}
-	w.seek = false
-	for _, d := range list {
-		if isRenamed(d, l) {
-			w.seek = true
-			return d.Name, nil
-		}
+	i := slices.IndexFunc(list, func(d zfs.Dataset) bool { return isRenamed(d, l) })
+	if w.seek = i >= 0; w.seek {
+		f.away, f.awayPath = list[i].Name, list[i].Mountpoint
 	}
-	return "", nil
+	return nil
 }
 
 // isRenamed reports whether d is the replica's dataset under another name. Staging datasets and
@@ -224,13 +241,16 @@ func (s *state) needsFormer(ds *zfs.Dataset) bool {
 	if s.a.GetManagedFrom() == "" {
 		return false
 	}
-	return ds == nil && !s.a.GetEstablished() || s.a.GetRole() == tarnv1.Role_ROLE_RELEASING
+	if s.a.GetRole() == tarnv1.Role_ROLE_RELEASING {
+		return !s.inPlace()
+	}
+	return ds == nil && !s.a.GetEstablished()
 }
 
 // readFormer reads the dataset under the ManagedFrom name into f: the one to adopt, or the one that
 // occupies the name to which this replica is given back.
 func (w *Worker) readFormer(ctx context.Context, f *facts) error {
-	from := w.s.a.GetManagedFrom()
+	from := cmp.Or(w.l.place, w.s.a.GetManagedFrom())
 	if !w.s.needsFormer(f.ds) || zfs.ValidateDataset(from) != nil {
 		return nil
 	}
@@ -240,7 +260,16 @@ func (w *Worker) readFormer(ctx context.Context, f *facts) error {
 	}
 	f.orphan = parent == nil
 	f.former, err = lookFormer(ctx, w.cfg.Engine, from)
+	f.former.findStray(w.l.root(), w.cfg.Assigned)
 	return err
+}
+
+// findStray sets f.stray. f and assigned may be nil.
+func (f *former) findStray(root string, assigned func(replicaID string) string) {
+	if f != nil && assigned != nil {
+		id := PlacedBy(f.ds, root)
+		f.stray = id != "" && assigned(id) == ""
+	}
 }
 
 // lookFormer reads a dataset that need not be tarn's. It returns nil if there is none.
@@ -263,6 +292,8 @@ func lookFormer(ctx context.Context, e Engine, from string) (*former, error) {
 			f.below = d.Name
 		}
 	}
+	fstab, _ := os.ReadFile("/etc/fstab") // a host may have none
+	f.inFstab = mountsAtBoot(string(fstab), from)
 	return f, f.readDetails(ctx, e)
 }
 

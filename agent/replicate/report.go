@@ -21,7 +21,7 @@ func (w *Worker) report() {
 	r := w.observation()
 	w.mu.Lock()
 	w.view.report, w.view.head, w.view.flags = r, zfs.GUID(r.GetHeadGuid()), w.s.f.flags()
-	w.view.received, w.view.lastState = w.s.f.received, w.s.lastState()
+	w.view.received, w.view.lastState, w.view.own = w.s.f.received, w.s.lastState(), w.s.f.ds != nil && w.s.own()
 	w.mu.Unlock()
 	if proto.Equal(r, w.last) {
 		return
@@ -37,9 +37,9 @@ func (w *Worker) observation() *tarnv1.ReplicaReport {
 		Ready: w.ready(), Exports: w.paths, RuleErrors: w.ruleErrs, Gone: w.s.gone, DirtyBytes: -1,
 		ResyncGeneration: w.resync.done, Error: w.problem(), DivergentCopies: copies(f.asides),
 		Snapshots: w.snapshots(), AppliedAccessRevision: w.accessRevision(), InUse: w.use,
-		DifferingProperties: w.s.differing(), EarlyPruning: w.early.current(time.Now()),
+		DifferingProperties: w.s.differing(), EarlyPruning: w.early.current(time.Now()), MovedTo: w.movedTo(),
 	}
-	if f.ds != nil && !w.s.gone {
+	if f.ds != nil && !w.s.gone && (w.s.own() || !w.s.inPlace()) {
 		w.describe(r)
 		w.describeKey(r)
 	}
@@ -249,6 +249,7 @@ func (w *Worker) refusalReport() *tarnv1.ReplicaError {
 	// These errors normally end with the next assignment.
 	waits := errors.Is(r.err, errEpochAhead) || errors.Is(r.err, errNoSource)
 	_, renamed := errors.AsType[renamedAway](r.err)
+	waits = waits || renamed && w.s.inPlace()
 	// These are checked periodically, and end when an operator repairs the cause.
 	mendable := renamed || w.code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_KEY_UNAVAILABLE || w.code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED
 	if waits && time.Since(r.since) < quietFor {

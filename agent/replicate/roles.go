@@ -56,12 +56,14 @@ func activeRules(s *state) []rule {
 func serveRules(s *state) []rule {
 	f := &s.f
 	return []rule{
+		must(s.unclaimed(), do(doClaim)), // the dead-man fences only claimed datasets
 		must(s.lease && f.ds.ReadOnly, do(doWritable)),
 		// Otherwise clients would write into the directory underneath the mountpoint.
 		must(s.reachable() && !f.ds.Mounted || s.exportedElsewhere(), do(doUnexport)),
 		// This precedes doPath: with canmount=on, ZFS mounts a dataset itself when it leaves
 		// mountpoint=legacy.
 		must(s.lease && s.mountBlocked(), do(doUnbar)),
+		must(s.lease && f.astray && !s.released, do(doUnmount)),
 		must(s.lease && s.misplaced(), do(doPath)),
 		must(s.lease && !f.ds.Mounted, do(doMount)),
 		// Set the root directory's owner and mode before the first client connects.
@@ -133,6 +135,7 @@ func secondaryRules(s *state) []rule {
 	if f.ds == nil {
 		return append(missingRules(s), []rule{
 			must(s.a.GetSource() == nil, refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errNoSource)),
+			must(s.unclaimed(), do(doClaim)),
 			must(s.deadToken && s.stagingToken(), do(doAbortStaging)),
 			must(s.stagingUnusable(), do(doDropStaging)),
 			must(f.arrived != 0, do(doInstallStaging)),
@@ -181,14 +184,14 @@ func (s *state) rebaseTo(common *zfs.GUID) action {
 // readable, copy the share's properties, and pull.
 func followRules(s *state) []rule {
 	differs := len(s.differing()) > 0
-	show := s.readable() && !s.locked() && !differs
+	show := s.readable() && !s.locked() && !differs && !s.unclaimed() && !s.offPath()
 	return []rule{
 		may(s.f.ds.Quota != 0 || s.f.ds.RefQuota != 0, do(doQuota)),
 		may(s.locked() && s.keyErr == nil, do(doLoadKey)),
 		// Otherwise clients would see the directory underneath the mountpoint.
 		may(s.reachable() && !s.f.ds.Mounted || s.exportedElsewhere(), do(doUnexport)),
 		may(!show && s.reachable(), do(doUnexport)),
-		may(!show && s.f.ds.Mounted, do(doUnmount)),
+		may(!show && s.f.ds.Mounted || s.f.astray && !s.released, do(doUnmount)),
 		may(s.props.outdated, do(doAskProperties)),
 		may(s.propertiesDue(), do(doProperties)),
 		may(show && s.confirmed && s.propertiesRead() && !s.f.ds.Mounted && !s.reachable(), do(doMount)),
@@ -256,6 +259,7 @@ func deleteRules(s *state) []rule {
 	return []rule{
 		must(f.moved != nil, do(doFinishAside)),
 		must(f.ds == nil && s.exposed(), do(doUnexport)),
+		must(mine && s.unclaimed(), do(doClaim)),
 		must(mine && s.reachable(), do(doUnexport)),
 		must(mine && f.ds.Mounted, do(doUnmount)),
 		must(mine && s.a.GetSetAside() && !strings.HasPrefix(f.versions.Newest().Name, naming.DivergentPrefix), do(doSealHead)),

@@ -55,6 +55,7 @@ type state struct {
 	// tried.
 	keyErr error
 	props  shareProperties
+	place  placement
 	tail   tail
 	// backoff reports whether an action has failed recently and must not be retried yet.
 	backoff func(kind) bool

@@ -11,6 +11,9 @@ func step(s *state) action {
 	if s.gone {
 		return do(doIdle)
 	}
+	if s.claimDue() && !s.backoff(doClaim) {
+		return do(doClaim)
+	}
 	switch s.a.GetRole() {
 	case tarnv1.Role_ROLE_ACTIVE:
 		return firstAction(s, append(guardRules(s), activeRules(s)...))
@@ -32,6 +35,7 @@ func step(s *state) action {
 func guardRules(s *state) []rule {
 	f := &s.f
 	return append(rebaseRules(s),
+		must(f.ds != nil && !s.own() && s.inPlace(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PERMISSION_DENIED, nameTaken(s.l.place))),
 		must(f.ds != nil && !s.own(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PERMISSION_DENIED, errForeign)),
 		must(f.ds != nil && s.epochAhead(), refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_INTERNAL, errEpochAhead)),
 	)
@@ -42,6 +46,7 @@ func rebaseRules(s *state) []rule {
 	f := &s.f
 	cloneOf := f.ds != nil && f.moved != nil && strings.HasPrefix(f.ds.Origin, f.moved.Name+"@")
 	return []rule{
+		must(f.moved != nil && f.ds == nil && s.unclaimed(), do(doClaim)),
 		must(f.moved != nil && f.ds == nil && f.common() != 0, do(doRebase)),
 		must(cloneOf, do(doPromote)),
 		must(f.moved != nil, do(doFinishAside)),

@@ -25,6 +25,7 @@ type view struct {
 	received  retention.Periods
 	lastState zfs.GUID
 	flags     string // of the streams by which the dataset was received
+	own       bool   // the dataset exists, and has the replica's marks
 }
 
 // measure updates the lag clock from the source's last announced head, and returns that announcement.

@@ -39,7 +39,15 @@ type Config struct {
 	ShareID      string
 	Pool         string
 	// Base is the dataset below the pool that holds all replicas, e.g. "tarn".
-	Base    string
+	Base string
+	// Place is the dataset of a replica in place, which then needs Places; optional.
+	Place  string
+	Places Places
+	// Assigned returns the dataset of another replica on this host, or "" for an unknown ID; optional.
+	Assigned func(replicaID string) string
+	// Unprivileged means that the agent uses the root helper.
+	Unprivileged bool
+
 	Engine  Engine
 	Source  Source
 	Feed    HeadFeed
@@ -92,6 +100,8 @@ type Lacks struct {
 	ReceiveChecks bool
 	// RenameBesideClones: a dataset cannot be renamed while one of its clones is in use.
 	RenameBesideClones bool
+	// MountProperties: datasets have no mountpoint, setuid, devices or sharenfs to set.
+	MountProperties bool
 }
 
 // LacksOf returns the Lacks of an engine with the given capabilities.
@@ -102,7 +112,7 @@ func LacksOf(c zfs.Capabilities) Lacks {
 func (c *Config) validate() error {
 	switch {
 	case c.Engine == nil, c.Source == nil, c.Feed == nil, c.Board == nil, c.Cadence == nil,
-		c.Exports == nil, c.Lease == nil, c.Publish == nil, c.Logger == nil:
+		c.Exports == nil, c.Lease == nil, c.Publish == nil, c.Logger == nil, c.Place != "" && c.Places == nil:
 		return fmt.Errorf("worker of replica %q lacks a part: %w", c.ReplicaID, zfs.ErrInvalid)
 	}
 	for _, part := range []string{c.ReplicaID, c.ShareID, c.Pool} {
@@ -205,7 +215,7 @@ func NewWorker(cfg Config) (*Worker, error) {
 	}
 	w := &Worker{
 		cfg: cfg, hooks: cfg.Hooks.withDefaults(),
-		l:   layout{pool: cfg.Pool, base: cfg.Base, share: cfg.ShareID, replica: cfg.ReplicaID},
+		l:   layout{pool: cfg.Pool, base: cfg.Base, share: cfg.ShareID, replica: cfg.ReplicaID, place: cfg.Place},
 		log: cfg.Logger.With("share", cfg.ShareID, "replica", cfg.ReplicaID),
 		s:   state{unlisted: cfg.Lacks.HoldList}, wake: make(chan struct{}, 1), failures: map[kind]*failure{}, errorsOf: map[string]string{}, stale: true,
 		jobs: make(chan func(context.Context)), followers: map[string]follower{},
@@ -219,6 +229,7 @@ func (w *Worker) newPruner() *retention.Pruner {
 	return retention.New(retention.Config{
 		Engine: w.cfg.Engine, Replica: w.cfg.ReplicaID, Dataset: w.l.dataset(), Root: w.l.root(), Survey: w.cfg.Survey,
 		Catalog: &w.catalog, Recent: w.cfg.KeepRecent, Away: w.cfg.AwayBudget, Logger: w.log, Received: w.received, Evict: w.evict,
+		NoHolds: w.l.place != "",
 	})
 }
 
@@ -273,7 +284,10 @@ func (w *Worker) Grant(peerHostID string) (stream.Grant, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	g := stream.Grant{Dataset: w.l.dataset(), Epoch: w.assigned.GetEpoch(), Raw: w.assigned.GetEncrypted(), Flags: w.view.flags}
-	g.Past, g.Properties = w.past, w.serveProperties
+	g.Past, g.Properties, g.NoHolds = w.past, w.serveProperties, w.l.place != ""
+	if w.l.place != "" && !w.view.own { // another dataset may have the name
+		return stream.Grant{}, fmt.Errorf("replica %s has not found its dataset: %w", w.cfg.ReplicaID, stream.ErrDenied)
+	}
 	if said := w.view.report; revertTarget(w.assigned) != 0 && (!said.GetReady() || said.GetObservedEpoch() != g.Epoch) {
 		g.Epoch-- // the revert is not complete, so the data is still that of the previous epoch
 	}
@@ -339,15 +353,15 @@ func (w *Worker) failed(k kind, err error) {
 		w.failures[k] = f
 	}
 	f.add(err, time.Now())
-	if latest := f.last.Add(lookAgain); k == doExport && HasEndpoint(w.s.a.GetExports()) && f.until.After(latest) {
-		f.until = latest // clients are waiting, and no event signals a repaired network
+	if latest := f.last.Add(lookAgain); (k == doClaim || k == doExport && HasEndpoint(w.s.a.GetExports())) && f.until.After(latest) {
+		f.until = latest // no event signals a repaired network, or a path that has become free
 	}
 	if k == doPullStaging && w.follow != nil && w.s.news == 0 && f.tolerated() {
 		f.until = f.last.Add(feedPatience) // followSource ends the backoff when a head is announced
 	}
 	code, sentence := explain(k, err)
 	w.hooks.Error(code)
-	if f.tolerated() {
+	if f.tolerated() || k == doClaim && f.count > 1 {
 		w.log.Debug("waiting", "action", string(k), "err", err)
 		return
 	}

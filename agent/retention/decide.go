@@ -29,6 +29,9 @@ type input struct {
 	// bookmark cannot replace: the bases of the lineage and the final snapshot.
 	protected, fixed map[zfs.GUID]bool
 	recent           int
+	// noHolds is Config.NoHolds, and bookmarked are then the bases that peers' holds would keep.
+	noHolds    bool
+	bookmarked map[zfs.GUID]bool
 	// users are GUIDs of snapshots that users asked for, whatever their names.
 	users map[zfs.GUID]bool
 	// policy keeps further snapshots according to their age at the time now.
@@ -123,7 +126,7 @@ func (in input) decide() (v verdict) {
 	}
 	aged, recent := in.policy.grid(snaps, in.now), in.recents(snaps)
 	for i, s := range snaps {
-		n := need{newest: i == len(snaps)-1, recent: recent[s.GUID], base: in.protected[s.GUID] && !marked[s.GUID]}
+		n := need{newest: i == len(snaps)-1, recent: recent[s.GUID], base: in.protected[s.GUID] && !marked[s.GUID] || in.bookmarked[s.GUID]}
 		n.rule, n.aged = aged[s.GUID]
 		n.awaitedBy = in.awaited[s.GUID]
 		in.judge(s, n, &v)
@@ -235,7 +238,7 @@ func (in input) judgeHolds(s zfs.Version, needed bool, v *verdict) (held []reaso
 		case replica != "" && in.unknown[replica]:
 			v.release = append(v.release, r)
 			v.stale++
-		case tag == naming.HoldLast+in.self && !in.following && !needed:
+		case tag == naming.HoldLast+in.self && !in.following && (!needed || in.noHolds):
 			// This hold is left over from the time when this replica was a secondary.
 			v.release = append(v.release, r)
 		case in.late[r] && tag == naming.HoldStep+replica && slices.Contains(in.peers, replica):

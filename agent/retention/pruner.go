@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -72,8 +73,11 @@ type Config struct {
 	Recent int
 	// Away is how long the base of a peer that does not pull is kept as a snapshot. After that a
 	// bookmark replaces it. 0 means 24 hours.
-	Away   time.Duration
-	Logger *slog.Logger
+	Away time.Duration
+	// NoHolds means that bookmarks stand in for the holds of peers, and that an active replica is to have
+	// no hold of its own.
+	NoHolds bool
+	Logger  *slog.Logger
 }
 
 // Pruner decides which snapshots of one replica stay, and removes the others. Preview and Spare may be
@@ -248,7 +252,22 @@ func (p *Pruner) inputFromAssignment(a *tarnv1.Assignment, versions zfs.History,
 	for _, peer := range a.GetPeers() {
 		in.peers = append(in.peers, peer.GetReplicaId())
 	}
+	if in.noHolds = p.cfg.NoHolds; in.noHolds {
+		in.bookmarked = bookmarked(versions, in.peers, versions.Newest().Creation.Add(-p.cfg.Away))
+	}
 	return in
+}
+
+// bookmarked returns the snapshots, taken after since, on which a peer has a bookmark. A peer can continue
+// from the bookmark alone, but after a failover this replica needs the snapshot to follow that peer.
+func bookmarked(versions zfs.History, peers []string, since time.Time) map[zfs.GUID]bool {
+	set := map[zfs.GUID]bool{}
+	for _, v := range versions {
+		if slices.Contains(peers, naming.CursorOwner(v)) && v.Creation.After(since) {
+			set[v.GUID] = true
+		}
+	}
+	return set
 }
 
 // Leisure returns the factor, 1 to 4, by which the interval between retention runs may be stretched

@@ -83,7 +83,7 @@ func (s *Survey) list(ctx context.Context) (Listing, error) {
 	for _, d := range list {
 		seen.Datasets[d.Name] = d
 	}
-	seen.clones, seen.Below = clonesAmong(list), naming.Children(seen.Datasets, s.root)
+	seen.clones, seen.Below = clonesAmong(list), naming.Children(seen.Datasets)
 	return seen, err
 }
 

@@ -4,24 +4,28 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"tarn/agent/naming"
 	"tarn/zfs"
 )
 
 // position is a receiver's state at its latest step: it has the snapshot base, and to is being sent.
-type position struct{ base, to zfs.GUID }
+type position struct {
+	base, to zfs.GUID
+	noHolds  bool // as in Grant
+}
 
 // recordStep remembers a receiver's step until Settle places holds for it. A hold costs a process and
 // a transaction group, so holds are not renewed at every step. That is safe because only retention
 // destroys snapshots here, and Settle is called before it runs.
-func (s *Server) recordStep(req pullBody, p plan) {
+func (s *Server) recordStep(g Grant, req pullBody, p plan) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.steps[req.Source] == nil {
 		s.steps[req.Source] = map[string]position{}
 	}
-	s.steps[req.Source][req.Replica] = position{base: p.base.GUID, to: p.to.GUID}
+	s.steps[req.Source][req.Replica] = position{base: p.base.GUID, to: p.to.GUID, noHolds: g.NoHolds}
 }
 
 // pin preserves another tool's snapshot as an incremental base before it is sent, since the tool may
@@ -88,7 +92,13 @@ func (s *Server) settle(ctx context.Context, receiver string, at position, versi
 				cursors = append(cursors, v.FullName())
 			}
 		case v.GUID == at.base || v.GUID == at.to:
-			hold = append(hold, v.FullName())
+			marked, err := s.markInstead(ctx, receiver, at, v, versions)
+			if err != nil {
+				return err
+			}
+			if !marked {
+				hold = append(hold, v.FullName())
+			}
 		case v.UserRefs > 0:
 			release = append(release, v.FullName())
 		}
@@ -109,4 +119,19 @@ func (s *Server) settle(ctx context.Context, receiver string, at position, versi
 		}
 	}
 	return nil
+}
+
+// markInstead gives v a bookmark in place of a hold, if the step asks for that and the pool has bookmarks.
+func (s *Server) markInstead(ctx context.Context, receiver string, at position, v zfs.Version, versions []zfs.Version) (marked bool, err error) {
+	name := naming.Cursor(v.GUID, receiver)
+	if !at.noHolds || slices.ContainsFunc(versions, func(x zfs.Version) bool { return x.Name == name }) {
+		return at.noHolds, nil
+	}
+	switch err := s.cfg.Engine.Bookmark(ctx, v.FullName(), v.Dataset+"#"+name); {
+	case errors.Is(err, zfs.ErrUnsupported):
+		return false, nil
+	case err != nil && !errors.Is(err, zfs.ErrExists):
+		return false, fmt.Errorf("bookmark base and target: %w", err)
+	}
+	return true, nil
 }

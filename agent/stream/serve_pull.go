@@ -85,7 +85,7 @@ func (s *Server) begin(ctx context.Context, g Grant, versions []zfs.Version, req
 		return p, nil, err
 	}
 	if p.step.UpToDate() {
-		s.recordStep(req, p)
+		s.recordStep(g, req, p)
 		return p, nil, nil
 	}
 	flags, err := s.flags(ctx, g, req)
@@ -102,7 +102,7 @@ func (s *Server) begin(ctx context.Context, g Grant, versions []zfs.Version, req
 	if err != nil {
 		return p, nil, fmt.Errorf("start send: %w", err)
 	}
-	s.recordStep(req, p)
+	s.recordStep(g, req, p)
 	return p, src, nil
 }
 

@@ -52,6 +52,9 @@ type Grant struct {
 	// Flags are the zfs.StreamFlags with which the source received its own data, or empty if it never
 	// received any.
 	Flags string
+	// NoHolds marks the receivers' bases with bookmarks instead of holds, which would make a user's
+	// zfs destroy fail.
+	NoHolds bool
 	// Replicas are the ids of the peer's replicas that may receive. Nil allows any.
 	Replicas []string
 	// Past returns the snapshots to send to a receiver in addition to users' snapshots and the newest.

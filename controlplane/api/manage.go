@@ -65,6 +65,7 @@ func planManaged(v *raftfsm.View, who gate.Caller, req *tarnv1.ManageShareReques
 			return nil, nil, err
 		}
 	}
+	share.InPlace, share.Path = req.GetInPlace(), req.GetPath()
 	replica := &tarnv1.Replica{Id: newID(), ManagedFrom: req.GetDataset()}
 	cmd := &raftv1.Command{Verb: &raftv1.Command_CreateShare{CreateShare: &raftv1.CreateShare{Share: share, Replica: replica}}}
 	return cmd, &schedule.Request{

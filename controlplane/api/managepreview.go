@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 
 	"google.golang.org/protobuf/proto"
@@ -28,20 +29,33 @@ func (s *shares) ManageSharePreview(ctx context.Context, req *tarnv1.ManageShare
 	}
 	out, err := s.previewAdoption(ctx, v, cmd.GetCreateShare().GetReplica(), wanted, &tarnv1.ManageQuestion{
 		Dataset: m.GetDataset(), SizeGib: m.GetSizeGib(), Encrypted: extraspec.Encrypted(wanted.ExtraSpecs),
+		InPlace: m.GetInPlace() && v.CommandVersion() >= raftfsm.Version8,
 	}, req.GetMaxWait())
-	if guids := out.GetFinding().GetGuids(); len(guids) > 0 && req.GetCopyHost() != "" {
-		out.Copy, err = s.findCopy(ctx, v, req, &tarnv1.ManageQuestion{CopyOf: guids, Secondary: true, Encrypted: extraspec.Encrypted(wanted.ExtraSpecs)})
+	found := out.GetFinding()
+	if found != nil && req.GetOwnPaths() && found.GetPath() == found.GetMountpoint() {
+		found.Path = ""
+	}
+	q := &tarnv1.ManageQuestion{
+		Dataset: cmp.Or(req.GetNewCopy(), req.GetNamedCopy()), Create: req.GetNewCopy() != "", Secondary: true,
+		Encrypted: extraspec.Encrypted(wanted.ExtraSpecs), InPlace: found.GetInPlace(), Path: found.GetPath(),
+	}
+	if q.GetDataset() == "" {
+		q.CopyOf = found.GetGuids()
+	}
+	if err == nil && req.GetCopyHost() != "" && (q.GetDataset() != "" || len(q.GetCopyOf()) > 0) {
+		out.Copy, err = s.findCopy(ctx, v, req, q)
 	}
 	return out, err
 }
 
-// findCopy asks the request's copy_host for a dataset that has one of the snapshots in q. It returns
-// nil if there is none.
+// findCopy asks the request's copy_host about the dataset that q names, or for one that has one of the
+// snapshots in q. It returns nil if there is none.
 func (c *core) findCopy(ctx context.Context, v *raftfsm.View, req *tarnv1.ManageSharePreviewRequest, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
 	h, err := hostByRef(v, req.GetCopyHost())
 	if err != nil {
 		return nil, err
 	}
+	q.TakesOrphan = q.GetDataset() != "" && assignment.Unassigned(v, q.GetDataset())
 	answer, err := c.inquire(ctx, v, h.GetId(), &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Manage{Manage: q}}, req.GetMaxWait())
 	if err != nil {
 		return nil, gate.Refused("copy_host", "cannot tell: %s", err)
@@ -64,12 +78,14 @@ func (s *replicas) ManageReplicaPreview(ctx context.Context, req *tarnv1.ManageR
 	if err != nil {
 		return nil, err
 	}
-	question := &tarnv1.ManageQuestion{Dataset: req.GetFromDataset(), Secondary: true, Encrypted: extraspec.Encrypted(wanted.ExtraSpecs)}
+	share, _ := v.Share(req.GetShareId())
+	question := &tarnv1.ManageQuestion{
+		Dataset: req.GetFromDataset(), Secondary: true, Encrypted: extraspec.Encrypted(wanted.ExtraSpecs), InPlace: share.GetInPlace(), Path: share.GetPath(),
+	}
 	out, err := s.previewAdoption(ctx, v, cmd.GetCreateReplica().GetReplica(), wanted, question, req.GetMaxWait())
 	if err != nil || out.GetFinding().GetObstacle() != "" {
 		return out, err
 	}
-	share, _ := v.Share(req.GetShareId())
 	active, _ := v.Replica(share.GetFencing().GetOwnerReplicaId())
 	answer, err := s.inquire(ctx, v, active.GetHostId(), &tarnv1.Inquiry{Question: &tarnv1.Inquiry_Base{
 		Base: &tarnv1.BaseQuestion{ReplicaId: active.GetId(), Have: out.GetFinding().GetGuids()},

@@ -19,7 +19,7 @@ func redactShare(v *raftfsm.View, who gate.Caller, s *tarnv1.Share) *tarnv1.Shar
 	out := v.ExpandShare(s)
 	out.ExportLocations = visibleLocations(who, out.GetExportLocations())
 	if !who.IsOperator() {
-		out.Host, out.ShareServerId = "", ""
+		out.Host, out.ShareServerId, out.Path = "", "", ""
 		if f := out.GetFencing(); f != nil {
 			f.ProofDetail, f.Attestation = "", ""
 			for _, u := range f.GetUnknownReplicas() {
@@ -57,7 +57,7 @@ func redactReplica(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica, observed
 
 // hideHost clears all fields of r that name hosts, pools or datasets.
 func hideHost(r *tarnv1.Replica) {
-	r.Host, r.HostId, r.Pool, r.ManagedFrom = "", "", "", ""
+	r.Host, r.HostId, r.Pool, r.ManagedFrom, r.Dataset = "", "", "", "", ""
 	if r.GetShareServer() != nil {
 		r.ShareServer.Id = ""
 	}

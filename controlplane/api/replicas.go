@@ -1,6 +1,7 @@
 package api
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"slices"
@@ -35,6 +36,7 @@ func requestedReplica(req *tarnv1.CreateReplicaRequest) *tarnv1.Replica {
 	return &tarnv1.Replica{
 		Id: req.GetId(), ShareId: req.GetShareId(), AvailabilityZone: req.GetAvailabilityZone(),
 		Metadata: req.GetMetadata(), ManagedFrom: req.GetFromDataset(), Keep: req.GetKeep(), NoHistory: req.GetNoHistory(),
+		Dataset: req.GetDataset(),
 	}
 }
 
@@ -69,7 +71,7 @@ func planReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequ
 			return r.GetId() == req.GetReplaces() || raftfsm.SlotOf(share, r.GetId()) == nil
 		})
 	}
-	onlyHost, err := placeOf(v, "only_host", req.GetOnlyHost(), req.GetFromDataset())
+	onlyHost, err := placeOf(v, "only_host", req.GetOnlyHost(), cmp.Or(req.GetFromDataset(), req.GetDataset()))
 	if err != nil {
 		return nil, nil, err
 	}

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"path"
 	"strings"
 	"time"
 
@@ -136,9 +137,13 @@ func (s *replicas) AdoptUnknownReplica(ctx context.Context, req *tarnv1.UnknownR
 		if err != nil {
 			return nil, err
 		}
+		found := &tarnv1.Replica{Id: u.GetReplicaId(), ShareId: u.GetShareId(), HostId: u.GetHostId(), Pool: u.GetPool()}
+		share, _ := v.Share(u.GetShareId())
+		if host, _ := v.Host(u.GetHostId()); share.GetInPlace() && raftfsm.KeepsInPlace(host) {
+			found.Dataset = u.GetDataset()
+		}
 		return &raftv1.Command{Verb: &raftv1.Command_CreateReplica{CreateReplica: &raftv1.CreateReplica{
-			Replica:             &tarnv1.Replica{Id: u.GetReplicaId(), ShareId: u.GetShareId(), HostId: u.GetHostId(), Pool: u.GetPool()},
-			SnapshotInstanceIds: instanceIDs(v, u.GetShareId()),
+			Replica: found, SnapshotInstanceIds: instanceIDs(v, u.GetShareId()),
 		}}}, nil
 	}))
 	return s.respond(who, made, err)
@@ -177,6 +182,9 @@ func (s *replicas) PurgeUnknownReplica(ctx context.Context, req *tarnv1.PurgeUnk
 				return nil, err
 			}
 			order = &tarnv1.PurgeOrder{HostId: u.GetHostId(), Pool: u.GetPool(), ShareId: u.GetShareId(), ReplicaId: u.GetReplicaId(), Epoch: u.GetEpoch()}
+			if path.Base(u.GetDataset()) != u.GetReplicaId() { // it is in place
+				order.Dataset = u.GetDataset()
+			}
 		}
 		if err := checkNotNewer(v, order.GetShareId(), order.GetEpoch()); err != nil {
 			return nil, err

@@ -98,6 +98,9 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		ManagedFrom:      r.GetManagedFrom(),
 		NoQuota:          extraspec.NoQuota(f.share.GetExtraSpecs()),
 	}
+	if r.GetDataset() != "" {
+		a.Dataset, a.Path = r.GetDataset(), f.share.GetPath()
+	}
 	// A former owner that never followed its successor may have writes that no other replica has.
 	a.KeepUnsent = a.Role == tarnv1.Role_ROLE_DELETING && fencing.GetOwnerReplicaId() != r.GetId()
 	if raftfsm.Mirrored(f.share) {

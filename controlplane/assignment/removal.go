@@ -15,7 +15,7 @@ func removals(view *raftfsm.View, hostID string) []*tarnv1.Assignment {
 		}
 		share, _ := view.Share(o.GetShareId())
 		out = append(out, &tarnv1.Assignment{
-			ReplicaId: o.GetReplicaId(), ShareId: o.GetShareId(), Pool: o.GetPool(), Role: tarnv1.Role_ROLE_DELETING,
+			ReplicaId: o.GetReplicaId(), ShareId: o.GetShareId(), Pool: o.GetPool(), Role: tarnv1.Role_ROLE_DELETING, Dataset: o.GetDataset(),
 			Epoch: o.GetEpoch(), Established: true, KeepUnsent: o.GetKeepUnsent(), SetAside: o.GetKeepUnsent() && raftfsm.Mirrored(share),
 		})
 	}

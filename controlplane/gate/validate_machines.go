@@ -34,6 +34,9 @@ func addAgentRules(r rules) {
 		c.required("session_id", m.GetSessionId())
 		for _, replica := range m.GetReplicas() {
 			c.id("replicas.replica_id", replica.GetReplicaId())
+			if to := replica.GetMovedTo(); to != nil && (len(to.GetDataset()) > 255 || to.GetPath() != "" && !isMountpoint(to.GetPath())) {
+				c.fail("replicas.moved_to", "is not a dataset with a clean absolute path")
+			}
 		}
 	})
 	on(r, func(c *checker, m *tarnv1.RenewLeaseRequest) {

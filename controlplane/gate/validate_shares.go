@@ -1,9 +1,11 @@
 package gate
 
 import (
+	"path"
 	"slices"
 	"strings"
 	"time"
+	"unicode"
 
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/proto/tarn/v1/tarnv1connect"
@@ -84,6 +86,8 @@ func addShareRules(r rules) {
 		if m.GetCopyHost() != "" {
 			c.name("copy_host", m.GetCopyHost())
 		}
+		c.optionalDataset("new_copy", m.GetNewCopy())
+		c.optionalDataset("named_copy", m.GetNamedCopy())
 		c.maxWait(m.GetMaxWait())
 	})
 	on(r, func(c *checker, m *tarnv1.UnmanageShareRequest) { c.id("id", m.GetId()) })
@@ -94,6 +98,9 @@ func addShareRules(r rules) {
 func (c *checker) adoption(prefix string, m *tarnv1.ManageShareRequest) {
 	c.optionalID(prefix+"id", m.GetId())
 	c.dataset(prefix+"dataset", m.GetDataset())
+	if p := m.GetPath(); p != "" && (!m.GetInPlace() || !isMountpoint(p)) {
+		c.fail(prefix+"path", "needs in_place, and must be a clean absolute path")
+	}
 	c.name(prefix+"host", m.GetHost())
 	c.optionalName(prefix+"name", m.GetName())
 	if m.GetSizeGib() != 0 {
@@ -147,6 +154,9 @@ func addReplicaRules(r rules) {
 		c.optionalName("only_host", m.GetOnlyHost())
 		c.keep(m.GetKeep())
 		c.optionalID("replaces", m.GetReplaces())
+		if c.optionalDataset("dataset", m.GetDataset()); m.GetDataset() != "" && (m.GetOnlyHost() == "" || m.GetFromDataset() != "") {
+			c.fail("dataset", "needs only_host, and names a new dataset: leave from_dataset out")
+		}
 		if m.GetFromDataset() != "" {
 			c.dataset("from_dataset", m.GetFromDataset())
 			if m.GetOnlyHost() == "" {
@@ -247,3 +257,13 @@ func (c *checker) resettable(s tarnv1.Status) {
 
 // shareSorts returns the sort keys of ListShares. "" means created_at.
 func shareSorts() []string { return []string{"", "created_at", "name", "size_gib"} }
+
+func (c *checker) optionalDataset(field, v string) {
+	if v != "" {
+		c.dataset(field, v)
+	}
+}
+
+func isMountpoint(p string) bool {
+	return len(p) <= 1024 && path.IsAbs(p) && path.Clean(p) == p && !strings.ContainsFunc(p, unicode.IsControl)
+}

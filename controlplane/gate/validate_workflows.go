@@ -52,6 +52,7 @@ func (c *checker) failover(m *tarnv1.FailOverHostRequest) {
 func (c *checker) replication(m *tarnv1.ReplicateDatasetRequest) {
 	c.required("dataset", m.GetDataset())
 	c.name("to_host", m.GetToHost())
+	c.optionalDataset("into", m.GetInto())
 	c.maxWait(m.GetMaxWait())
 	c.keep(m.GetKeep())
 	if _, err := KeepOf(m.GetKeepCopy()); err != nil {

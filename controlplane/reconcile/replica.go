@@ -2,6 +2,7 @@ package reconcile
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -20,6 +21,7 @@ func (r *round) replica(s *shareFacts, rep *tarnv1.Replica) {
 	if until := rep.GetManualReset().GetReplicaStateUntil(); until != nil && r.until(0).AsTime().After(until.AsTime()) {
 		t.EndManualState = true
 	}
+	s.followMove(rep, report.GetMovedTo(), t)
 	switch {
 	case deleting(rep):
 		r.trackDeletion(s, rep, report, t)
@@ -52,7 +54,17 @@ func (r *round) transition(rep *tarnv1.Replica) *raftv1.ReplicaTransition {
 func changes(t *raftv1.ReplicaTransition) bool {
 	return t.GetStatus() != 0 || t.GetReplicaState() != 0 || t.GetGone() || t.GetError() != nil || t.GetClearError() || t.GetEndManualState() ||
 		t.GetSetExportLocations() || t.GetSetRuleErrors() || t.GetSetDivergentCopies() ||
-		t.AppliedAccessRevision != nil || t.AppliedSizeGib != nil || t.HeadGuid != nil
+		t.AppliedAccessRevision != nil || t.AppliedSizeGib != nil || t.HeadGuid != nil || t.GetDataset() != ""
+}
+
+// followMove adds to t a new name or mountpoint that the host of a replica in place has reported.
+func (s *shareFacts) followMove(rep *tarnv1.Replica, to *tarnv1.Place, t *raftv1.ReplicaTransition) {
+	if rep.GetDataset() == "" || !strings.HasPrefix(to.GetDataset(), rep.GetPool()+"/") {
+		return
+	}
+	if to.GetDataset() != rep.GetDataset() || s.owner() == rep.GetId() && to.GetPath() != "" && s.GetPath() != "" && to.GetPath() != s.GetPath() {
+		t.Dataset, t.Path = to.GetDataset(), to.GetPath()
+	}
 }
 
 func deleting(rep *tarnv1.Replica) bool {

@@ -29,12 +29,18 @@ type replication struct {
 	from, to *tarnv1.Host
 	// pool is the copy's pool; empty for any.
 	pool string
+	// inPlace means that the dataset keeps its name, and path is then its mountpoint.
+	inPlace bool
+	path    string
 }
 
 // ReplicateDataset implements ShareService.ReplicateDataset.
 func ReplicateDataset(ctx context.Context, api *client.Client, req *tarnv1.ReplicateDatasetRequest) (*tarnv1.ReplicateDatasetResponse, error) {
 	r := &replication{api: api, req: proto.CloneOf(req)}
 	r.req.DryRun, r.req.Name = false, cmp.Or(req.GetName(), path.Base(req.GetDataset()))
+	if req.GetInto() != "" && r.copyDataset() != "" {
+		return nil, refuse(connect.CodeInvalidArgument, "--into names a new copy, and --copy one that exists").next("give one of them")
+	}
 	if err := r.findHosts(ctx); err != nil {
 		return nil, err
 	}
@@ -79,12 +85,12 @@ func (r *replication) findHosts(ctx context.Context) (err error) {
 // findShare returns the share that was adopted from the dataset, or nil if there is none.
 func (r *replication) findShare(ctx context.Context) (*tarnv1.Share, error) {
 	replicas, err := ReplicasOn(ctx, r.api, r.from)
-	i := slices.IndexFunc(replicas, func(o *tarnv1.Replica) bool { return o.GetManagedFrom() == r.req.GetDataset() })
+	i := slices.IndexFunc(replicas, func(o *tarnv1.Replica) bool { return cmp.Or(o.GetDataset(), o.GetManagedFrom()) == r.req.GetDataset() })
 	if i < 0 {
 		return nil, err
 	}
 	s, err := r.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: replicas[i].GetShareId()})
-	if err == nil && !s.GetHasReplicas() && r.req.GetCopy() == "" {
+	if err == nil && !s.GetHasReplicas() && r.req.GetCopy() == "" && r.req.GetInto() == "" {
 		return nil, refuse(connect.CodeInvalidArgument, "%s on %s has become share %s already; it has no copy yet", r.req.GetDataset(), r.from.GetName(), s.GetId()).
 			next("add --copy with the dataset that %s has of it, or --copy none to send everything", r.to.GetName())
 	}
@@ -92,7 +98,9 @@ func (r *replication) findShare(ctx context.Context) (*tarnv1.Share, error) {
 }
 
 func (r *replication) manageRequest(shareType string) *tarnv1.ManageShareRequest {
-	return &tarnv1.ManageShareRequest{Dataset: r.req.GetDataset(), Host: r.from.GetName(), ShareType: shareType, Name: r.req.GetName(), ShareProto: "NFS"}
+	return &tarnv1.ManageShareRequest{
+		Dataset: r.req.GetDataset(), Host: r.from.GetName(), ShareType: shareType, Name: r.req.GetName(), ShareProto: "NFS", InPlace: r.inPlace, Path: r.path,
+	}
 }
 
 func (r *replication) adopt(ctx context.Context, plan *tarnv1.ReplicatePlan) (*tarnv1.Share, error) {
@@ -118,7 +126,9 @@ func (r *replication) complete(ctx context.Context, out *tarnv1.ReplicateDataset
 			return err
 		}
 	}
-	create := &tarnv1.CreateReplicaRequest{ShareId: id, FromDataset: r.copyDataset(), Keep: r.req.GetKeepCopy(), NoHistory: r.req.GetNoHistory()}
+	create := &tarnv1.CreateReplicaRequest{
+		ShareId: id, FromDataset: r.copyDataset(), Dataset: r.req.GetInto(), Keep: r.req.GetKeepCopy(), NoHistory: r.req.GetNoHistory(),
+	}
 	out.Replica, err = EnsureReplicaOn(ctx, r.api, create, r.to, r.pool)
 	return after("the share is served, and has no copy yet", err)
 }

@@ -17,6 +17,7 @@ import (
 // plan chooses the share's type, the existing copy and the copy's pool. It returns any obstacle as an
 // error.
 func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
+	r.inPlace = keepsInPlace(r.from) && keepsInPlace(r.to)
 	plan := &tarnv1.ReplicatePlan{ShareType: cmp.Or(r.req.GetShareType(), ReplicatedType)}
 	ask := &tarnv1.ManageSharePreviewRequest{Share: r.manageRequest(plan.GetShareType()), MaxWait: r.req.GetMaxWait()}
 	_, err := r.api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: plan.GetShareType()})
@@ -24,6 +25,10 @@ func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
 		ask.TypeSpecs = typeSpecs(ReplicatedType)
 	}
 	plan.Preview, err = r.preview(ctx, ask)
+	if r.inPlace && violates(err, "") { // an older node does not know in_place
+		r.inPlace, ask.Share.InPlace = false, false
+		plan.Preview, err = r.preview(ctx, ask)
+	}
 	if ask.TypeSpecs != nil && violates(err, "") { // an older node does not know type_specs, and needs the type
 		if _, err = EnsureShareType(ctx, r.api, ReplicatedType); err == nil {
 			ask.TypeSpecs = nil
@@ -34,38 +39,76 @@ func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
 		return nil, err
 	}
 	found := plan.GetPreview().GetFinding()
+	r.inPlace, r.path = found.GetInPlace(), found.GetPath()
 	if r.req.GetShareType() == "" && !found.GetHasQuota() {
 		plan.ShareType = UnlimitedType
 	}
 	t, _ := r.api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: plan.GetShareType()}) // it may not exist yet
 	plan.Keep = r.policy(t.GetExtraSpecs())
 	r.req.Copy = cmp.Or(r.req.GetCopy(), plan.GetPreview().GetCopy().GetDataset(), NoCopy)
-	return plan, r.choosePool(found)
+	if err := r.choosePool(found); err != nil {
+		return nil, err
+	}
+	return plan, r.placeCopy(ctx, ask)
+}
+
+const otherPlace = "--into DATASET names a new copy; with --own-paths the copy is mounted at its own mountpoint, also after a promotion"
+
+func keepsInPlace(h *tarnv1.Host) bool { return h.GetCapabilities()["in_place"] == "true" }
+
+// placeCopy names a new copy, and asks its host whether that name and the share's path are free.
+func (r *replication) placeCopy(ctx context.Context, ask *tarnv1.ManageSharePreviewRequest) error {
+	switch {
+	case !r.inPlace && r.req.GetInto() != "":
+		return refused("%s cannot stay in place, so its copy cannot be named", r.req.GetDataset()).
+			next("leave --into out, or upgrade tarn on both hosts and all control-plane nodes")
+	case !r.inPlace || r.copyDataset() != "":
+		return nil
+	}
+	_, below, _ := strings.Cut(r.req.GetDataset(), "/")
+	r.req.Into = cmp.Or(r.req.GetInto(), r.pool+"/"+below)
+	ask.CopyHost, ask.NewCopy, ask.OwnPaths = r.to.GetName(), r.req.GetInto(), r.req.GetOwnPaths()
+	p, err := r.api.Shares.ManageSharePreview(ctx, ask)
+	if obstacle := p.GetCopy().GetObstacle(); obstacle != "" {
+		return refused("%s: %s", r.to.GetName(), obstacle).next("%s", otherPlace)
+	}
+	return err
 }
 
 // preview asks both hosts whether the dataset and its copy can be adopted.
 func (r *replication) preview(ctx context.Context, ask *tarnv1.ManageSharePreviewRequest) (*tarnv1.ManagePreview, error) {
 	ask = proto.CloneOf(ask)
-	if r.req.GetCopy() != NoCopy {
+	named := r.copyDataset()
+	if r.req.GetCopy() != NoCopy && r.req.GetInto() == "" {
 		ask.CopyHost = r.to.GetName()
 	}
+	if r.inPlace {
+		ask.NamedCopy, ask.OwnPaths = named, r.req.GetOwnPaths()
+	}
 	p, err := r.api.Shares.ManageSharePreview(ctx, ask)
-	named := r.copyDataset()
-	if named == "" || p.GetCopy().GetDataset() == named && p.GetCopy().GetObstacle() == "" {
+	if named == "" {
 		return p, err
 	}
-	// The search does not find the named copy, so it is examined by itself.
+	if !r.inPlace && (p.GetCopy().GetDataset() != named || p.GetCopy().GetObstacle() != "") {
+		p, err = r.previewEach(ctx, ask, named)
+	}
+	common := slices.ContainsFunc(p.GetCopy().GetGuids(), func(g uint64) bool { return slices.Contains(p.GetFinding().GetGuids(), g) })
+	if err == nil && p.GetCopy() != nil && p.GetCopy().GetObstacle() == "" && !common {
+		p.Copy.Obstacle = named + " has no snapshot in common with " + r.req.GetDataset()
+	}
+	return p, err
+}
+
+// previewEach examines the dataset and its named copy one after the other, as older nodes need it.
+func (r *replication) previewEach(ctx context.Context, ask *tarnv1.ManageSharePreviewRequest, named string) (*tarnv1.ManagePreview, error) {
 	ask.CopyHost = ""
-	if p, err = r.api.Shares.ManageSharePreview(ctx, ask); err != nil {
+	p, err := r.api.Shares.ManageSharePreview(ctx, ask)
+	if err != nil {
 		return nil, err
 	}
 	ask.Share.Dataset, ask.Share.Host = named, r.to.GetName()
 	there, err := r.api.Shares.ManageSharePreview(ctx, ask)
 	p.Copy = there.GetFinding()
-	common := slices.ContainsFunc(p.GetCopy().GetGuids(), func(g uint64) bool { return slices.Contains(p.GetFinding().GetGuids(), g) })
-	if err == nil && p.GetCopy().GetObstacle() == "" && !common {
-		p.Copy.Obstacle = named + " has no snapshot in common with " + r.req.GetDataset()
-	}
 	return p, err
 }
 
@@ -78,6 +121,8 @@ func (r *replication) obstacle(p *tarnv1.ManagePreview, err error) error {
 		return err
 	case found.GetObstacle() != "":
 		return refused("%s: %s", r.from.GetName(), found.GetObstacle()).err
+	case p.GetCopy().GetObstacle() != "" && found.GetInPlace():
+		return refused("%s: %s", r.to.GetName(), p.GetCopy().GetObstacle()).next("with --copy none everything is sent anew; %s", otherPlace)
 	case p.GetCopy().GetObstacle() != "":
 		return refused("%s: %s", r.to.GetName(), p.GetCopy().GetObstacle()).next("with --copy none everything is sent anew")
 	case len(r.req.GetAllow()) == 0 && slices.Contains(found.GetSwitchedOff(), "sharenfs"):
@@ -96,6 +141,12 @@ func violates(err error, field string) bool {
 func (r *replication) choosePool(found *tarnv1.ManageFinding) error {
 	source, _, _ := strings.Cut(r.req.GetDataset(), "/")
 	to := r.to.GetName()
+	if there, _, _ := strings.Cut(r.req.GetInto(), "/"); there != "" {
+		if r.pool != "" && r.pool != there {
+			return refuse(connect.CodeInvalidArgument, "%s is not on pool %s", r.req.GetInto(), r.pool).next("leave the pool out of --to")
+		}
+		r.pool = there
+	}
 	if there, _, _ := strings.Cut(r.copyDataset(), "/"); there != "" {
 		if r.pool != "" && r.pool != there {
 			return refuse(connect.CodeInvalidArgument, "%s has a copy of it in %s, which is not on pool %s", to, r.copyDataset(), r.pool).

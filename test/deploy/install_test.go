@@ -9,11 +9,8 @@ import (
 	"tarn/internal/testenv"
 )
 
-// Where clients find the share home on each server.
-const (
-	homeOnS1 = "/tank/home"
-	homeOnS2 = "/tank/backup"
-)
+// home is where clients find the share home on each server.
+const home = "/tank/home"
 
 // TestInstall runs every command of guidePages on machines that boot systemd, with the
 // package, zfs-fuse, NFS-Ganesha and libnfs.
@@ -23,7 +20,7 @@ func TestInstall(t *testing.T) {
 	}
 	testenv.Programs(t, "zfs-fuse", "zpool", "ganesha.nfsd", "nfs-cp")
 	g, deb := readGuide(t), debs(t, "1.0")[0]
-	stories := map[string]func(s *site, s1, s2 *server){"deaths": deaths, "wrong words": wrongWords, "witness": witness, "second day": secondDay, "address": oneAddress, "ways out": waysOut}
+	stories := map[string]func(s *site, s1, s2 *server){"deaths": deaths, "wrong words": wrongWords, "witness": witness, "second day": secondDay, "address": oneAddress, "ways out": waysOut, "in place": inPlace}
 	told := make(chan bool, len(stories))
 	t.Cleanup(func() {
 		for command, ran := range g.ran {
@@ -61,9 +58,9 @@ func (s *site) twoServers() (s1, s2 *server) {
 	s2.refuses("tarn setup --pool tank --name s1 --join "+s.token, "has a host s1 already")
 	s2.types("tarn setup --join TOKEN --pool tank")
 	s.says(s1.types("tarn replicate tank/home --to s2 --allow 192.0.2.0/24"), "tank/backup on s2 becomes its copy", "no quota")
-	s1.sh(`test -z "$(zfs get -rHp -o value quota,refquota tank/tarn | grep '[1-9]')"; zfs list -t snapshot | grep @cron`)
-	s.client.sh(s1.writeTo(homeOnS1))
-	s.says(s1.types("tarn share show home"), "192.0.2.1:"+homeOnS1)
+	s1.sh(`test -z "$(zfs get -rHp -o value quota,refquota tank/home | grep '[1-9]')"; zfs list -t snapshot | grep @cron`)
+	s.client.sh(s1.writeTo(home))
+	s.says(s1.types("tarn share show home"), "192.0.2.1:"+home)
 	s.says(s2.types("tarn status"), "tarn takeover --s1-is-off", "tarn takeover --s2-is-off")
 	return s1, s2
 }
@@ -71,7 +68,7 @@ func (s *site) twoServers() (s1, s2 *server) {
 // deaths switches each of two servers off.
 func deaths(s *site, s1, s2 *server) {
 	s2.refuses("tarn takeover --s1-is-off", "s1 is not off")
-	s1.servesThrough("no witness, the copy's server dies, then the owner's daemons are killed", homeOnS1, func() {
+	s1.servesThrough("no witness, the copy's server dies, then the owner's daemons are killed", home, func() {
 		s2.off()
 		s1.until("tarn status 2>&1 | grep 'tarn takeover --s2-is-off' | grep 'does not answer'")
 		s1.sh("systemctl kill --kill-who=main -s KILL tarn-agent tarn-controlplane")
@@ -79,22 +76,22 @@ func deaths(s *site, s1, s2 *server) {
 	s1.off()
 	s1.on()
 	s1.until("journalctl -u tarn-controlplane | grep 'tarn takeover --s2-is-off'")
-	s1.takesNoWrites(homeOnS1)
+	s1.takesNoWrites(home)
 	s1.refuses("tarn takeover --s3-is-off", "--s2-is-off")
 	s1.types("tarn takeover --s2-is-off")
-	s1.takesWrites(homeOnS1)
+	s1.takesWrites(home)
 	s2.on()
 	s2.isBack()
 
 	s1.sh("echo last >/tank/home/last; zfs snapshot tank@last") // zfs-fuse forgets what was only synced
 	s1.off()
-	s2.takesNoWrites(homeOnS2)
+	s2.takesNoWrites(home)
 	s.says(s2.types("tarn takeover --s1-is-off"), "what was written after")
-	s.client.sh(s2.writeTo(homeOnS2))
-	s2.sh("grep old /tank/backup/old; echo new >/tank/backup/new")
+	s.client.sh(s2.writeTo(home))
+	s2.sh("grep old /tank/home/old; echo new >/tank/home/new; zfs list -H -o mountpoint tank/backup | grep -x /tank/home")
 	s1.on()
 	s1.isBack()
-	s1.takesNoWrites(homeOnS1)
+	s1.takesNoWrites(home)
 	s1.types("tarn replica promote home/s1 --wait")
 	s1.until("grep new /tank/home/new && { grep last /tank/home/last || tarn status | grep 'divergent copies are kept'; }")
 
@@ -106,7 +103,7 @@ func deaths(s *site, s1, s2 *server) {
 	s1.refuses("tarn restore /root/backup", "--ca")
 	s1.types("tarn restore FILE", "FILE", "/root/backup --ca /root/pki")
 	s2.types("tarn setup --rejoin TOKEN")
-	s1.takesWrites(homeOnS1)
+	s1.takesWrites(home)
 }
 
 // wrongWords takes over from a server that is only cut off, and then from each server in turn.
@@ -116,7 +113,7 @@ func wrongWords(s *site, s1, s2 *server) {
 	s1.sh("echo alone >/tank/home/alone")
 	s1.cable("up")
 	s1.isBack()
-	s1.takesNoWrites(homeOnS1)
+	s1.takesNoWrites(home)
 	s1.until("tarn status | grep '1 divergent copies are kept'")
 
 	s2.off()
@@ -130,17 +127,17 @@ func wrongWords(s *site, s1, s2 *server) {
 	s1.on()
 	s1.until("tarn status | grep 's2 may have taken over while this server was off'")
 	s1.until("journalctl -u tarn-agent | grep 's2 may have taken over'")
-	s1.takesNoWrites(homeOnS1)
+	s1.takesNoWrites(home)
 	s2.cable("up")
 	s1.isBack()
-	s2.takesWrites(homeOnS2)
+	s2.takesWrites(home)
 	s1.until("tarn status | grep '2 divergent copies are kept'")
 }
 
 // witness adds the third vote, upgrades, and switches each machine off.
 func witness(s *site, s1, s2 *server) {
 	w := s.add("w", 3, false)
-	s1.servesThrough("a witness joins, and the owner is upgraded", homeOnS1, func() {
+	s1.servesThrough("a witness joins, and the owner is upgraded", home, func() {
 		s2.types("tarn setup --invite")
 		w.types("tarn setup --join TOKEN --witness")
 		w.types("tarn share set home --auto-failover 5m")
@@ -148,15 +145,15 @@ func witness(s *site, s1, s2 *server) {
 		w.until("tarn share show home -o json >/tmp/share && ! grep -E 'ON_ISOLATION_(SERVE|ENDING)' /tmp/share")
 		s1.upgrade()
 	})
-	s1.servesThrough("witness, the copy's server dies", homeOnS1, s2.off)
+	s1.servesThrough("witness, the copy's server dies", home, s2.off)
 	s2.on()
 	s2.isBack()
-	s1.servesThrough("witness, the witness dies", homeOnS1, w.off)
+	s1.servesThrough("witness, the witness dies", home, w.off)
 	w.on()
 	w.until("tarn doctor")
 	s1.off()
 	begun := time.Now()
-	s2.takesWrites(homeOnS2)
+	s2.takesWrites(home)
 	s.t.Logf("FIGURE witness, the owner dies: the other server takes writes after %s", time.Since(begun).Round(time.Second))
 	s.says(s2.sh("tarn message list -o json"), "by itself")
 	s2.refuses("tarn host remove s1", "tarn host replace s1")
@@ -211,7 +208,7 @@ func (v *server) upgrade() {
 func secondDay(s *site, s1, s2 *server) {
 	s.says(s1.sh("tarn setup --pool tank"), "nothing is changed")
 	s.says(s1.sh("tarn replicate tank/home --to s2 --allow 192.0.2.0/24"), "already")
-	s1.servesThrough("no witness, the owner is upgraded", homeOnS1, s1.upgrade)
+	s1.servesThrough("no witness, the owner is upgraded", home, s1.upgrade)
 	s2.certificateEnds(s1)
 	s2.sh("ip address flush dev eth0; ip address add 192.0.2.12/24 dev eth0")
 	s2.address = "192.0.2.12"
@@ -256,7 +253,7 @@ func (s *site) restore(s1, s2 *server) {
 	s2.types("systemctl stop tarn-controlplane")
 	s1.types("tarn restore FILE", "FILE", backup)
 	s2.types("tarn setup --rejoin TOKEN")
-	s1.takesWrites(homeOnS1)
+	s1.takesWrites(home)
 	s1.until("tarn host orphans list | grep " + late)
 	s.says(s1.sh("tarn replicate tank/tarn/"+late+" --name late --to s2 --timeout 1m --copy tank/tarn/"+copied), "in_sync")
 	s2.until("grep late /tank/tarn/$(tarn -q replica show late/s2)/f")

@@ -11,7 +11,7 @@ func waysOut(s *site, s1, s2 *server) {
 	s1.until("tarn pool list | grep tiny")
 	s1.sh("zfs create tank/mail; echo letter >/tank/mail/f")
 	types := s1.sh("tarn share-type list -q")
-	s.says(s1.sh("exec 3</tank/mail/f; tarn replicate tank/mail --to s2#usb --dry-run"), "while files are open", "sent to s2#usb")
+	s.says(s1.sh("exec 3</tank/mail/f; tarn replicate tank/mail --to s2#usb --dry-run"), "with its files open", "sent to s2#usb", "dataset usb/mail")
 	s1.refuses("tarn replicate tank/mail --to s2#tiny --dry-run", "no room")
 	if now := s1.sh("tarn share-type list -q; ! tarn share show mail 2>/dev/null"); now != types {
 		s.t.Errorf("a dry run has changed the share types from %q to %q", types, now)
@@ -45,11 +45,11 @@ func waysOut(s *site, s1, s2 *server) {
 	s2.types("tarn takeover --s1-is-off")
 
 	// On s2 the package is removed first. s1 gets its dataset back without a cluster.
-	s2.sh("echo reply >$(zfs list -H -o mountpoint -r usb/tarn | tail -n +2 | xargs -I{} find {} -maxdepth 1 -name f)")
+	s2.sh("grep letter /tank/mail/f; echo reply >/tank/mail/f")
 	s.says(s2.sh("dpkg --remove tarn 2>&1 | tee /root/said"), "WARNING", "tarn setup --leave")
-	s2.sh("grep '^  zfs' /root/said | sh -e; grep -r reply /usb/tarn")
+	s2.sh("grep '^  zfs' /root/said | sh -e; grep reply /tank/mail/f")
 	s1.on()
-	s.says(s1.types("tarn setup --leave"), "becomes tank/mail again")
+	s.says(s1.types("tarn setup --leave"), "tank/mail stays at /tank/mail")
 	s1.sh("tarn setup --leave")
 	if out := s1.types("dpkg --purge tarn"); strings.Contains(out, "WARNING") {
 		s.t.Errorf("after leaving, the purge warns: %s", out)

@@ -167,6 +167,8 @@ func (a *app) awaitUnmanaged(ctx context.Context, flags waitFlags, what, id stri
 // released it.
 func releasedNameText(r *tarnv1.Replica) string {
 	switch {
+	case r.GetDataset() != "":
+		return " as " + r.GetDataset()
 	case r.GetManagedFrom() != "":
 		return " as " + r.GetManagedFrom()
 	case r.GetPool() != "":

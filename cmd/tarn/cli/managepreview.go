@@ -17,7 +17,7 @@ var previewView = view[*tarnv1.ManagePreview]{
 		{"Used", func(p *tarnv1.ManagePreview) string { return bytesText(p.GetFinding().GetUsedBytes()) }},
 		{"Share size", func(p *tarnv1.ManagePreview) string { return fmt.Sprintf("%d GiB", p.GetFinding().GetSizeGib()) }},
 		{"Snapshots", previewSnapshots},
-		{"Becomes", func(p *tarnv1.ManagePreview) string { return p.GetFinding().GetRenamedBelow() + "/<replica id>" }},
+		{"Becomes", previewName},
 		{"Mounted now", func(p *tarnv1.ManagePreview) string { return boolText(p.GetFinding().GetMounted()) }},
 		{"Open by", func(p *tarnv1.ManagePreview) string { return strings.Join(p.GetFinding().GetOpenBy(), ", ") }},
 		{"Path", func(p *tarnv1.ManagePreview) string { return p.GetFinding().GetMountpoint() }},
@@ -27,6 +27,13 @@ var previewView = view[*tarnv1.ManagePreview]{
 		}},
 		{"Goes on", resumeText},
 	},
+}
+
+func previewName(p *tarnv1.ManagePreview) string {
+	if p.GetFinding().GetInPlace() {
+		return p.GetDataset()
+	}
+	return p.GetFinding().GetRenamedBelow() + "/<replica id>"
 }
 
 func previewSnapshots(p *tarnv1.ManagePreview) string {

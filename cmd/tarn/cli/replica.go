@@ -61,6 +61,7 @@ var replicaView = view[*tarnv1.Replica]{
 		{"Mount with", func(r *tarnv1.Replica) string { return mountsText(r.GetExportLocations()) }},
 		{"Error", display.ReplicaError},
 		{"Divergent copies", divergentText},
+		{"Dataset", (*tarnv1.Replica).GetDataset},
 		{"Managed from", (*tarnv1.Replica).GetManagedFrom},
 		{"Metadata", func(r *tarnv1.Replica) string { return mapText(r.GetMetadata()) }},
 		{"Reported", func(r *tarnv1.Replica) string { return stampText(r.GetObserved().GetReportedAt()) }},
@@ -136,6 +137,7 @@ type replicaCreate struct {
 	OnlyHost         string   `help:"Place it on this host, given as HOST or HOST#POOL; operators only."`
 	Replaces         string   `help:"Take the place of this one of a writable share's three replicas, whose data are kept as a divergent copy." placeholder:"REPLICA"`
 	FromDataset      string   `help:"Adopt this dataset on the host, which another tool has replicated, and continue from it; operators only." placeholder:"DATASET"`
+	Into             string   `help:"Full name for the new dataset of a share in place; needs --only-host. Defaults to the active replica's name, below the pool." placeholder:"DATASET"`
 	Keep             string   `help:"Retention policy of this replica, instead of the share's; operators only." placeholder:"POLICY"`
 	NoHistory        bool     `help:"Send only the current files and users' snapshots, without the share's history."`
 	DryRun           bool     `help:"With --from-dataset: ask both hosts whether the dataset can be adopted, and change nothing."`
@@ -161,7 +163,7 @@ func (c *replicaCreate) Run(ctx context.Context, a *app, api *client.Client) err
 	}
 	r, err := api.Replicas.CreateReplica(ctx, &tarnv1.CreateReplicaRequest{
 		Id: c.ID, ShareId: shareID, AvailabilityZone: c.AvailabilityZone, OnlyHost: c.OnlyHost, Metadata: metadata,
-		FromDataset: c.FromDataset, Keep: c.Keep, NoHistory: c.NoHistory, Replaces: replaces,
+		FromDataset: c.FromDataset, Dataset: c.Into, Keep: c.Keep, NoHistory: c.NoHistory, Replaces: replaces,
 	})
 	if err != nil {
 		return err

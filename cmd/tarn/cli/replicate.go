@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/netip"
-	"slices"
 	"strings"
 	"time"
 
@@ -28,6 +27,8 @@ type replicateCmd struct {
 	From      string        `help:"Host that has the dataset. Defaults to this machine, or to the only other host." placeholder:"HOST"`
 	Allow     []string      `help:"Address or prefix of NFS clients that may write; repeatable." placeholder:"PREFIX"`
 	Copy      string        `help:"Existing copy on the target host, or none. By default it is found by its snapshots." placeholder:"DATASET"`
+	Into      string        `help:"Full name for a new copy. Defaults to the dataset's name, below the copy's pool." placeholder:"DATASET"`
+	OwnPaths  bool          `help:"Mount each replica at its dataset's own mountpoint, instead of all at the same path."`
 	Name      string        `help:"Name of the share. Defaults to the last component of the dataset's name."`
 	Type      string        `help:"Share type. Defaults to a type with a readable copy that lags by at most a minute."`
 	Keep      string        `help:"Retention policy, or none. Defaults to the type's policy, else to 15m:all,2h:5m,48h:1h,30d:1d." placeholder:"POLICY"`
@@ -63,7 +64,7 @@ func (c *replicateCmd) Run(ctx context.Context, a *app, api *client.Client) erro
 // check validates the arguments up front, so that a mistake is not found only after the dataset has
 // been adopted.
 func (c *replicateCmd) check() error {
-	c.Dataset = strings.TrimSuffix(c.Dataset, "/")
+	c.Dataset, c.Into = strings.TrimSuffix(c.Dataset, "/"), strings.TrimSuffix(c.Into, "/")
 	if strings.HasPrefix(c.Dataset, "/") {
 		return usage("%s is a path, not the name of a dataset", c.Dataset).next("`zfs list` has the names, as in tank/home")
 	}
@@ -85,7 +86,7 @@ func (a *app) replicateDataset(ctx context.Context, req *tarnv1.ReplicateDataset
 func (c *replicateCmd) adopt(ctx context.Context, a *app) (*tarnv1.ReplicateDatasetResponse, error) {
 	own, _ := agent.LoadConfig(install.AgentFile) // fails if this machine is not a storage host
 	answer, err := a.replicateDataset(ctx, &tarnv1.ReplicateDatasetRequest{
-		Dataset: c.Dataset, FromHost: cmp.Or(c.From, own.Name), ToHost: c.To, Allow: c.Allow, Copy: c.Copy, Name: c.Name, ShareType: c.Type,
+		Dataset: c.Dataset, FromHost: cmp.Or(c.From, own.Name), ToHost: c.To, Allow: c.Allow, Copy: c.Copy, Into: c.Into, OwnPaths: c.OwnPaths, Name: c.Name, ShareType: c.Type,
 		Keep: c.Keep, KeepCopy: c.KeepCopy, NoHistory: c.NoHistory, DryRun: true, MaxWait: durationpb.New(20 * time.Second),
 	})
 	if err != nil {
@@ -133,7 +134,7 @@ func (c *replicateCmd) printPlan(w io.Writer, req *tarnv1.ReplicateDatasetReques
 	found := p.GetFinding()
 	fmt.Fprintf(w, "%s on %s (%s, %s) becomes the share %s, of type %s:\n",
 		c.Dataset, req.GetFromHost(), bytesText(found.GetUsedBytes()), command.Plural(int(found.GetSnapshots()), "snapshot"), req.GetName(), plan.GetShareType())
-	fmt.Fprintf(w, "  it is unmounted, renamed to %s/ID, and mounted at %s; NFS clients have to mount it again\n", found.GetRenamedBelow(), cmp.Or(found.GetMountpoint(), "that name"))
+	fmt.Fprintf(w, "  %s\n", adoptionText(found))
 	if plan.GetShareType() == workflow.UnlimitedType {
 		fmt.Fprintln(w, "  it gets no quota")
 	} else {
@@ -146,12 +147,29 @@ func (c *replicateCmd) printPlan(w io.Writer, req *tarnv1.ReplicateDatasetReques
 	if c.Type == "" {
 		fmt.Fprintf(w, "  their root becomes nobody; `tarn share set %s --squash none` changes that\n", shellWord(req.GetName()))
 	}
-	if by := slices.Concat(found.GetOpenBy(), p.GetCopy().GetOpenBy()); len(by) > 0 {
+	if by := found.GetOpenBy(); len(by) > 0 {
 		fmt.Fprintf(w, "  nothing of that happens while files are open, as now by %s\n", command.Printable(strings.Join(by, ", ")))
+	}
+	if by := p.GetCopy().GetOpenBy(); len(by) > 0 {
+		fmt.Fprintf(w, "  the copy is not taken over while its files are open, as now by %s\n", command.Printable(strings.Join(by, ", ")))
 	}
 	if names := found.GetSuspendedProperties(); len(names) > 0 {
 		fmt.Fprintf(w, "  it loses %s until `tarn share unmanage`\n", strings.Join(names, " and "))
 	}
+}
+
+// adoptionText says what an adoption does to the dataset's name and mount.
+func adoptionText(found *tarnv1.ManageFinding) string {
+	switch {
+	case !found.GetInPlace():
+		return fmt.Sprintf("it is unmounted, renamed to %s/ID, and mounted at %s; NFS clients have to mount it again",
+			found.GetRenamedBelow(), cmp.Or(found.GetMountpoint(), "that name"))
+	case found.GetMounted() && cmp.Or(found.GetPath(), found.GetMountpoint()) == found.GetMountpoint():
+		return "it keeps its name, and stays mounted at " + command.Printable(found.GetMountpoint()) + " with its files open"
+	case found.GetPath() == "":
+		return "it keeps its name"
+	}
+	return "it keeps its name, and gets the mountpoint " + command.Printable(found.GetPath())
 }
 
 func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatasetRequest, plan *tarnv1.ReplicatePlan) {
@@ -171,6 +189,11 @@ func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatase
 		fmt.Fprintf(w, "  all its files are sent to %s, without the snapshots that it has now\n", to)
 	default:
 		fmt.Fprintf(w, "  all its files are sent to %s, with those of its snapshots that the policy keeps\n", to)
+	}
+	if at := plan.GetPreview().GetFinding().GetPath(); at != "" {
+		fmt.Fprintf(w, "  the copy is the dataset %s, and is mounted at %s, too\n", cmp.Or(req.GetInto(), req.GetCopy()), command.Printable(at))
+	} else if req.GetInto() != "" {
+		fmt.Fprintf(w, "  the copy is the dataset %s\n", req.GetInto())
 	}
 }
 

@@ -23,6 +23,8 @@ type root struct {
 	Takeover  takeoverCmd      `cmd:"" help:"Fail over from a server that is off, as in: tarn takeover --s1-is-off."`
 	Restore   local.RestoreCmd `cmd:"" help:"Restore the control plane from a backup, on this machine."`
 
+	AllowDataset local.AllowDatasetCmd `cmd:"" name:"allow-dataset" help:"As root, let tarn keep a dataset of this machine in place, also below /var or /opt."`
+
 	ShareType shareTypeCmd `cmd:"" help:"Named sets of extra specs that control placement and replication."`
 	Share     shareCmd     `cmd:"" help:"File shares."`
 	Replica   replicaCmd   `cmd:"" help:"Copies of a share on other pools or hosts."`

@@ -62,6 +62,7 @@ var shareView = view[*tarnv1.Share]{
 		{"Extra specs", specsText},
 		{"Zone", (*tarnv1.Share).GetAvailabilityZone},
 		{"Host", (*tarnv1.Share).GetHost},
+		{"Path", (*tarnv1.Share).GetPath},
 		{"Has replicas", func(s *tarnv1.Share) string { return boolText(s.GetHasReplicas()) }},
 		{"History", historiesText},
 		{"Access rules", func(s *tarnv1.Share) string { return enumText(s.GetAccessRulesStatus()) }},

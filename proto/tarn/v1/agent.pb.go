@@ -481,7 +481,10 @@ type Assignment struct {
 	SetAside bool `protobuf:"varint,301,opt,name=set_aside,json=setAside,proto3" json:"set_aside,omitempty"`
 	// For a writable share: no client may be served, since the state was restored from a backup and may
 	// name the wrong members.
-	Suspended     bool `protobuf:"varint,302,opt,name=suspended,proto3" json:"suspended,omitempty"`
+	Suspended bool `protobuf:"varint,302,opt,name=suspended,proto3" json:"suspended,omitempty"`
+	// Replica.dataset and Share.path of a replica in place.
+	Dataset       string `protobuf:"bytes,320,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	Path          string `protobuf:"bytes,321,opt,name=path,proto3" json:"path,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -759,6 +762,20 @@ func (x *Assignment) GetSuspended() bool {
 		return x.Suspended
 	}
 	return false
+}
+
+func (x *Assignment) GetDataset() string {
+	if x != nil {
+		return x.Dataset
+	}
+	return ""
+}
+
+func (x *Assignment) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
 }
 
 // RootDirectory is the wanted owner, group and mode of a share's root directory. They are applied once
@@ -2180,7 +2197,12 @@ type ManageQuestion struct {
 	// are preferred.
 	CopyOf []uint64 `protobuf:"fixed64,240,rep,packed,name=copy_of,json=copyOf,proto3" json:"copy_of,omitempty"`
 	// See Assignment.takes_orphan.
-	TakesOrphan   bool `protobuf:"varint,241,opt,name=takes_orphan,json=takesOrphan,proto3" json:"takes_orphan,omitempty"`
+	TakesOrphan bool `protobuf:"varint,241,opt,name=takes_orphan,json=takesOrphan,proto3" json:"takes_orphan,omitempty"`
+	// The dataset is to keep its name. For a secondary, path is the share's.
+	InPlace bool   `protobuf:"varint,320,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"`
+	Path    string `protobuf:"bytes,321,opt,name=path,proto3" json:"path,omitempty"`
+	// The dataset is to be created, as a copy in place: the answer has only an obstacle, or none.
+	Create        bool `protobuf:"varint,322,opt,name=create,proto3" json:"create,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2253,6 +2275,27 @@ func (x *ManageQuestion) GetCopyOf() []uint64 {
 func (x *ManageQuestion) GetTakesOrphan() bool {
 	if x != nil {
 		return x.TakesOrphan
+	}
+	return false
+}
+
+func (x *ManageQuestion) GetInPlace() bool {
+	if x != nil {
+		return x.InPlace
+	}
+	return false
+}
+
+func (x *ManageQuestion) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *ManageQuestion) GetCreate() bool {
+	if x != nil {
+		return x.Create
 	}
 	return false
 }
@@ -2501,7 +2544,9 @@ type ReplicaReport struct {
 	// Set for some minutes after snapshots were removed early because the pool ran short.
 	EarlyPruning *EarlyPruning `protobuf:"bytes,262,opt,name=early_pruning,json=earlyPruning,proto3" json:"early_pruning,omitempty"`
 	// Set for a replica in a slot of a writable share.
-	Mirror        *MirrorReport `protobuf:"bytes,300,opt,name=mirror,proto3" json:"mirror,omitempty"`
+	Mirror *MirrorReport `protobuf:"bytes,300,opt,name=mirror,proto3" json:"mirror,omitempty"`
+	// Set if the dataset of a replica in place was renamed, or the active one was given another mountpoint.
+	MovedTo       *Place `protobuf:"bytes,320,opt,name=moved_to,json=movedTo,proto3" json:"moved_to,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2791,6 +2836,13 @@ func (x *ReplicaReport) GetEarlyPruning() *EarlyPruning {
 func (x *ReplicaReport) GetMirror() *MirrorReport {
 	if x != nil {
 		return x.Mirror
+	}
+	return nil
+}
+
+func (x *ReplicaReport) GetMovedTo() *Place {
+	if x != nil {
+		return x.MovedTo
 	}
 	return nil
 }
@@ -3775,6 +3827,59 @@ func (x *Connections) GetClients() []string {
 	return nil
 }
 
+// Place is the name and the mountpoint of a dataset.
+type Place struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Dataset       string                 `protobuf:"bytes,1,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Place) Reset() {
+	*x = Place{}
+	mi := &file_tarn_v1_agent_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Place) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Place) ProtoMessage() {}
+
+func (x *Place) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_agent_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Place.ProtoReflect.Descriptor instead.
+func (*Place) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_agent_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *Place) GetDataset() string {
+	if x != nil {
+		return x.Dataset
+	}
+	return ""
+}
+
+func (x *Place) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
 var File_tarn_v1_agent_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_agent_proto_rawDesc = "" +
@@ -3802,8 +3907,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vassignments\x18\x03 \x03(\v2\x13.tarn.v1.AssignmentR\vassignments\x12+\n" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
-	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\"\xd5\n" +
-	"\n" +
+	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\"\x85\v\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -3845,7 +3949,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\ftakes_orphan\x18\xf1\x01 \x01(\bR\vtakesOrphan\x12(\n" +
 	"\x06mirror\x18\xac\x02 \x01(\v2\x0f.tarn.v1.MirrorR\x06mirror\x12\x1c\n" +
 	"\tset_aside\x18\xad\x02 \x01(\bR\bsetAside\x12\x1d\n" +
-	"\tsuspended\x18\xae\x02 \x01(\bR\tsuspended\"c\n" +
+	"\tsuspended\x18\xae\x02 \x01(\bR\tsuspended\x12\x19\n" +
+	"\adataset\x18\xc0\x02 \x01(\tR\adataset\x12\x13\n" +
+	"\x04path\x18\xc1\x02 \x01(\tR\x04path\"c\n" +
 	"\rRootDirectory\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -3956,14 +4062,17 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06states\x18\x01 \x03(\v2\x15.tarn.v1.HistoryStateR\x06states\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x05R\x05total\"'\n" +
 	"\x11DivergentQuestion\x12\x12\n" +
-	"\x04guid\x18\x01 \x01(\x06R\x04guid\"\xbf\x01\n" +
+	"\x04guid\x18\x01 \x01(\x06R\x04guid\"\x89\x02\n" +
 	"\x0eManageQuestion\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x19\n" +
 	"\bsize_gib\x18\x02 \x01(\x03R\asizeGib\x12\x1c\n" +
 	"\tsecondary\x18\x03 \x01(\bR\tsecondary\x12\x1c\n" +
 	"\tencrypted\x18\x04 \x01(\bR\tencrypted\x12\x18\n" +
 	"\acopy_of\x18\xf0\x01 \x03(\x06R\x06copyOf\x12\"\n" +
-	"\ftakes_orphan\x18\xf1\x01 \x01(\bR\vtakesOrphan\"A\n" +
+	"\ftakes_orphan\x18\xf1\x01 \x01(\bR\vtakesOrphan\x12\x1a\n" +
+	"\bin_place\x18\xc0\x02 \x01(\bR\ainPlace\x12\x13\n" +
+	"\x04path\x18\xc1\x02 \x01(\tR\x04path\x12\x17\n" +
+	"\x06create\x18\xc2\x02 \x01(\bR\x06create\"A\n" +
 	"\fBaseQuestion\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x12\n" +
@@ -3977,7 +4086,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x12total_capacity_gib\x18\x02 \x01(\x01R\x10totalCapacityGib\x12*\n" +
 	"\x11free_capacity_gib\x18\x03 \x01(\x01R\x0ffreeCapacityGib\x12\x16\n" +
-	"\x06health\x18\x04 \x01(\tR\x06health\"\xb2\f\n" +
+	"\x06health\x18\x04 \x01(\tR\x06health\"\xde\f\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -4023,7 +4132,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\ahistory\x18\x84\x02 \x01(\v2\x16.tarn.v1.HistoryExtentR\ahistory\x122\n" +
 	"\x14differing_properties\x18\x85\x02 \x03(\tR\x13differingProperties\x12;\n" +
 	"\rearly_pruning\x18\x86\x02 \x01(\v2\x15.tarn.v1.EarlyPruningR\fearlyPruning\x12.\n" +
-	"\x06mirror\x18\xac\x02 \x01(\v2\x15.tarn.v1.MirrorReportR\x06mirror\"\xe4\x01\n" +
+	"\x06mirror\x18\xac\x02 \x01(\v2\x15.tarn.v1.MirrorReportR\x06mirror\x12*\n" +
+	"\bmoved_to\x18\xc0\x02 \x01(\v2\x0e.tarn.v1.PlaceR\amovedTo\"\xe4\x01\n" +
 	"\fMirrorReport\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12#\n" +
 	"\rbrick_running\x18\x02 \x01(\bR\fbrickRunning\x12\x1d\n" +
@@ -4105,7 +4215,10 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"lock_grace\x18\t \x01(\v2\x19.google.protobuf.DurationR\tlockGrace\"B\n" +
 	"\vConnections\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x18\n" +
-	"\aclients\x18\x02 \x03(\tR\aclients*R\n" +
+	"\aclients\x18\x02 \x03(\tR\aclients\"5\n" +
+	"\x05Place\x12\x18\n" +
+	"\adataset\x18\x01 \x01(\tR\adataset\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path*R\n" +
 	"\x06Squash\x12\x16\n" +
 	"\x12SQUASH_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vSQUASH_NONE\x10\x01\x12\x0f\n" +
@@ -4132,7 +4245,7 @@ func file_tarn_v1_agent_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_agent_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_tarn_v1_agent_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_tarn_v1_agent_proto_goTypes = []any{
 	(Squash)(0),                   // 0: tarn.v1.Squash
 	(*RegisterRequest)(nil),       // 1: tarn.v1.RegisterRequest
@@ -4174,75 +4287,76 @@ var file_tarn_v1_agent_proto_goTypes = []any{
 	(*RenewLeaseResponse)(nil),    // 37: tarn.v1.RenewLeaseResponse
 	(*Endpoint)(nil),              // 38: tarn.v1.Endpoint
 	(*Connections)(nil),           // 39: tarn.v1.Connections
-	(*Host)(nil),                  // 40: tarn.v1.Host
-	(*durationpb.Duration)(nil),   // 41: google.protobuf.Duration
-	(*PurgeOrder)(nil),            // 42: tarn.v1.PurgeOrder
-	(Role)(0),                     // 43: tarn.v1.Role
-	(*LineageEntry)(nil),          // 44: tarn.v1.LineageEntry
-	(ReplicationType)(0),          // 45: tarn.v1.ReplicationType
-	(*KeepPolicy)(nil),            // 46: tarn.v1.KeepPolicy
-	(*Mirror)(nil),                // 47: tarn.v1.Mirror
-	(*timestamppb.Timestamp)(nil), // 48: google.protobuf.Timestamp
-	(AccessLevel)(0),              // 49: tarn.v1.AccessLevel
-	(FenceClass)(0),               // 50: tarn.v1.FenceClass
-	(*DivergentCopy)(nil),         // 51: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),        // 52: tarn.v1.UnknownReplica
-	(*GossipState)(nil),           // 53: tarn.v1.GossipState
-	(*GossipOrders)(nil),          // 54: tarn.v1.GossipOrders
-	(*RetentionPreview)(nil),      // 55: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 56: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 57: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 58: tarn.v1.BaseFinding
-	(*HistoryState)(nil),          // 59: tarn.v1.HistoryState
-	(*TransferProgress)(nil),      // 60: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 61: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 62: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 63: tarn.v1.KeyState
-	(*HistoryExtent)(nil),         // 64: tarn.v1.HistoryExtent
+	(*Place)(nil),                 // 40: tarn.v1.Place
+	(*Host)(nil),                  // 41: tarn.v1.Host
+	(*durationpb.Duration)(nil),   // 42: google.protobuf.Duration
+	(*PurgeOrder)(nil),            // 43: tarn.v1.PurgeOrder
+	(Role)(0),                     // 44: tarn.v1.Role
+	(*LineageEntry)(nil),          // 45: tarn.v1.LineageEntry
+	(ReplicationType)(0),          // 46: tarn.v1.ReplicationType
+	(*KeepPolicy)(nil),            // 47: tarn.v1.KeepPolicy
+	(*Mirror)(nil),                // 48: tarn.v1.Mirror
+	(*timestamppb.Timestamp)(nil), // 49: google.protobuf.Timestamp
+	(AccessLevel)(0),              // 50: tarn.v1.AccessLevel
+	(FenceClass)(0),               // 51: tarn.v1.FenceClass
+	(*DivergentCopy)(nil),         // 52: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),        // 53: tarn.v1.UnknownReplica
+	(*GossipState)(nil),           // 54: tarn.v1.GossipState
+	(*GossipOrders)(nil),          // 55: tarn.v1.GossipOrders
+	(*RetentionPreview)(nil),      // 56: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 57: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 58: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 59: tarn.v1.BaseFinding
+	(*HistoryState)(nil),          // 60: tarn.v1.HistoryState
+	(*TransferProgress)(nil),      // 61: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 62: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 63: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 64: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 65: tarn.v1.HistoryExtent
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
-	40, // 0: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
-	40, // 1: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
+	41, // 0: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
+	41, // 1: tarn.v1.RegisterResponse.host:type_name -> tarn.v1.Host
 	3,  // 2: tarn.v1.RegisterResponse.revocations:type_name -> tarn.v1.Revocations
-	41, // 3: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
+	42, // 3: tarn.v1.AssignmentsRequest.max_wait:type_name -> google.protobuf.Duration
 	6,  // 4: tarn.v1.AssignmentsResponse.assignments:type_name -> tarn.v1.Assignment
-	42, // 5: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
-	43, // 6: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
+	43, // 5: tarn.v1.AssignmentsResponse.purges:type_name -> tarn.v1.PurgeOrder
+	44, // 6: tarn.v1.Assignment.role:type_name -> tarn.v1.Role
 	8,  // 7: tarn.v1.Assignment.source:type_name -> tarn.v1.Source
 	9,  // 8: tarn.v1.Assignment.peers:type_name -> tarn.v1.Peer
 	11, // 9: tarn.v1.Assignment.snapshots:type_name -> tarn.v1.WantedSnapshot
 	11, // 10: tarn.v1.Assignment.removed_snapshots:type_name -> tarn.v1.WantedSnapshot
 	12, // 11: tarn.v1.Assignment.exports:type_name -> tarn.v1.Exports
-	41, // 12: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
-	41, // 13: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
+	42, // 12: tarn.v1.Assignment.rpo:type_name -> google.protobuf.Duration
+	42, // 13: tarn.v1.Assignment.cadence:type_name -> google.protobuf.Duration
 	14, // 14: tarn.v1.Assignment.options:type_name -> tarn.v1.ReplicationOptions
-	44, // 15: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
+	45, // 15: tarn.v1.Assignment.lineage:type_name -> tarn.v1.LineageEntry
 	10, // 16: tarn.v1.Assignment.clone_source:type_name -> tarn.v1.CloneSource
-	45, // 17: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
-	46, // 18: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
+	46, // 17: tarn.v1.Assignment.replication_type:type_name -> tarn.v1.ReplicationType
+	47, // 18: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
 	7,  // 19: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
-	47, // 20: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
-	46, // 21: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
-	48, // 22: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
+	48, // 20: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
+	47, // 21: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
+	49, // 22: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
 	8,  // 23: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
 	13, // 24: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
 	0,  // 25: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
 	38, // 26: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
 	38, // 27: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
-	49, // 28: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
+	50, // 28: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
 	27, // 29: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
 	26, // 30: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
-	50, // 31: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
+	51, // 31: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
 	18, // 32: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
-	51, // 33: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
-	52, // 34: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	52, // 33: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
+	53, // 34: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
 	25, // 35: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
-	53, // 36: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
-	48, // 37: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
-	48, // 38: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	54, // 36: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
+	49, // 37: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
+	49, // 38: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
 	39, // 39: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
 	17, // 40: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	54, // 41: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	55, // 41: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
 	3,  // 42: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
 	39, // 43: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
 	19, // 44: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
@@ -4250,56 +4364,57 @@ var file_tarn_v1_agent_proto_depIdxs = []int32{
 	23, // 46: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
 	24, // 47: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
 	20, // 48: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
-	55, // 49: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	56, // 50: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	57, // 51: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	58, // 52: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	56, // 49: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	57, // 50: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	58, // 51: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	59, // 52: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
 	21, // 53: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
-	46, // 54: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	48, // 55: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
-	59, // 56: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
-	43, // 57: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	48, // 58: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	41, // 59: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	60, // 60: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	47, // 54: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	49, // 55: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	60, // 56: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	44, // 57: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	49, // 58: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	42, // 59: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	61, // 60: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
 	32, // 61: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	61, // 62: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	62, // 62: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
 	33, // 63: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	62, // 64: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	63, // 64: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
 	34, // 65: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
 	34, // 66: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	51, // 67: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	63, // 68: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	52, // 67: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	64, // 68: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
 	31, // 69: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	64, // 70: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	65, // 70: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
 	30, // 71: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
 	28, // 72: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
-	29, // 73: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
-	41, // 74: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
-	48, // 75: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	48, // 76: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	48, // 77: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	48, // 78: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	48, // 79: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	36, // 80: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	36, // 81: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	36, // 82: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	41, // 83: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	41, // 84: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	41, // 85: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	1,  // 86: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	4,  // 87: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	15, // 88: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	35, // 89: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	2,  // 90: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	5,  // 91: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	16, // 92: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	37, // 93: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	90, // [90:94] is the sub-list for method output_type
-	86, // [86:90] is the sub-list for method input_type
-	86, // [86:86] is the sub-list for extension type_name
-	86, // [86:86] is the sub-list for extension extendee
-	0,  // [0:86] is the sub-list for field type_name
+	40, // 73: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
+	29, // 74: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	42, // 75: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	49, // 76: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	49, // 77: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	49, // 78: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	49, // 79: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	49, // 80: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	36, // 81: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	36, // 82: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	36, // 83: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	42, // 84: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	42, // 85: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	42, // 86: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	1,  // 87: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	4,  // 88: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	15, // 89: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	35, // 90: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	2,  // 91: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	5,  // 92: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	16, // 93: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	37, // 94: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	91, // [91:95] is the sub-list for method output_type
+	87, // [87:91] is the sub-list for method input_type
+	87, // [87:87] is the sub-list for extension type_name
+	87, // [87:87] is the sub-list for extension extendee
+	0,  // [0:87] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }
@@ -4330,7 +4445,7 @@ func file_tarn_v1_agent_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_agent_proto_rawDesc), len(file_tarn_v1_agent_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   39,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

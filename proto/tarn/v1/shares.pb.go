@@ -779,9 +779,12 @@ type ManageShareRequest struct {
 	// Size in GiB. 0 uses the dataset's quota, or else its used space, rounded up.
 	SizeGib int64 `protobuf:"varint,7,opt,name=size_gib,json=sizeGib,proto3" json:"size_gib,omitempty"`
 	// Default NFS.
-	ShareProto    string            `protobuf:"bytes,8,opt,name=share_proto,json=shareProto,proto3" json:"share_proto,omitempty"`
-	Metadata      map[string]string `protobuf:"bytes,9,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	IsPublic      bool              `protobuf:"varint,10,opt,name=is_public,json=isPublic,proto3" json:"is_public,omitempty"`
+	ShareProto string            `protobuf:"bytes,8,opt,name=share_proto,json=shareProto,proto3" json:"share_proto,omitempty"`
+	Metadata   map[string]string `protobuf:"bytes,9,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	IsPublic   bool              `protobuf:"varint,10,opt,name=is_public,json=isPublic,proto3" json:"is_public,omitempty"`
+	// Leave the dataset under its name and mounted. path is then ManageFinding.path of a preview.
+	InPlace       bool   `protobuf:"varint,320,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"`
+	Path          string `protobuf:"bytes,321,opt,name=path,proto3" json:"path,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -886,6 +889,20 @@ func (x *ManageShareRequest) GetIsPublic() bool {
 	return false
 }
 
+func (x *ManageShareRequest) GetInPlace() bool {
+	if x != nil {
+		return x.InPlace
+	}
+	return false
+}
+
+func (x *ManageShareRequest) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
 type ManageSharePreviewRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Share *ManageShareRequest    `protobuf:"bytes,1,opt,name=share,proto3" json:"share,omitempty"`
@@ -894,7 +911,13 @@ type ManageSharePreviewRequest struct {
 	// A host on which to look for a copy of the dataset.
 	CopyHost string `protobuf:"bytes,240,opt,name=copy_host,json=copyHost,proto3" json:"copy_host,omitempty"`
 	// The extra specs of share.share_type, if that type does not exist yet.
-	TypeSpecs     map[string]string `protobuf:"bytes,270,rep,name=type_specs,json=typeSpecs,proto3" json:"type_specs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	TypeSpecs map[string]string `protobuf:"bytes,270,rep,name=type_specs,json=typeSpecs,proto3" json:"type_specs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// With share.in_place and copy_host: the name of a new copy, which is examined in place of a search.
+	NewCopy string `protobuf:"bytes,320,opt,name=new_copy,json=newCopy,proto3" json:"new_copy,omitempty"`
+	// With copy_host: the existing copy, which is examined in place of a search.
+	NamedCopy string `protobuf:"bytes,321,opt,name=named_copy,json=namedCopy,proto3" json:"named_copy,omitempty"`
+	// As ReplicateDatasetRequest.own_paths.
+	OwnPaths      bool `protobuf:"varint,322,opt,name=own_paths,json=ownPaths,proto3" json:"own_paths,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -955,6 +978,27 @@ func (x *ManageSharePreviewRequest) GetTypeSpecs() map[string]string {
 		return x.TypeSpecs
 	}
 	return nil
+}
+
+func (x *ManageSharePreviewRequest) GetNewCopy() string {
+	if x != nil {
+		return x.NewCopy
+	}
+	return ""
+}
+
+func (x *ManageSharePreviewRequest) GetNamedCopy() string {
+	if x != nil {
+		return x.NamedCopy
+	}
+	return ""
+}
+
+func (x *ManageSharePreviewRequest) GetOwnPaths() bool {
+	if x != nil {
+		return x.OwnPaths
+	}
+	return false
 }
 
 type ManageReplicaPreviewRequest struct {
@@ -1130,7 +1174,11 @@ type ReplicateDatasetRequest struct {
 	// Change nothing, and return the plan.
 	DryRun bool `protobuf:"varint,11,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	// See ManageSharePreviewRequest.max_wait.
-	MaxWait       *durationpb.Duration `protobuf:"bytes,12,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
+	MaxWait *durationpb.Duration `protobuf:"bytes,12,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
+	// Full name for a new copy. By default it has the dataset's name, below the copy's pool.
+	Into string `protobuf:"bytes,13,opt,name=into,proto3" json:"into,omitempty"`
+	// Mount each replica at its dataset's own mountpoint, instead of all at the same path.
+	OwnPaths      bool `protobuf:"varint,14,opt,name=own_paths,json=ownPaths,proto3" json:"own_paths,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1247,6 +1295,20 @@ func (x *ReplicateDatasetRequest) GetMaxWait() *durationpb.Duration {
 		return x.MaxWait
 	}
 	return nil
+}
+
+func (x *ReplicateDatasetRequest) GetInto() string {
+	if x != nil {
+		return x.Into
+	}
+	return ""
+}
+
+func (x *ReplicateDatasetRequest) GetOwnPaths() bool {
+	if x != nil {
+		return x.OwnPaths
+	}
+	return false
 }
 
 type ReplicateDatasetResponse struct {
@@ -2840,7 +2902,10 @@ type CreateReplicaRequest struct {
 	NoHistory bool   `protobuf:"varint,261,opt,name=no_history,json=noHistory,proto3" json:"no_history,omitempty"`
 	// For a writable share with three replicas: the replica whose place the new one takes. Its data are
 	// kept as a divergent copy.
-	Replaces      string `protobuf:"bytes,300,opt,name=replaces,proto3" json:"replaces,omitempty"`
+	Replaces string `protobuf:"bytes,300,opt,name=replaces,proto3" json:"replaces,omitempty"`
+	// Full name for the new dataset of a share in place; needs only_host. By default it has the active
+	// replica's name, below its own pool.
+	Dataset       string `protobuf:"bytes,320,opt,name=dataset,proto3" json:"dataset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2934,6 +2999,13 @@ func (x *CreateReplicaRequest) GetNoHistory() bool {
 func (x *CreateReplicaRequest) GetReplaces() string {
 	if x != nil {
 		return x.Replaces
+	}
+	return ""
+}
+
+func (x *CreateReplicaRequest) GetDataset() string {
+	if x != nil {
+		return x.Dataset
 	}
 	return ""
 }
@@ -6427,7 +6499,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x84\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb5\x03\n" +
 	"\x12ManageShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\adataset\x18\x02 \x01(\tR\adataset\x12\x12\n" +
@@ -6441,16 +6513,22 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"shareProto\x12E\n" +
 	"\bmetadata\x18\t \x03(\v2).tarn.v1.ManageShareRequest.MetadataEntryR\bmetadata\x12\x1b\n" +
 	"\tis_public\x18\n" +
-	" \x01(\bR\bisPublic\x1a;\n" +
+	" \x01(\bR\bisPublic\x12\x1a\n" +
+	"\bin_place\x18\xc0\x02 \x01(\bR\ainPlace\x12\x13\n" +
+	"\x04path\x18\xc1\x02 \x01(\tR\x04path\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb3\x02\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8d\x03\n" +
 	"\x19ManageSharePreviewRequest\x121\n" +
 	"\x05share\x18\x01 \x01(\v2\x1b.tarn.v1.ManageShareRequestR\x05share\x124\n" +
 	"\bmax_wait\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\x12\x1c\n" +
 	"\tcopy_host\x18\xf0\x01 \x01(\tR\bcopyHost\x12Q\n" +
 	"\n" +
-	"type_specs\x18\x8e\x02 \x03(\v21.tarn.v1.ManageSharePreviewRequest.TypeSpecsEntryR\ttypeSpecs\x1a<\n" +
+	"type_specs\x18\x8e\x02 \x03(\v21.tarn.v1.ManageSharePreviewRequest.TypeSpecsEntryR\ttypeSpecs\x12\x1a\n" +
+	"\bnew_copy\x18\xc0\x02 \x01(\tR\anewCopy\x12\x1e\n" +
+	"\n" +
+	"named_copy\x18\xc1\x02 \x01(\tR\tnamedCopy\x12\x1c\n" +
+	"\town_paths\x18\xc2\x02 \x01(\bR\bownPaths\x1a<\n" +
 	"\x0eTypeSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xae\x01\n" +
@@ -6464,7 +6542,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\adataset\x18\x02 \x01(\tR\adataset\x120\n" +
 	"\afinding\x18\x03 \x01(\v2\x16.tarn.v1.ManageFindingR\afinding\x12(\n" +
 	"\x04base\x18\x04 \x01(\v2\x14.tarn.v1.BaseFindingR\x04base\x12+\n" +
-	"\x04copy\x18\xf0\x01 \x01(\v2\x16.tarn.v1.ManageFindingR\x04copy\"\xe5\x02\n" +
+	"\x04copy\x18\xf0\x01 \x01(\v2\x16.tarn.v1.ManageFindingR\x04copy\"\x96\x03\n" +
 	"\x17ReplicateDatasetRequest\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1b\n" +
 	"\tfrom_host\x18\x02 \x01(\tR\bfromHost\x12\x17\n" +
@@ -6480,7 +6558,9 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"no_history\x18\n" +
 	" \x01(\bR\tnoHistory\x12\x17\n" +
 	"\adry_run\x18\v \x01(\bR\x06dryRun\x124\n" +
-	"\bmax_wait\x18\f \x01(\v2\x19.google.protobuf.DurationR\amaxWait\"\x8c\x02\n" +
+	"\bmax_wait\x18\f \x01(\v2\x19.google.protobuf.DurationR\amaxWait\x12\x12\n" +
+	"\x04into\x18\r \x01(\tR\x04into\x12\x1b\n" +
+	"\town_paths\x18\x0e \x01(\bR\bownPaths\"\x8c\x02\n" +
 	"\x18ReplicateDatasetResponse\x12:\n" +
 	"\arequest\x18\x01 \x01(\v2 .tarn.v1.ReplicateDatasetRequestR\arequest\x12*\n" +
 	"\x04plan\x18\x02 \x01(\v2\x16.tarn.v1.ReplicatePlanR\x04plan\x12$\n" +
@@ -6620,7 +6700,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12:\n" +
 	"\rreplica_state\x18\x02 \x01(\x0e2\x15.tarn.v1.ReplicaStateR\freplicaState\"a\n" +
 	"\x1bListExportLocationsResponse\x12B\n" +
-	"\x10export_locations\x18\x01 \x03(\v2\x17.tarn.v1.ExportLocationR\x0fexportLocations\"\x86\x03\n" +
+	"\x10export_locations\x18\x01 \x03(\v2\x17.tarn.v1.ExportLocationR\x0fexportLocations\"\xa1\x03\n" +
 	"\x14CreateReplicaRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12+\n" +
@@ -6631,7 +6711,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x04keep\x18\x84\x02 \x01(\tR\x04keep\x12\x1e\n" +
 	"\n" +
 	"no_history\x18\x85\x02 \x01(\bR\tnoHistory\x12\x1b\n" +
-	"\breplaces\x18\xac\x02 \x01(\tR\breplaces\x1a;\n" +
+	"\breplaces\x18\xac\x02 \x01(\tR\breplaces\x12\x19\n" +
+	"\adataset\x18\xc0\x02 \x01(\tR\adataset\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\";\n" +

@@ -1958,7 +1958,11 @@ type Share struct {
 	// The members of a writable share. Unset for other replication types.
 	Mirror *Mirror `protobuf:"bytes,300,opt,name=mirror,proto3" json:"mirror,omitempty"`
 	// Stored only: the newest promotions, oldest first. ListPromotions returns them.
-	Promotions    []*Promotion `protobuf:"bytes,310,rep,name=promotions,proto3" json:"promotions,omitempty"`
+	Promotions []*Promotion `protobuf:"bytes,310,rep,name=promotions,proto3" json:"promotions,omitempty"`
+	// The share's replicas keep readable dataset names outside of the agents' base.
+	InPlace bool `protobuf:"varint,320,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"`
+	// Where every replica in place is mounted. Empty if each has its own mountpoint. Operators only.
+	Path          string `protobuf:"bytes,321,opt,name=path,proto3" json:"path,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2320,6 +2324,20 @@ func (x *Share) GetPromotions() []*Promotion {
 		return x.Promotions
 	}
 	return nil
+}
+
+func (x *Share) GetInPlace() bool {
+	if x != nil {
+		return x.InPlace
+	}
+	return false
+}
+
+func (x *Share) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
 }
 
 // Mirror is the membership of a writable share, whose replicas mirror each write synchronously. A
@@ -4097,7 +4115,9 @@ type Replica struct {
 	// The replica of a writable share was added, as the third, with a replica that was asked for.
 	Companion bool `protobuf:"varint,300,opt,name=companion,proto3" json:"companion,omitempty"`
 	// The replica of a writable share was replaced. Its host keeps the data as a divergent copy.
-	Replaced      bool `protobuf:"varint,301,opt,name=replaced,proto3" json:"replaced,omitempty"`
+	Replaced bool `protobuf:"varint,301,opt,name=replaced,proto3" json:"replaced,omitempty"`
+	// Full name of the dataset of a replica in place. Empty for POOL/BASE/ID. Operators only.
+	Dataset       string `protobuf:"bytes,320,opt,name=dataset,proto3" json:"dataset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4368,6 +4388,13 @@ func (x *Replica) GetReplaced() bool {
 		return x.Replaced
 	}
 	return false
+}
+
+func (x *Replica) GetDataset() string {
+	if x != nil {
+		return x.Dataset
+	}
+	return ""
 }
 
 // ManualReset holds values that replace the measured ones in responses and in the precondition checks
@@ -5624,7 +5651,10 @@ type ManageFinding struct {
 	SuspendedProperties []string `protobuf:"bytes,260,rep,name=suspended_properties,json=suspendedProperties,proto3" json:"suspended_properties,omitempty"`
 	// Processes that have files open in the dataset, each in the form "pid 7 (rsync)". It cannot be
 	// adopted until they close them.
-	OpenBy        []string `protobuf:"bytes,270,rep,name=open_by,json=openBy,proto3" json:"open_by,omitempty"`
+	OpenBy []string `protobuf:"bytes,270,rep,name=open_by,json=openBy,proto3" json:"open_by,omitempty"`
+	// The dataset would keep its name, and be mounted at path.
+	InPlace       bool   `protobuf:"varint,320,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"`
+	Path          string `protobuf:"bytes,321,opt,name=path,proto3" json:"path,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5769,6 +5799,20 @@ func (x *ManageFinding) GetOpenBy() []string {
 		return x.OpenBy
 	}
 	return nil
+}
+
+func (x *ManageFinding) GetInPlace() bool {
+	if x != nil {
+		return x.InPlace
+	}
+	return false
+}
+
+func (x *ManageFinding) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
 }
 
 // BaseFinding describes how replication from a source to an existing copy would continue.
@@ -8978,7 +9022,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	" \x01(\x04R\brevision\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb0\x11\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe1\x11\n" +
 	"\x05Share\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
@@ -9035,7 +9079,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x06mirror\x18\xac\x02 \x01(\v2\x0f.tarn.v1.MirrorR\x06mirror\x123\n" +
 	"\n" +
 	"promotions\x18\xb6\x02 \x03(\v2\x12.tarn.v1.PromotionR\n" +
-	"promotions\x1a;\n" +
+	"promotions\x12\x1a\n" +
+	"\bin_place\x18\xc0\x02 \x01(\bR\ainPlace\x12\x13\n" +
+	"\x04path\x18\xc1\x02 \x01(\tR\x04path\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
@@ -9210,7 +9256,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x04guid\x18\x03 \x01(\x06R\x04guid\x12\x1e\n" +
 	"\n" +
 	"replicated\x18\x04 \x01(\bR\n" +
-	"replicated\"\xa2\f\n" +
+	"replicated\"\xbd\f\n" +
 	"\aReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
@@ -9252,7 +9298,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\fbehind_since\x18\x8e\x02 \x01(\v2\x1a.google.protobuf.TimestampR\vbehindSince\x128\n" +
 	"\fmanual_reset\x18\x8f\x02 \x01(\v2\x14.tarn.v1.ManualResetR\vmanualReset\x12\x1d\n" +
 	"\tcompanion\x18\xac\x02 \x01(\bR\tcompanion\x12\x1b\n" +
-	"\breplaced\x18\xad\x02 \x01(\bR\breplaced\x1a;\n" +
+	"\breplaced\x18\xad\x02 \x01(\bR\breplaced\x12\x19\n" +
+	"\adataset\x18\xc0\x02 \x01(\tR\adataset\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbe\x01\n" +
@@ -9373,7 +9420,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"created_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x14\n" +
 	"\x05holds\x18\x04 \x03(\tR\x05holds\x12\x16\n" +
-	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xaf\x04\n" +
+	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xe0\x04\n" +
 	"\rManageFinding\x12\x1a\n" +
 	"\bobstacle\x18\x01 \x01(\tR\bobstacle\x12\x1d\n" +
 	"\n" +
@@ -9394,7 +9441,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\adataset\x18\xf1\x01 \x01(\tR\adataset\x12\x1a\n" +
 	"\bacl_type\x18\xf2\x01 \x01(\tR\aaclType\x122\n" +
 	"\x14suspended_properties\x18\x84\x02 \x03(\tR\x13suspendedProperties\x12\x18\n" +
-	"\aopen_by\x18\x8e\x02 \x03(\tR\x06openBy\"\xb6\x01\n" +
+	"\aopen_by\x18\x8e\x02 \x03(\tR\x06openBy\x12\x1a\n" +
+	"\bin_place\x18\xc0\x02 \x01(\bR\ainPlace\x12\x13\n" +
+	"\x04path\x18\xc1\x02 \x01(\tR\x04path\"\xb6\x01\n" +
 	"\vBaseFinding\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\tR\x04base\x12B\n" +

@@ -4815,8 +4815,11 @@ type ReplicaTransition struct {
 	BehindSince *timestamppb.Timestamp `protobuf:"bytes,18,opt,name=behind_since,json=behindSince,proto3" json:"behind_since,omitempty"`
 	// The replica_state that was set by hand has expired.
 	EndManualState bool `protobuf:"varint,19,opt,name=end_manual_state,json=endManualState,proto3" json:"end_manual_state,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// From command version 8 on: sets Replica.dataset, and for the owner Share.path.
+	Dataset       string `protobuf:"bytes,20,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	Path          string `protobuf:"bytes,21,opt,name=path,proto3" json:"path,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReplicaTransition) Reset() {
@@ -4980,6 +4983,20 @@ func (x *ReplicaTransition) GetEndManualState() bool {
 		return x.EndManualState
 	}
 	return false
+}
+
+func (x *ReplicaTransition) GetDataset() string {
+	if x != nil {
+		return x.Dataset
+	}
+	return ""
+}
+
+func (x *ReplicaTransition) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
 }
 
 // SnapshotTransition records a host's report about one snapshot on one replica.
@@ -7183,7 +7200,7 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x06shares\x18\x04 \x03(\v2\x1d.tarn.raft.v1.ShareTransitionR\x06shares\x120\n" +
 	"\bmessages\x18\x05 \x03(\v2\x14.tarn.v1.UserMessageR\bmessages\x125\n" +
 	"\x06purges\x18\x14 \x03(\v2\x1d.tarn.raft.v1.PurgeTransitionR\x06purges\x12<\n" +
-	"\bremovals\x18\x96\x01 \x03(\v2\x1f.tarn.raft.v1.RemovalTransitionR\bremovals\"\xd9\a\n" +
+	"\bremovals\x18\x96\x01 \x03(\v2\x1f.tarn.raft.v1.RemovalTransitionR\bremovals\"\x87\b\n" +
 	"\x11ReplicaTransition\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12+\n" +
 	"\x11expected_revision\x18\x02 \x01(\x04R\x10expectedRevision\x12'\n" +
@@ -7206,7 +7223,9 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x10divergent_copies\x18\x10 \x03(\v2\x16.tarn.v1.DivergentCopyR\x0fdivergentCopies\x120\n" +
 	"\x14set_divergent_copies\x18\x11 \x01(\bR\x12setDivergentCopies\x12=\n" +
 	"\fbehind_since\x18\x12 \x01(\v2\x1a.google.protobuf.TimestampR\vbehindSince\x12(\n" +
-	"\x10end_manual_state\x18\x13 \x01(\bR\x0eendManualStateB\x1a\n" +
+	"\x10end_manual_state\x18\x13 \x01(\bR\x0eendManualState\x12\x18\n" +
+	"\adataset\x18\x14 \x01(\tR\adataset\x12\x12\n" +
+	"\x04path\x18\x15 \x01(\tR\x04pathB\x1a\n" +
 	"\x18_applied_access_revisionB\x13\n" +
 	"\x11_applied_size_gibB\f\n" +
 	"\n" +

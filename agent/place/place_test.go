@@ -1,0 +1,99 @@
+package place
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"tarn/zfs"
+	"tarn/zfs/memzfs"
+)
+
+func must(t *testing.T, errs ...error) {
+	t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// host has the pool tank at dir/tank, and a helper.
+func host(t *testing.T) (cfg Config, dir string) {
+	dir, e := t.TempDir(), memzfs.New(1, "tank")
+	must(t, os.Chmod(dir, 0o755), e.Set(t.Context(), "tank", map[string]string{zfs.PropMountpoint: dir + "/tank"}))
+	for name, at := range map[string]string{"tank/db": "/var/lib/mydb", "tank/etc": "/etc/mine", "tank/tree/leaf": "none"} {
+		must(t, e.Create(t.Context(), name, map[string]string{zfs.PropMountpoint: at}, true))
+	}
+	return Config{Dir: t.TempDir(), Engine: e, Bases: map[string]string{"tank/tarn": dir + "/tank/tarn"}, Unprivileged: true}, dir
+}
+
+func TestClaimsAreChecked(t *testing.T) {
+	cfg, dir := host(t)
+	must(t, os.MkdirAll(dir+"/tank/full/x", 0o755), os.Mkdir(dir+"/open", 0o755), os.Chmod(dir+"/open", 0o777), os.Symlink(dir+"/tank", dir+"/link"))
+	s, err := Open(cfg)
+	must(t, err, s.Claim(t.Context(), Place{"r", "tank/a", dir + "/a"}))
+	for _, c := range []struct{ dataset, path, refusal string }{
+		{"tank/b", dir + "/b", ""},
+		{"tank/new/b c", "", ""},
+		{"tank", "", "no dataset below a pool"},
+		{"rpool/b", "", "no dataset below a pool"},
+		{"tank/tarn/b", "", "where tarn keeps its own"},
+		{"tank/a/b", "", "lie within each other"},
+		{"tank/tree", "", "has others below it"},
+		{"tank/b", dir + "/a/b", "overlaps"},
+		{"tank/b", dir, "overlaps"},
+		{"tank/b", dir + "/b/../../etc", "not a clean absolute path"},
+		{"tank/b", dir + "/tank/full", "would hide the files"},
+		{"tank/full/b", dir + "/b", "would hide the files"},
+		{"tank/b", dir + "/open/b", "other users than root"},
+		{"tank/b", dir + "/link/b", "is a link"},
+		{"tank/b", "/etc/cron.hourly.d", "path of the operating system: give"},
+		{"tank/etc", dir + "/b", "path of the operating system: give"},
+		{"tank/etc/b", dir + "/b", "path of the operating system: give"},
+		{"tank/db", "/var/lib/mydb", "tarn allow-dataset tank/db /var/lib/mydb"},
+	} {
+		err := s.Check(t.Context(), Place{"other", c.dataset, c.path})
+		if why, _ := errors.AsType[Refusal](err); (err == nil) != (c.refusal == "") || !strings.Contains(why.Error(), c.refusal) {
+			t.Errorf("%s at %q: %v, want %q", c.dataset, c.path, err, c.refusal)
+		}
+	}
+}
+
+func TestRootAllowsOneDatasetAtOnePath(t *testing.T) {
+	cfg, dir := host(t)
+	cfg.OnlyAllowed = true
+	s, err := Open(cfg)
+	must(t, err)
+	for _, at := range []string{"/", "/etc/x", "/var", "/var/lib", "/var/lib/tarn-helper/x", "relative", filepath.Dir(cfg.Dir)} {
+		if Allow(cfg.Dir, "tank/db", at) == nil {
+			t.Errorf("%s is allowed", at)
+		}
+	}
+	must(t, Allow(cfg.Dir, "tank/db", "/var/lib/mydb"), s.Claim(t.Context(), Place{"r", "tank/db", "/var/lib/mydb"}))
+	for _, p := range []Place{{"r", "tank/db", "/var/lib/other"}, {"s", "tank/b", dir + "/b"}} {
+		if s.Claim(t.Context(), p) == nil {
+			t.Errorf("%v is granted", p)
+		}
+	}
+}
+
+func TestRecordFollowsARenameAndEnds(t *testing.T) {
+	cfg, dir := host(t)
+	s, err := Open(cfg)
+	must(t, err, s.Claim(t.Context(), Place{"r", "tank/new/a", dir + "/a"}), s.Claim(t.Context(), Place{"r", "tank/b", dir + "/a"}))
+	parent, err := cfg.Engine.Get(t.Context(), "tank/new", zfs.PropCanMount)
+	must(t, err)
+	if parent[zfs.PropCanMount].Value != "off" || !Unclaimed(cfg.Dir, "r", "tank/new/a") || Unclaimed(cfg.Dir, "r", "tank/b") || !Unclaimed(cfg.Dir, "s", "tank/b") {
+		t.Errorf("the parent has %v, the record %v", parent, s.records())
+	}
+	s, err = Open(cfg)
+	must(t, err, s.Release(t.Context(), "r"))
+	if !Unclaimed(cfg.Dir, "r", "tank/b") || len(s.Paths()) > 0 {
+		t.Errorf("the record still has %v", s.records())
+	}
+	must(t, os.WriteFile(filepath.Join(cfg.Dir, recordFile), []byte("{"), 0o600))
+	if Unclaimed(cfg.Dir, "r", "tank/b") {
+		t.Error("a damaged record keeps the dead-man from fencing")
+	}
+}

@@ -1,0 +1,248 @@
+package place
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"tarn/internal/durable"
+	"tarn/zfs"
+)
+
+// Place is the name and the mountpoint of a replica in place.
+type Place struct {
+	Replica string `json:"replica"`
+	Dataset string `json:"dataset"`
+	// Path is empty if the replica needs no mountpoint besides the one that it has.
+	Path string `json:"path,omitempty"`
+}
+
+// Record is a place that was granted.
+type Record struct {
+	Place
+	// Found is the dataset's own mountpoint at the last claim.
+	Found string `json:"found,omitempty"`
+	// Original holds the NAME=VALUE pairs that give an existing dataset back. NAME=inherit stands for
+	// zfs inherit.
+	Original []string `json:"original,omitempty"`
+}
+
+// Engine is the part of the storage that a Store uses. It must run as root.
+type Engine interface {
+	Datasets(ctx context.Context, root string) ([]zfs.Dataset, error)
+	Get(ctx context.Context, name string, props ...string) (map[string]zfs.Property, error)
+	Create(ctx context.Context, name string, props map[string]string, parents bool) error
+}
+
+// Config configures a Store.
+type Config struct {
+	// Dir is root's directory for the record.
+	Dir    string
+	Engine Engine
+	// Bases maps the base dataset of each pool to the directory below which its replicas are mounted.
+	Bases map[string]string
+	// OnlyAllowed refuses all datasets that root has not allowed.
+	OnlyAllowed bool
+	// Unprivileged means that the claims come from an agent without root.
+	Unprivileged bool
+	// NoPaths means that the storage has no mountpoints.
+	NoPaths bool
+	// Taken returns the mountpoints of further replicas. Optional.
+	Taken func() []string
+}
+
+// Store is the record of one host. It is safe for concurrent use. A nil Store has no places.
+type Store struct {
+	cfg    Config
+	change sync.Mutex                        // serializes claims and releases
+	all    atomic.Pointer[map[string]Record] // by dataset; replaced, never modified
+}
+
+const recordFile = "places.json"
+
+// Open loads the record.
+func Open(cfg Config) (*Store, error) {
+	all, err := load[Record](filepath.Join(cfg.Dir, recordFile))
+	s := &Store{cfg: cfg}
+	s.all.Store(&all)
+	return s, err
+}
+
+func load[T any](file string) (map[string]T, error) {
+	all := map[string]T{}
+	text, err := os.ReadFile(file)
+	if err == nil {
+		err = json.Unmarshal(text, &all)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("read %s: %w", file, err)
+	}
+	return all, nil
+}
+
+func save[T any](file string, all map[string]T) error {
+	text, err := json.Marshal(all)
+	if err == nil {
+		err = durable.Replace(file, text)
+	}
+	if err != nil {
+		return fmt.Errorf("write %s: %w", file, err)
+	}
+	return nil
+}
+
+// Unclaimed reports whether the record in dir proves that the dataset is not the replica's. An unreadable
+// record proves nothing.
+func Unclaimed(dir, replica, dataset string) bool {
+	all, err := load[Record](filepath.Join(dir, recordFile))
+	return err == nil && all[dataset].Replica != replica
+}
+
+func (s *Store) records() map[string]Record {
+	if s == nil {
+		return nil
+	}
+	return *s.all.Load()
+}
+
+// Of returns the record of a dataset.
+func (s *Store) Of(dataset string) (Record, bool) {
+	r, ok := s.records()[dataset]
+	return r, ok
+}
+
+// Paths returns the directories at which replicas in place are, or are to be, mounted.
+func (s *Store) Paths() (dirs []string) {
+	for _, r := range s.records() {
+		dirs = append(dirs, r.Path, r.Found)
+	}
+	return slices.DeleteFunc(dirs, func(dir string) bool { return dir == "" })
+}
+
+// Check returns the error that Claim would return, and changes nothing.
+func (s *Store) Check(ctx context.Context, p Place) error {
+	_, err := s.examine(ctx, p)
+	return err
+}
+
+// Claim checks and records a place, which replaces the replica's earlier one. For a dataset that does not
+// exist, it creates the missing parents, which are never mounted.
+func (s *Store) Claim(ctx context.Context, p Place) error {
+	s.change.Lock()
+	defer s.change.Unlock()
+	if err := zfs.ValidateComponent(p.Replica); err != nil {
+		return err
+	}
+	found, err := s.examine(ctx, p)
+	if err != nil {
+		return err
+	}
+	for _, parent := range found.missing {
+		if err := s.cfg.Engine.Create(ctx, parent, map[string]string{zfs.PropCanMount: "off"}, false); err != nil {
+			return err
+		}
+	}
+	earlier, known := s.ofReplica(p.Replica)
+	next := Record{Place: p, Found: found.mountpoint, Original: earlier.Original}
+	if same, ok := s.Of(p.Dataset); ok && !known {
+		next.Original, known = same.Original, true // an orphan is taken in again
+	}
+	if !known && found.exists && !s.cfg.NoPaths {
+		if next.Original, err = s.original(ctx, p.Dataset); err != nil {
+			return err
+		}
+	}
+	if earlier.Place == p && earlier.Found == next.Found {
+		return nil
+	}
+	return s.replace(p.Replica, &next)
+}
+
+// Recall records a place from an earlier installation, without checks. It requires root.
+func (s *Store) Recall(r Record) error {
+	s.change.Lock()
+	defer s.change.Unlock()
+	return s.replace(r.Replica, &r)
+}
+
+// Release forgets a replica's place, and with it the rights to its dataset.
+func (s *Store) Release(_ context.Context, replica string) error {
+	s.change.Lock()
+	defer s.change.Unlock()
+	if _, ok := s.ofReplica(replica); !ok {
+		return nil
+	}
+	return s.replace(replica, nil)
+}
+
+func (s *Store) ofReplica(replica string) (Record, bool) {
+	for _, r := range s.records() {
+		if r.Replica == replica {
+			return r, true
+		}
+	}
+	return Record{}, false
+}
+
+// replace stores the record without the replica's place, and with next if that is not nil.
+func (s *Store) replace(replica string, next *Record) error {
+	all := maps.Clone(s.records())
+	maps.DeleteFunc(all, func(_ string, r Record) bool { return r.Replica == replica })
+	if next != nil {
+		all[next.Dataset] = *next
+	}
+	if err := save(filepath.Join(s.cfg.Dir, recordFile), all); err != nil {
+		return err
+	}
+	s.all.Store(&all)
+	return nil
+}
+
+// original returns the assignments that restore the properties which the helper does not set otherwise.
+func (s *Store) original(ctx context.Context, dataset string) (assignments []string, err error) {
+	props, err := s.cfg.Engine.Get(ctx, dataset, zfs.PropMountpoint, zfs.PropCanMount, zfs.PropSetuid, zfs.PropDevices, "sharenfs", "sharesmb")
+	for _, name := range slices.Sorted(maps.Keys(props)) {
+		if p := props[name]; p.Source == zfs.SourceLocal || p.Source == zfs.SourceReceived {
+			assignments = append(assignments, name+"="+p.Value)
+		} else {
+			assignments = append(assignments, name+"=inherit")
+		}
+	}
+	return assignments, err
+}
+
+const allowedFile = "allowed.json"
+
+// Allow records in dir that root lets tarn keep the dataset, mounted at mountpoint.
+func Allow(dir, dataset, mountpoint string) error {
+	if err := zfs.ValidateDataset(dataset); err != nil {
+		return err
+	}
+	switch {
+	case !isClean(mountpoint):
+		return fmt.Errorf("%q is not an absolute path", mountpoint)
+	case IsSystemPath(mountpoint) && !allowable(mountpoint) || within(dir, mountpoint) || within(mountpoint, dir):
+		return fmt.Errorf("the operating system or tarn needs %s: mount the dataset below /srv, /var/lib or /opt", mountpoint)
+	case path.Dir(dataset) == ".":
+		return fmt.Errorf("%s is a whole pool: name a dataset below it", dataset)
+	}
+	file := filepath.Join(dir, allowedFile)
+	all, err := load[string](file)
+	if err != nil {
+		return err
+	}
+	all[dataset] = mountpoint
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	return save(file, all)
+}

@@ -1,0 +1,182 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"tarn/agent/place"
+	"tarn/agent/privsep"
+	"tarn/agent/replicate"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
+)
+
+// place returns the name of an assigned replica's dataset if that is in place, and otherwise "".
+func (c Config) place(as *tarnv1.Assignment) string {
+	if strings.HasPrefix(as.GetDataset(), c.root(as.GetPool())+"/") {
+		return ""
+	}
+	return as.GetDataset()
+}
+
+// rootDir returns the data directory of the process that runs as root.
+func (c Config) rootDir() string {
+	if c.Helper.Socket != "" {
+		return c.Helper.DataDir
+	}
+	return c.DataDir
+}
+
+// placeConfig returns the configuration of the record of places. storage must run as root.
+func (c Config) placeConfig(storage Storage) place.Config {
+	unprivileged, bases := c.Helper.Socket != "", map[string]string{}
+	for _, pool := range c.Pools {
+		bases[c.root(pool.Name)] = filepath.Clean(cmp.Or(pool.Mountpoint, "/"+c.root(pool.Name)))
+	}
+	return place.Config{
+		Dir: c.rootDir(), Engine: storage, Bases: bases, NoPaths: c.Storage == StorageDir,
+		Unprivileged: unprivileged, OnlyAllowed: unprivileged && !c.Helper.Adopt,
+	}
+}
+
+// openPlaces returns the record of places: the helper's, or the agent's own.
+func openPlaces(cfg Config, storage Storage, workers *workers) (replicate.Places, error) {
+	if cfg.Helper.Socket != "" {
+		return privsep.Client{Socket: cfg.Helper.Socket}, nil
+	}
+	settings := cfg.placeConfig(storage)
+	settings.Taken = func() (dirs []string) {
+		for _, as := range workers.assignments() {
+			if cfg.place(as) == "" {
+				dirs = append(dirs, workers.report(as.GetReplicaId()).GetMountpoint())
+			}
+		}
+		return dirs
+	}
+	return place.Open(settings)
+}
+
+// rootStorage opens the ZFS engine without the helper.
+func rootStorage(cfg Config) (Storage, error) {
+	cfg.Helper.Socket = ""
+	return openZFS(cfg, nil)
+}
+
+// AllowDataset records that root lets tarn keep a dataset in place, mounted at dir.
+func AllowDataset(cfg Config, dataset, dir string) error {
+	pool, _, _ := strings.Cut(dataset, "/")
+	if _, ok := cfg.pool(pool); !ok {
+		return fmt.Errorf("%s is on no pool that this host uses: give the dataset's full name first, and then its path", dataset)
+	}
+	return place.Allow(cfg.rootDir(), dataset, dir)
+}
+
+// inPlace returns the ids of the assigned replicas that are in place on a pool, by their datasets.
+func (w *workers) inPlace(pool string) map[string]string {
+	ids := map[string]string{}
+	for _, as := range w.assignments() {
+		if name := w.cfg.place(as); name != "" && as.GetPool() == pool {
+			ids[name] = as.GetReplicaId()
+		}
+	}
+	return ids
+}
+
+// datasetOf returns the dataset of an assigned replica, or "".
+func (w *workers) datasetOf(replicaID string) string {
+	if as := w.assignment(replicaID); as != nil {
+		return w.cfg.dataset(as)
+	}
+	return ""
+}
+
+// replicaListing is the storage for the tasks that look at all replicas of a pool: its listings of the
+// base have the replicas in place, too.
+type replicaListing struct {
+	*hostStorage
+	workers *workers
+	root    string
+}
+
+// placed returns the replicas in place that a listing of root has to add.
+func (l replicaListing) placed(root string) map[string]string {
+	if root != l.root {
+		return nil
+	}
+	return l.workers.inPlace(path.Dir(root))
+}
+
+// Datasets leaves out a dataset that has only the name of a replica in place.
+func (l replicaListing) Datasets(ctx context.Context, root string) ([]zfs.Dataset, error) {
+	list, err := l.hostStorage.Datasets(ctx, root)
+	if err == nil && !strings.HasPrefix(root+"/", l.root+"/") &&
+		!slices.ContainsFunc(list, func(d zfs.Dataset) bool { return d.Name == root && l.isOwn(d) }) {
+		return nil, zfs.ErrNotExist
+	}
+	for name := range l.placed(root) {
+		more, failed := l.Datasets(ctx, name)
+		list, err = append(list, more...), errors.Join(err, unlessMissing(failed))
+	}
+	return list, err
+}
+
+func (l replicaListing) isOwn(d zfs.Dataset) bool {
+	return l.workers.datasetOf(replicate.PlacedBy(d, l.root)) == d.Name
+}
+
+// VersionsBelow implements retention.SurveyEngine.
+func (l replicaListing) VersionsBelow(ctx context.Context, root string) (map[string][]zfs.Version, error) {
+	return withPlaced(l, root, func(name string) (map[string][]zfs.Version, error) { return l.hostStorage.VersionsBelow(ctx, name) })
+}
+
+// AllProperties implements pools.PropertyLister.
+func (l replicaListing) AllProperties(ctx context.Context, root string, below bool) (map[string]zfs.Properties, error) {
+	return withPlaced(l, root, func(name string) (map[string]zfs.Properties, error) {
+		return l.hostStorage.AllProperties(ctx, name, below && name == root)
+	})
+}
+
+// Shared implements sharer.
+func (l replicaListing) Shared(ctx context.Context, root string) (map[string][]string, error) {
+	return withPlaced(l, root, func(name string) (map[string][]string, error) {
+		if name != root {
+			if _, err := l.Datasets(ctx, name); err != nil {
+				return nil, err
+			}
+		}
+		return l.hostStorage.Shared(ctx, name)
+	})
+}
+
+// withPlaced returns the listing of root, and adds the entry of each replica in place.
+func withPlaced[T any](l replicaListing, root string, list func(root string) (map[string]T, error)) (map[string]T, error) {
+	all, err := list(root)
+	if err != nil {
+		return all, err
+	}
+	merged := map[string]T{}
+	maps.Copy(merged, all)
+	for name := range l.placed(root) {
+		more, failed := list(name)
+		if entry, ok := more[name]; ok {
+			merged[name] = entry
+		}
+		err = errors.Join(err, unlessMissing(failed))
+	}
+	return merged, err
+}
+
+// unlessMissing returns nil if err says that there is no file system of that name.
+func unlessMissing(err error) error {
+	if errors.Is(err, zfs.ErrNotExist) || errors.Is(err, zfs.ErrInvalid) {
+		return nil
+	}
+	return err
+}

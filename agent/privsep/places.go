@@ -1,0 +1,96 @@
+package privsep
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"tarn/agent/place"
+	"tarn/zfs"
+)
+
+// harmless are the assignments that every new dataset in place needs, because it inherits nothing from
+// the base.
+var harmless = []string{"setuid=off", "devices=off", "sharenfs=off", "sharesmb=off"}
+
+// inPlace reports whether a dataset is a replica in place.
+func (p Policy) inPlace(dataset string) bool {
+	_, ok := p.Places.Of(dataset)
+	return ok
+}
+
+// originals returns the assignments that give an adopted dataset back.
+func (p Policy) originals(dataset string) []string {
+	if r, ok := p.Places.Of(dataset); ok {
+		return r.Original
+	}
+	return p.Adopted.list()[dataset].Assignments
+}
+
+// checkHarmless requires that a new dataset in place grants no privileges, and is neither shared nor mounted.
+func (p Policy) checkHarmless(dataset string, assignments []string) error {
+	for _, needed := range append(slices.Clone(harmless), "canmount=noauto") {
+		if p.inPlace(dataset) && !slices.Contains(assignments, needed) {
+			return fmt.Errorf("dataset %s needs %s", dataset, needed)
+		}
+	}
+	return nil
+}
+
+// place handles the verbs that check, claim and release a place.
+func (s *Server) place(ctx context.Context, asked call) (a answer, err error) {
+	store := s.config.Policy.Places
+	if store == nil || len(asked.Args) != 3 {
+		return a, fmt.Errorf("%w: a place is a replica, a path and a dataset", ErrRefused)
+	}
+	p := place.Place{Replica: asked.Args[0], Path: asked.Args[1], Dataset: asked.Args[2]}
+	switch asked.Verb {
+	case verbPlaceCheck:
+		err = store.Check(ctx, p)
+	case verbPlaceClaim:
+		err = store.Claim(ctx, p)
+	default:
+		err = store.Release(ctx, p.Replica)
+	}
+	if why, ok := errors.AsType[place.Refusal](err); ok {
+		s.log.Warn("place is refused", "dataset", p.Dataset, "path", p.Path, "err", why)
+		return answer{Obstacle: why}, nil
+	}
+	return a, err
+}
+
+// screenFor returns the check of the first record of a stream into target. A full stream would create a
+// dataset in place with its parent's properties, so those arrive below the base.
+func (s *Server) screenFor(ctx context.Context, target string) func(zfs.StreamHeader) error {
+	dataset, _, _ := zfs.ValidateSnapshot(target) // Policy.Check has accepted it
+	return func(h zfs.StreamHeader) error {
+		if h.FromGUID == 0 && s.config.Policy.inPlace(dataset) {
+			return fmt.Errorf("%w: a full stream into %s, which is not below the base", ErrRefused, dataset)
+		}
+		return s.checkBase(ctx, target, h.FromGUID)
+	}
+}
+
+// Check has the helper call place.Store.Check.
+func (c Client) Check(ctx context.Context, p place.Place) error {
+	return c.place(ctx, verbPlaceCheck, p)
+}
+
+// Claim has the helper call place.Store.Claim.
+func (c Client) Claim(ctx context.Context, p place.Place) error {
+	return c.place(ctx, verbPlaceClaim, p)
+}
+
+// Release has the helper call place.Store.Release.
+func (c Client) Release(ctx context.Context, replica string) error {
+	return c.place(ctx, verbPlaceRelease, place.Place{Replica: replica})
+}
+
+func (c Client) place(ctx context.Context, verb string, p place.Place) error {
+	a, err := c.do(ctx, call{Verb: verb, Args: []string{p.Replica, p.Path, p.Dataset}})
+	if a.Obstacle != "" {
+		return a.Obstacle
+	}
+	return err
+}

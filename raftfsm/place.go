@@ -1,0 +1,81 @@
+package raftfsm
+
+import (
+	"strings"
+
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// InPlaceCapability is the capability of a host whose agent can keep replicas in place.
+const InPlaceCapability = "in_place"
+
+// KeepsInPlace reports whether a host's agent can keep replicas in place.
+func KeepsInPlace(h *tarnv1.Host) bool { return h.GetCapabilities()[InPlaceCapability] == "true" }
+
+// usesPlace reports whether a command names the dataset of a replica in place.
+func usesPlace(cmd *raftv1.Command) bool {
+	for _, t := range cmd.GetTransitions().GetReplicas() {
+		if t.GetDataset() != "" {
+			return true
+		}
+	}
+	return cmd.GetCreateShare().GetShare().GetInPlace() || cmd.GetCreateReplica().GetReplica().GetDataset() != "" ||
+		cmd.GetPurgeUnknownReplica().GetOrder().GetDataset() != ""
+}
+
+// datasetOf returns Replica.dataset for a new replica of s on host h. A copy has the owner's name below
+// its own pool, unless it is named or exists. An agent that is not upgraded yet keeps it below its base.
+func (tx *txn) datasetOf(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host) string {
+	owner, _ := tx.s.Replica(s.GetFencing().GetOwnerReplicaId())
+	_, below, named := strings.Cut(owner.GetDataset(), "/")
+	switch {
+	case !s.GetInPlace() || !KeepsInPlace(h):
+		return ""
+	case asked.GetManagedFrom() != "":
+		return asked.GetManagedFrom()
+	case asked.GetDataset() != "" || !named:
+		return asked.GetDataset()
+	}
+	return asked.GetPool() + "/" + below
+}
+
+// checkPlace refuses a new replica whose dataset name is unusable on host h, or is another replica's.
+func (tx *txn) checkPlace(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host) *Error {
+	name := tx.datasetOf(asked, s, h)
+	switch {
+	case asked.GetDataset() != "" && !s.GetInPlace():
+		return refuse(FailedPrecondition, "dataset", "is for shares in place, as `tarn replicate` makes them")
+	case asked.GetDataset() != "" && name != asked.GetDataset():
+		return refuse(FailedPrecondition, "dataset", "the agent of host %s cannot name its datasets yet; upgrade it", h.GetName())
+	case name != "" && !isBelow(name, asked.GetPool()):
+		return refuse(InvalidArgument, "dataset", "%q is no dataset below pool %q", name, asked.GetPool())
+	}
+	for r := range tx.s.ReplicasOnHost(h.GetId()) {
+		if taken := r.GetDataset(); taken != "" && (taken == name || taken == asked.GetManagedFrom()) {
+			return refuse(AlreadyExists, "dataset", "dataset %s of host %s is replica %s already; `tarn replica create --into` names another",
+				taken, h.GetName(), r.GetId())
+		}
+	}
+	return nil
+}
+
+func isBelow(dataset, pool string) bool {
+	rest, ok := strings.CutPrefix(dataset, pool+"/")
+	return ok && rest != ""
+}
+
+// followMove records in next that the dataset of a replica in place was renamed on its host. The share's
+// path follows the owner's mountpoint. It returns the share.
+func (tx *txn) followMove(s *tarnv1.Share, next *tarnv1.Replica, t *raftv1.ReplicaTransition) *tarnv1.Share {
+	if next.GetDataset() == "" || !isBelow(t.GetDataset(), next.GetPool()) {
+		return s
+	}
+	next.Dataset = t.GetDataset()
+	if s.GetFencing().GetOwnerReplicaId() != next.GetId() || t.GetPath() == "" || s.GetPath() == "" {
+		return s
+	}
+	moved := changeShare(s)
+	moved.Path = t.GetPath()
+	return tx.saveShare(s, moved)
+}
