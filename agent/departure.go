@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"tarn/agent/place"
 	"tarn/agent/replicate"
 	"tarn/zfs"
 )
@@ -58,6 +59,8 @@ func (d *Departure) Run(ctx context.Context) error {
 	for _, l := range d.Datasets {
 		if err := l.GiveBack(ctx, d.storage); err != nil {
 			errs = append(errs, fmt.Errorf("give %s back: %w", l.Dataset.Name, err))
+		} else if l.InPlace() && l.Dataset.Mountpoint != "" {
+			_ = place.Seal(l.Dataset.Mountpoint, false) // its file system may have no such flag
 		}
 	}
 	return errors.Join(errs...)

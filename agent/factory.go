@@ -38,7 +38,7 @@ func newWorkerFactory(cfg Config, storage *hostStorage, places replicate.Places,
 	}
 	f.common = replicate.Config{
 		Base: cfg.Base, Engine: storage, Source: s.peers.client, Feed: s.feed, Board: p.board,
-		PaceDeletion: f.deletions.take, Places: places, Assigned: l.workers.datasetOf, Unprivileged: cfg.Helper.Socket != "",
+		PaceDeletion: f.deletions.take, Places: places, Assigned: l.workers.datasetOf, Unprivileged: cfg.Helper.Socket != "", Targets: openTargets(cfg),
 		Damage: p.damages.Of, Exports: exports, Publish: f.publish, Pause: f.pause, Settle: s.server.Settle, Users: users{cfg, zfs.NewUsers()}.of, Hooks: f.hooks(), Logger: cfg.Logger,
 	}
 	if cfg.Storage != StorageDir { // storage "dir" cannot encrypt
@@ -72,6 +72,7 @@ func (f *workerFactory) make(as *tarnv1.Assignment) (driver, error) {
 	case as.GetRole() == tarnv1.Role_ROLE_DELETING:
 		c.Exports = f.mirrors.stopping(c.Exports)
 	case as.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_WRITABLE:
+		c.Targets = nil // its files are reached only through NFS
 		return f.mirrors.newReplica(as, c, f.lease, &f.nfs.clients)
 	}
 	worker, err := replicate.NewWorker(c)

@@ -7,12 +7,16 @@ import (
 	"fmt"
 	"log/slog"
 	"path"
+	"strings"
+	"sync"
 	"time"
 
 	"tarn/agent/endpoint"
 	"tarn/agent/gluster"
 	"tarn/agent/lease"
 	"tarn/agent/place"
+	"tarn/agent/replicate"
+	"tarn/agent/units"
 	"tarn/zfs"
 	"tarn/zfs/dirzfs"
 )
@@ -33,8 +37,8 @@ func RunDeadman(dir string, log *slog.Logger) error {
 	return lease.DeadmanMain(dir, func(t lease.Target) error { return fence(dir, clients, t) }, log)
 }
 
-// fence makes a dataset inaccessible: it cuts off NFS clients, and then fences the file system. It
-// relies only on files on disk and on the kernel, not on the agent. The second step runs even if the
+// fence makes a dataset inaccessible: it cuts off NFS clients and kills bound units, and then fences the
+// file system. It relies only on files on disk and on the kernel, not on the agent. The second step runs even if the
 // first fails.
 func fence(dir string, clients *endpoint.Severer, t lease.Target) error {
 	if t.Engine == targetAddress {
@@ -42,20 +46,66 @@ func fence(dir string, clients *endpoint.Severer, t lease.Target) error {
 		defer cancel()
 		return gluster.Sever(ctx, dir, t.Dataset)
 	}
-	if t.Replica != "" && place.Unclaimed(dir, t.Replica, t.Dataset) {
-		return nil // it was not adopted yet, has been given back, or has another name now
+	if t.Replica != "" {
+		name, claimed, err := place.Recorded(dir, t.Replica)
+		switch {
+		case err == nil && !claimed:
+			return nil // it was not adopted yet, or has been given back
+		case name != "":
+			t.Dataset = name
+		}
 	}
-	severed := sever(clients, cmp.Or(t.Replica, path.Base(t.Dataset)), t.Dataset)
+	var killed error
+	var others sync.WaitGroup
+	replica, current := cmp.Or(t.Replica, path.Base(t.Dataset)), t.Dataset
+	ctx, cancel := context.WithTimeout(context.Background(), severTimeout)
+	defer cancel()
+	// An unmount does not end the writes of a program that has files open.
+	others.Go(func() { killed = units.OfHost().Kill(ctx, replica) })
+	if t.Replica != "" && t.Engine == StorageZFS {
+		others.Go(func() { current = currentName(ctx, replica, t.Dataset) })
+	}
+	severed := sever(clients, replica, t.Dataset)
+	others.Wait()
+	if t.Dataset = current; current == "" {
+		return errors.Join(severed, killed)
+	}
+	return errors.Join(severed, killed, fenceDataset(t))
+}
+
+func fenceDataset(t lease.Target) error {
 	switch t.Engine {
 	case "":
-		return errors.Join(severed, dirzfs.Fence(t.PoolDir, t.Dataset))
+		return dirzfs.Fence(t.PoolDir, t.Dataset)
 	case StorageZFS:
 		// A separate timeout, so that a hung NFS server cannot use up the time of this step.
 		ctx, cancel := context.WithTimeout(context.Background(), fenceTimeout)
 		defer cancel()
-		return errors.Join(severed, zfs.Fence(ctx, t.Dataset))
+		return zfs.Fence(ctx, t.Dataset)
 	}
-	return errors.Join(severed, fmt.Errorf("this build cannot fence datasets of engine %q: %w", t.Engine, zfs.ErrUnsupported))
+	return fmt.Errorf("this build cannot fence datasets of engine %q: %w", t.Engine, zfs.ErrUnsupported)
+}
+
+// currentName returns the name that the dataset of a replica in place has now, or "" if it was destroyed.
+// If ZFS does not tell before ctx ends, it returns the recorded name.
+func currentName(ctx context.Context, replica, recorded string) string {
+	pool, _, _ := strings.Cut(recorded, "/")
+	found := make(chan string, 1)
+	go func() { // a hung pool blocks only this goroutine
+		storage, err := zfs.New(zfs.Config{Pools: []string{pool}, UserProperties: replicate.Marks()})
+		if err != nil {
+			found <- recorded
+			return
+		}
+		defer storage.Close() //nolint:errcheck // it has only read
+		found <- replicate.Locate(ctx, storage, replica, recorded)
+	}()
+	select {
+	case name := <-found:
+		return name
+	case <-ctx.Done():
+		return recorded
+	}
 }
 
 // sever disconnects clients from every mountpoint at which the dataset was exported.

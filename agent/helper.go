@@ -20,6 +20,7 @@ import (
 	"tarn/agent/place"
 	"tarn/agent/privsep"
 	"tarn/agent/replicate"
+	"tarn/agent/units"
 	"tarn/internal/account"
 )
 
@@ -41,6 +42,7 @@ func RunHelper(ctx context.Context, cfg Config, o HelperOptions) error {
 	log := cfg.Logger
 	if log == nil {
 		log = cfg.Log.New(os.Stderr)
+		cfg.Logger = log
 	}
 	if o.Serving == nil {
 		o.Serving = func() {}
@@ -72,7 +74,7 @@ func RunHelper(ctx context.Context, cfg Config, o HelperOptions) error {
 		if err != nil {
 			return err
 		}
-		serve.Exporter, serve.Addresses = exporter, exporter
+		serve.Exporter, serve.Addresses, serve.Targets = exporter, exporter, units.OfHost()
 		storage, err := rootStorage(cfg)
 		if err != nil {
 			return err
@@ -218,7 +220,7 @@ func RecallAdopted(ctx context.Context, cfg Config) error {
 		for _, d := range list {
 			name, assignments := replicate.Former(d)
 			if id := replicate.PlacedBy(d, cfg.root(pool.Name)); id != "" {
-				errs = append(errs, places.Recall(place.Record{Place: place.Place{Replica: id, Dataset: d.Name, Path: d.Mountpoint}, Original: assignments}))
+				errs = append(errs, places.Recall(place.Record{Place: place.Place{Replica: id, Dataset: d.Name, Path: d.Mountpoint}, GUID: d.GUID, Original: assignments}))
 			} else if name != "" && path.Dir(d.Name) == cfg.root(pool.Name) {
 				errs = append(errs, adopted.Recall(name, d.Mountpoint, assignments))
 			}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"path"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 	"tarn/agent/place"
 	"tarn/agent/privsep"
 	"tarn/agent/replicate"
+	"tarn/agent/units"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -43,6 +45,9 @@ func (c Config) placeConfig(storage Storage) place.Config {
 	return place.Config{
 		Dir: c.rootDir(), Engine: storage, Bases: bases, NoPaths: c.Storage == StorageDir,
 		Unprivileged: unprivileged, OnlyAllowed: unprivileged && !c.Helper.Adopt,
+		Unsealed: func(dir string, err error) {
+			cmp.Or(c.Logger, slog.Default()).Warn("programs can write into the directory while its share is not mounted", "path", dir, "err", err)
+		},
 	}
 }
 
@@ -61,6 +66,14 @@ func openPlaces(cfg Config, storage Storage, workers *workers) (replicate.Places
 		return dirs
 	}
 	return place.Open(settings)
+}
+
+// openTargets returns the systemd targets of the host's shares: the helper's, or the agent's own.
+func openTargets(cfg Config) replicate.Targets {
+	if cfg.Helper.Socket != "" {
+		return privsep.Targets{Socket: cfg.Helper.Socket}
+	}
+	return units.OfHost()
 }
 
 // rootStorage opens the ZFS engine without the helper.

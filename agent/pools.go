@@ -50,7 +50,7 @@ func newHostPools(cfg Config, storage *hostStorage, exports Exporter, workers *w
 			return nil, err
 		}
 	}
-	p.orphans = &pools.Orphans{Storage: storage, Exports: exports, Roots: roots, Replicas: workers, Wake: workers.changed, Told: news.send, Log: cfg.Logger}
+	p.orphans = &pools.Orphans{Storage: storage, Exports: exports, Targets: openTargets(cfg), Roots: roots, Replicas: workers, Wake: workers.changed, Told: news.send, Log: cfg.Logger}
 	if len(cfg.Interfaces) > 0 {
 		p.orphans.Endpoints = func(ctx context.Context) (map[string]string, error) { return endpointsOf(ctx, exports) }
 	}

@@ -52,7 +52,7 @@ var arrows = map[string][]string{
 	"internal/display":      {"proto/tarn/v1"},
 	"internal/promotion":    {"proto/tarn/v1"},
 	"internal/extraspec":    {"proto/tarn/v1"},
-	"agent": {"agent/assigned", "agent/cadence", "agent/endpoint", "agent/export", "agent/gluster", "agent/mirror", "controlplane/gossip", "agent/keys", "agent/lease", "agent/place", "agent/pools", "agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "controlplane/client",
+	"agent": {"agent/assigned", "agent/cadence", "agent/endpoint", "agent/export", "agent/gluster", "agent/mirror", "controlplane/gossip", "agent/keys", "agent/lease", "agent/place", "agent/pools", "agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "agent/units", "controlplane/client",
 		"controlplane/identity", "metrics", "zfs", "zfs/dirzfs", "proto/tarn/v1"},
 	"agent/assigned":              {"proto/tarn/v1"},
 	"agent/export":                {"agent/export", "agent/export/nfs3", "agent/netns", "proto/tarn/v1"},
@@ -66,8 +66,9 @@ var arrows = map[string][]string{
 	"agent/keys":                  {}, // names of files, for the storage to read: nobody is to see their content
 	"agent/lease":                 {"proto/tarn/v1"},
 	"agent/place":                 {"zfs"},
+	"agent/units":                 {"zfs"},
 	"agent/pools":                 {"agent/replicate", "agent/retention", "zfs", "proto/tarn/v1"},
-	"agent/privsep":               {"agent/endpoint", "agent/export", "agent/mirror", "agent/place", "zfs", "proto/tarn/v1"}, // the helper serves exports and starts zfs; nothing decides there
+	"agent/privsep":               {"agent/endpoint", "agent/export", "agent/mirror", "agent/place", "agent/units", "zfs", "proto/tarn/v1"}, // the helper serves exports and starts zfs; nothing decides there
 	"agent/cadence":               {"agent/catalog", "agent/naming", "agent/stream", "zfs"},
 	"agent/catalog":               {"zfs"},
 	"agent/properties":            {"zfs"},
@@ -92,6 +93,7 @@ var modules = map[string][]string{
 	"zfs":                   {"golang.org/x/sys"},
 	"metrics":               {"github.com/prometheus", "github.com/hashicorp/go-metrics"},
 	// Record marking and credentials of RPC are a library's; its NFS messages know ASCII names only.
+	"agent/place":       {"golang.org/x/sys"},
 	"agent/export/nfs3": {"github.com/buildbarn/go-xdr", "golang.org/x/sync", "golang.org/x/sys"},
 	// Ganesha is told what to serve over D-Bus; an fsid is a UUID.
 	"agent/export":          {"google.golang.org/protobuf", "golang.org/x/sync", "golang.org/x/sys", "github.com/godbus/dbus/v5", "github.com/google/uuid"},

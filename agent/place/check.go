@@ -55,6 +55,7 @@ func within(inner, outer string) bool { return strings.HasPrefix(inner+"/", oute
 // finding is the state of the dataset of a claim.
 type finding struct {
 	exists bool
+	guid   zfs.GUID
 	// mountpoint is the dataset's, or the one that it would inherit; "" for none and legacy.
 	mountpoint string
 	// mounted lists the directories at which it is mounted now.
@@ -78,23 +79,23 @@ func (s *Store) examine(ctx context.Context, p Place) (f finding, err error) {
 	if f, err = s.find(ctx, p.Dataset); err != nil {
 		return f, err
 	}
+	if s.cfg.NoPaths {
+		f.mountpoint, f.top = "", ""
+	}
 	held, known := s.Of(p.Dataset)
 	consent, byRoot := allowed[p.Dataset]
-	switch dir := cmp.Or(p.Path, f.mountpoint, "PATH"); {
-	case known || byRoot:
-	case s.cfg.OnlyAllowed:
-		return f, needsRoot(p, dir, "helper.adopt is not set in agent.toml, so tarn may not use the dataset "+p.Dataset)
-	case f.children && s.cfg.Unprivileged:
-		return f, needsRoot(p, dir, "dataset "+p.Dataset+" has others below it")
-	}
-	if s.cfg.NoPaths {
-		f.mountpoint = ""
-		return f, nil
-	}
 	// The mountpoint that the dataset has or inherits counts too, since it can be mounted there.
-	for _, dir := range []string{p.Path, cmp.Or(f.top, f.mountpoint)} {
-		granted := dir == held.Path || dir == held.Found || dir == f.top && byRoot
-		if dir == "" || granted {
+	dirs := []string{p.Path, cmp.Or(f.top, f.mountpoint)}
+	if own := s.records()[p.Replica]; f.guid != 0 && own.GUID == f.guid {
+		// Only root can have given the claimed dataset another name or mountpoint.
+		held = Record{Place: own.Place, Found: f.mountpoint}
+	} else if err := s.checkNew(p, f, known || byRoot); err != nil {
+		return f, err
+	} else if f.mountpoint == "" && !known {
+		dirs = append(dirs, f.mounted...)
+	}
+	for _, dir := range dirs {
+		if s.cfg.NoPaths || dir == "" || dir == held.Path || dir == held.Found || dir == f.top && byRoot {
 			continue
 		}
 		if err := s.checkPath(p, dir, consent, f); err != nil {
@@ -104,7 +105,25 @@ func (s *Store) examine(ctx context.Context, p Place) (f finding, err error) {
 	return f, nil
 }
 
-// checkName refuses a dataset outside of the pools, and one that overlaps a base or another replica.
+// checkNew checks a dataset that the replica has not claimed before. permitted means that root has allowed
+// its name, or that the name is claimed already.
+func (s *Store) checkNew(p Place, f finding, permitted bool) error {
+	for _, other := range s.records() {
+		if name := other.Dataset; name != "" && name != p.Dataset && other.Replica != p.Replica && (within(name, p.Dataset) || within(p.Dataset, name)) {
+			return refusef("dataset %s and the replica %s lie within each other: name a dataset elsewhere", p.Dataset, name)
+		}
+	}
+	switch dir := cmp.Or(p.Path, f.mountpoint, "PATH"); {
+	case permitted:
+	case s.cfg.OnlyAllowed:
+		return needsRoot(p, dir, "helper.adopt is not set in agent.toml, so tarn may not use the dataset "+p.Dataset)
+	case f.children && s.cfg.Unprivileged:
+		return needsRoot(p, dir, "dataset "+p.Dataset+" has others below it")
+	}
+	return nil
+}
+
+// checkName refuses a dataset outside of the pools, or within a base.
 func (s *Store) checkName(p Place) error {
 	if err := zfs.ValidateDataset(p.Dataset); err != nil {
 		return Refusal(err.Error())
@@ -122,11 +141,6 @@ func (s *Store) checkName(p Place) error {
 	if !served || !below {
 		return refusef("%s is no dataset below a pool that this host uses", p.Dataset)
 	}
-	for name, other := range s.records() {
-		if name != p.Dataset && other.Replica != p.Replica && (within(name, p.Dataset) || within(p.Dataset, name)) {
-			return refusef("dataset %s and the replica %s lie within each other: name a dataset elsewhere", p.Dataset, name)
-		}
-	}
 	return nil
 }
 
@@ -142,7 +156,7 @@ func (s *Store) find(ctx context.Context, dataset string) (f finding, err error)
 	case i < 0:
 		return f, refusef("%s is no file system: name another dataset", dataset)
 	}
-	return finding{exists: true, mountpoint: list[i].Mountpoint, mounted: zfs.MountedAt(dataset), children: len(list) > 1}, nil
+	return finding{exists: true, guid: list[i].GUID, mountpoint: list[i].Mountpoint, mounted: zfs.MountedAt(dataset), children: len(list) > 1}, nil
 }
 
 // findParent describes a dataset that does not exist, from its nearest parent that does.
@@ -196,8 +210,8 @@ func (s *Store) overlap(p Place, dir string) string {
 	if s.cfg.Taken != nil {
 		taken = append(taken, s.cfg.Taken()...)
 	}
-	for name, other := range s.records() {
-		if name != p.Dataset && other.Replica != p.Replica {
+	for _, other := range s.records() {
+		if other.Dataset != p.Dataset && other.Replica != p.Replica {
 			taken = append(taken, other.Path, other.Found)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -78,22 +79,37 @@ func TestRootAllowsOneDatasetAtOnePath(t *testing.T) {
 	}
 }
 
-func TestRecordFollowsARenameAndEnds(t *testing.T) {
+// TestClaimFollowsItsDataset swaps two names. Root needs to allow nothing again, and a stranger gains nothing.
+func TestClaimFollowsItsDataset(t *testing.T) {
+	cfg, dir := host(t)
+	e, ctx := cfg.Engine.(*memzfs.Host), t.Context()
+	cfg.OnlyAllowed = true
+	s, err := Open(cfg)
+	must(t, err, e.Create(ctx, "tank/b", nil, false), Allow(cfg.Dir, "tank/db", "/var/lib/mydb"), Allow(cfg.Dir, "tank/b", dir+"/tank/b"))
+	must(t, s.Claim(ctx, Place{"r", "tank/db", "/var/lib/mydb"}), s.Claim(ctx, Place{"s", "tank/b", ""}))
+	before, _ := s.Of("tank/b")
+	must(t, e.Set(ctx, "tank/b", map[string]string{zfs.PropCanMount: "noauto"}), e.Unmount(ctx, "tank/b", false), e.Unmount(ctx, "tank/db", false))
+	must(t, e.Rename(ctx, "tank/b", "tank/c"), e.Rename(ctx, "tank/db", "tank/b"))
+	must(t, s.Claim(ctx, Place{"r", "tank/b", "/var/lib/mydb"}), s.Claim(ctx, Place{"s", "tank/c", ""}))
+	if after, _ := s.Of("tank/c"); !slices.Equal(after.Original, before.Original) || filepath.Base(after.Found) != "c" {
+		t.Errorf("the record was %v, and is %v", before, after)
+	}
+	if s.Claim(ctx, Place{"s", "tank/etc", ""}) == nil {
+		t.Error("a claim has moved to another dataset")
+	}
+}
+
+func TestRecordEndsWithItsReplica(t *testing.T) {
 	cfg, dir := host(t)
 	s, err := Open(cfg)
-	must(t, err, s.Claim(t.Context(), Place{"r", "tank/new/a", dir + "/a"}), s.Claim(t.Context(), Place{"r", "tank/b", dir + "/a"}))
+	must(t, err, s.Claim(t.Context(), Place{"r", "tank/new/a", dir + "/a"}))
 	parent, err := cfg.Engine.Get(t.Context(), "tank/new", zfs.PropCanMount)
-	must(t, err)
-	if parent[zfs.PropCanMount].Value != "off" || !Unclaimed(cfg.Dir, "r", "tank/new/a") || Unclaimed(cfg.Dir, "r", "tank/b") || !Unclaimed(cfg.Dir, "s", "tank/b") {
-		t.Errorf("the parent has %v, the record %v", parent, s.records())
+	if name, _, _ := Recorded(cfg.Dir, "r"); err != nil || parent[zfs.PropCanMount].Value != "off" || name != "tank/new/a" {
+		t.Errorf("the parent has %v (%v), the record %v", parent, err, s.records())
 	}
 	s, err = Open(cfg)
 	must(t, err, s.Release(t.Context(), "r"))
-	if !Unclaimed(cfg.Dir, "r", "tank/b") || len(s.Paths()) > 0 {
-		t.Errorf("the record still has %v", s.records())
-	}
-	must(t, os.WriteFile(filepath.Join(cfg.Dir, recordFile), []byte("{"), 0o600))
-	if Unclaimed(cfg.Dir, "r", "tank/b") {
-		t.Error("a damaged record keeps the dead-man from fencing")
+	if _, ok, err := Recorded(cfg.Dir, "r"); ok || err != nil || len(s.Paths()) > 0 {
+		t.Errorf("the record still has %v (%v)", s.records(), err)
 	}
 }

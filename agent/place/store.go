@@ -29,8 +29,9 @@ type Place struct {
 // Record is a place that was granted.
 type Record struct {
 	Place
-	// Found is the dataset's own mountpoint at the last claim.
-	Found string `json:"found,omitempty"`
+	// GUID is the dataset's, and Found its own mountpoint, at the last claim.
+	GUID  zfs.GUID `json:"guid,omitempty"`
+	Found string   `json:"found,omitempty"`
 	// Original holds the NAME=VALUE pairs that give an existing dataset back. NAME=inherit stands for
 	// zfs inherit.
 	Original []string `json:"original,omitempty"`
@@ -58,13 +59,15 @@ type Config struct {
 	NoPaths bool
 	// Taken returns the mountpoints of further replicas. Optional.
 	Taken func() []string
+	// Unsealed is called if the directory below a mountpoint cannot be sealed. If it is nil, none is sealed.
+	Unsealed func(dir string, err error)
 }
 
 // Store is the record of one host. It is safe for concurrent use. A nil Store has no places.
 type Store struct {
 	cfg    Config
 	change sync.Mutex                        // serializes claims and releases
-	all    atomic.Pointer[map[string]Record] // by dataset; replaced, never modified
+	all    atomic.Pointer[map[string]Record] // by replica; replaced, never modified
 }
 
 const recordFile = "places.json"
@@ -100,11 +103,12 @@ func save[T any](file string, all map[string]T) error {
 	return nil
 }
 
-// Unclaimed reports whether the record in dir proves that the dataset is not the replica's. An unreadable
-// record proves nothing.
-func Unclaimed(dir, replica, dataset string) bool {
+// Recorded returns the name under which the record in dir has a replica. The name is "" if another
+// replica has it now.
+func Recorded(dir, replica string) (dataset string, ok bool, err error) {
 	all, err := load[Record](filepath.Join(dir, recordFile))
-	return err == nil && all[dataset].Replica != replica
+	r, ok := all[replica]
+	return r.Dataset, ok, err
 }
 
 func (s *Store) records() map[string]Record {
@@ -116,8 +120,12 @@ func (s *Store) records() map[string]Record {
 
 // Of returns the record of a dataset.
 func (s *Store) Of(dataset string) (Record, bool) {
-	r, ok := s.records()[dataset]
-	return r, ok
+	for _, r := range s.records() {
+		if r.Dataset == dataset && dataset != "" {
+			return r, true
+		}
+	}
+	return Record{}, false
 }
 
 // Paths returns the directories at which replicas in place are, or are to be, mounted.
@@ -151,9 +159,12 @@ func (s *Store) Claim(ctx context.Context, p Place) error {
 			return err
 		}
 	}
-	earlier, known := s.ofReplica(p.Replica)
-	next := Record{Place: p, Found: found.mountpoint, Original: earlier.Original}
-	if same, ok := s.Of(p.Dataset); ok && !known {
+	earlier, known := s.records()[p.Replica]
+	next := Record{Place: p, GUID: found.guid, Found: found.mountpoint, Original: earlier.Original}
+	if !found.exists && earlier.Dataset == p.Dataset { // it is put aside, and will be made anew
+		next.Found = earlier.Found
+	}
+	if same, ok := s.Of(p.Dataset); ok && !known && same.GUID == found.guid {
 		next.Original, known = same.Original, true // an orphan is taken in again
 	}
 	if !known && found.exists && !s.cfg.NoPaths {
@@ -161,7 +172,7 @@ func (s *Store) Claim(ctx context.Context, p Place) error {
 			return err
 		}
 	}
-	if earlier.Place == p && earlier.Found == next.Found {
+	if s.reseal(earlier, next); earlier.Place == p && earlier.Found == next.Found && earlier.GUID == next.GUID {
 		return nil
 	}
 	return s.replace(p.Replica, &next)
@@ -178,27 +189,26 @@ func (s *Store) Recall(r Record) error {
 func (s *Store) Release(_ context.Context, replica string) error {
 	s.change.Lock()
 	defer s.change.Unlock()
-	if _, ok := s.ofReplica(replica); !ok {
+	earlier, ok := s.records()[replica]
+	if !ok {
 		return nil
 	}
+	s.reseal(earlier, Record{})
 	return s.replace(replica, nil)
-}
-
-func (s *Store) ofReplica(replica string) (Record, bool) {
-	for _, r := range s.records() {
-		if r.Replica == replica {
-			return r, true
-		}
-	}
-	return Record{}, false
 }
 
 // replace stores the record without the replica's place, and with next if that is not nil.
 func (s *Store) replace(replica string, next *Record) error {
 	all := maps.Clone(s.records())
-	maps.DeleteFunc(all, func(_ string, r Record) bool { return r.Replica == replica })
+	delete(all, replica)
 	if next != nil {
-		all[next.Dataset] = *next
+		if other, ok := s.Of(next.Dataset); ok && other.Replica != replica && other.GUID == next.GUID {
+			delete(all, other.Replica)
+		} else if ok && other.Replica != replica { // its dataset was renamed, and it has yet to claim the new name
+			other.Dataset = ""
+			all[other.Replica] = other
+		}
+		all[replica] = *next
 	}
 	if err := save(filepath.Join(s.cfg.Dir, recordFile), all); err != nil {
 		return err

@@ -38,6 +38,7 @@ type Replicas interface {
 type Orphans struct {
 	Storage  replicate.Engine
 	Exports  replicate.Exporter
+	Targets  replicate.Targets // optional
 	Roots    map[string]string // the base dataset of each pool
 	Replicas Replicas
 	Wake     <-chan struct{}                    // triggers a sweep
@@ -204,20 +205,35 @@ func (o *Orphans) hide(ctx context.Context, d zfs.Dataset) error {
 	if !known {
 		o.Log.Warn("dataset is assigned to nobody; it is kept, out of reach", "dataset", d.Name, "used", d.Used)
 	}
-	return withdraw(ctx, o.Storage, o.Exports, d)
+	return o.withdraw(ctx, d)
 }
 
-// withdraw unexports and unmounts a dataset.
-func withdraw(ctx context.Context, storage replicate.Mounter, exports replicate.Exporter, d zfs.Dataset) error {
+// withdraw unexports a dataset, stops the units that are bound to it, and unmounts it.
+func (o *Orphans) withdraw(ctx context.Context, d zfs.Dataset) error {
 	if d.Mountpoint != "" {
-		if err := exports.Remove(ctx, d.Mountpoint); err != nil {
+		if err := o.Exports.Remove(ctx, d.Mountpoint); err != nil {
 			return err
 		}
 	}
 	if !d.Mounted {
 		return nil
 	}
-	return storage.Unmount(ctx, d.Name, false)
+	if err := o.stopUnits(ctx, d.User[markReplica].Value); err != nil {
+		return err
+	}
+	return o.Storage.Unmount(ctx, d.Name, false)
+}
+
+// stopTries bounds the wait for a replica's bound units. Each try waits for a second.
+const stopTries = 30
+
+func (o *Orphans) stopUnits(ctx context.Context, replica string) (err error) {
+	for try := 0; o.Targets != nil && try < stopTries && ctx.Err() == nil; try++ {
+		if err = o.Targets.Stop(ctx, replica); !errors.Is(err, zfs.ErrBusy) {
+			break
+		}
+	}
+	return err
 }
 
 // writable returns the replica datasets of a pool that are mounted read-write without a lease.
@@ -255,7 +271,7 @@ func (o *Orphans) withdrawAll(ctx context.Context, datasets []zfs.Dataset) error
 	group.SetLimit(withdrawAtOnce)
 	for _, d := range datasets {
 		group.Go(func() error {
-			err := withdraw(ctx, o.Storage, o.Exports, d)
+			err := o.withdraw(ctx, d)
 			if err != nil {
 				failed.Add(1)
 			}

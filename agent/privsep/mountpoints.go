@@ -77,7 +77,10 @@ func (p Policy) allowedMountpoint(dataset string) string {
 func (p Policy) checkMountpoints(dataset string, assignments []string) error {
 	for _, a := range assignments {
 		dir, ok := strings.CutPrefix(a, "mountpoint=")
-		former := p.kind(dataset) == kindReplica && !p.inPlace(dataset) && p.Adopted.mountedAt(dir)
+		former := p.kind(dataset) == kindReplica && p.Adopted.mountedAt(dir)
+		if r, inPlace := p.Places.Of(dataset); inPlace {
+			former = dir != "" && dir == r.Found
+		}
 		if ok && dir != "none" && !former && (dir == "" || dir != p.allowedMountpoint(dataset)) {
 			return fmt.Errorf("%.300q is not where dataset %s is mounted", dir, dataset)
 		}

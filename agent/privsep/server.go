@@ -15,6 +15,7 @@ import (
 
 	"tarn/agent/export"
 	"tarn/agent/mirror"
+	"tarn/agent/units"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
 )
@@ -37,6 +38,8 @@ type Config struct {
 	Addresses Addresses
 	// Mirror is the engine of writable shares. If it is nil, its verbs are refused.
 	Mirror mirror.Engine
+	// Targets are the systemd targets of the shares.
+	Targets units.Targets
 	// Deadman is the dead-man's command line. If it is nil, no dead-man is started.
 	Deadman []string
 	// DeadmanOnly refuses every verb but the one that starts a dead-man.
@@ -318,6 +321,8 @@ func (s *Server) service(ctx context.Context, asked call) (a answer, changes boo
 	case verbPlaceCheck, verbPlaceClaim, verbPlaceRelease:
 		a, err = s.place(ctx, asked)
 		return a, asked.Verb != verbPlaceCheck, err
+	case verbTargetStart, verbTargetStop:
+		return a, true, s.target(ctx, asked)
 	case verbRoot:
 		return a, true, s.root(asked.Args)
 	case verbHolders:

@@ -42,6 +42,9 @@ const (
 	verbPlaceClaim   = "place-claim"   // the same
 	verbPlaceRelease = "place-release" // the same; only the replica counts
 
+	verbTargetStart = "target-start" // args: replica, name
+	verbTargetStop  = "target-stop"  // the same; only the replica counts
+
 	verbMirrorCheck   = "mirror-check"   // no args
 	verbMirrorApply   = "mirror-apply"   // args: mountpoint; with Assignment
 	verbMirrorRemove  = "mirror-remove"  // args: mountpoint

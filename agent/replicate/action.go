@@ -51,6 +51,8 @@ const (
 	doRecord         kind = "record what the dataset is like"
 	doFree           kind = "unmount the dataset to adopt"
 	doAdoptDataset   kind = "adopt dataset"
+	doStartTarget    kind = "start the share's systemd target"
+	doStopTarget     kind = "stop the units that are bound to the share"
 	doClaim          kind = "claim name and path"
 	doLeaveLegacy    kind = "replace the legacy mount"
 	doPath           kind = "keep mountpoint"

@@ -62,7 +62,7 @@ func (w *Worker) recordFormer(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if earlier, err := parseWas(local(d, markWas)); err == nil && local(d, markWas) != "" && w.s.inPlace() && w.s.adoptsOrphan() {
+	if earlier, err := parseWas(local(d, markWas)); err == nil && local(d, markWas) != "" && w.s.inPlace() {
 		before = earlier
 	} else if w.s.adoptsOrphan() && !w.s.inPlace() && before.props[zfs.PropMountpoint] == "" {
 		before.path = "" // an orphan's default path is named after a replica that no longer exists
@@ -71,8 +71,13 @@ func (w *Worker) recordFormer(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("record what the dataset is like: %w", err)
 	}
-	if local(d, markPlace) != "" { // with it, the new marks would complete the adoption
-		if err := w.cfg.Engine.Inherit(ctx, d.Name, markPlace); err != nil {
+	// With an orphan's tarn:place, the new marks would complete the adoption. Its id goes first, because
+	// that is an obstacle without tarn:place.
+	for _, mark := range []string{markReplica, markPlace} {
+		if local(d, markPlace) == "" {
+			break
+		}
+		if err := w.cfg.Engine.Inherit(ctx, d.Name, mark); err != nil {
 			return fmt.Errorf("remove mark: %w", err)
 		}
 	}
@@ -200,6 +205,9 @@ func (w *Worker) dropHoldsAndSnapshots(ctx context.Context) error {
 	}
 	staying := retention.Kept(w.s.a.GetKeep(), w.s.f.versions, time.Now(), false)
 	staying[w.s.f.versions.Newest().GUID] = true
+	for _, v := range w.s.f.versions {
+		staying[v.GUID] = staying[v.GUID] || w.s.inPlace() && naming.CursorOwner(v) != ""
+	}
 	for _, v := range w.s.f.versions {
 		var err error
 		switch {

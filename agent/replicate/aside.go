@@ -107,6 +107,15 @@ func (w *Worker) rebase(ctx context.Context) error {
 	m.epoch = max(m.epoch, marksOf(*w.s.f.moved).epoch)
 	props := restingProps(m)
 	maps.Copy(props, w.placeProps())
+	if w.s.inPlace() && w.s.a.GetPath() == "" && !w.cfg.Lacks.MountProperties {
+		own, err := w.cfg.Engine.Get(ctx, moved, zfs.PropMountpoint)
+		if err != nil {
+			return fmt.Errorf("look at the mountpoint: %w", err)
+		}
+		if p := own[zfs.PropMountpoint]; p.Source != zfs.SourceInherited && p.Source != zfs.SourceDefault {
+			props[zfs.PropMountpoint] = p.Value
+		}
+	}
 	// Copy the marks that still apply: the peers' holds move with the snapshots, the clone shares the
 	// blocks that the stream flags describe, and an adopted dataset must keep its path and the record
 	// for giving it back.

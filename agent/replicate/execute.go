@@ -22,6 +22,10 @@ func (w *Worker) execute(ctx context.Context, a action) error {
 		return w.startPull(ctx, a)
 	case doExport, doUnexport:
 		return w.expose(ctx, a)
+	case doStartTarget:
+		return w.startTarget(ctx)
+	case doStopTarget:
+		return w.stopTarget(ctx)
 	case doClaim:
 		return w.claim(ctx)
 	case doRoot:
@@ -143,7 +147,7 @@ func (w *Worker) change(ctx context.Context, a action) error {
 		if err := w.cfg.Engine.Mount(ctx, name); err != nil {
 			return err
 		}
-		ds.Mounted, w.s.released, w.s.opened = true, false, true
+		ds.Mounted, w.s.released, w.s.opened, w.s.f.astray = true, false, true, false
 		w.mountSeen()
 	case doUnmount:
 		if err := w.unmount(ctx, name); err != nil {
@@ -199,6 +203,9 @@ func (w *Worker) mark(ctx context.Context, m marks) error {
 // write has ended, because the lease expired or another replica became the owner. A demotion never
 // forces: it waits for its writers, whose data must not be lost.
 func (w *Worker) unmount(ctx context.Context, name string) error {
+	if err := w.stopTarget(ctx); err != nil {
+		return err
+	}
 	f, role := w.failures[doUnmount], w.s.a.GetRole()
 	over := role == tarnv1.Role_ROLE_ACTIVE || role == tarnv1.Role_ROLE_SECONDARY && w.s.f.marks.role != roleReplica
 	force := over && f != nil && f.count >= forceAfter

@@ -32,7 +32,7 @@ func (w *Worker) lookForUsers(ctx context.Context) {
 		w.use = nil
 		return
 	}
-	if w.use.GetOpId() == op && w.use.GetStopping() == stopping && time.Since(w.used) < useEvery {
+	if w.use.GetOpId() == op && w.use.GetStopping() == stopping && time.Since(w.used) < useEvery && w.s.changedAt.Before(w.used) {
 		return
 	}
 	use := &tarnv1.InUse{OpId: op, Stopping: stopping}
@@ -41,6 +41,9 @@ func (w *Worker) lookForUsers(ctx context.Context) {
 		if use.By, err = w.cfg.Users(ctx, w.s.f.ds.Mountpoint, stopping); err != nil {
 			w.log.Warn("who has the share open is not known", "err", err)
 		}
+	}
+	if w.s.targetMayRun() {
+		use.By = append(use.By, "the units that are bound to the share's systemd target")
 	}
 	if stopping && len(use.By) == 0 {
 		use.By = []string{unseenUser}

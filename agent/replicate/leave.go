@@ -60,7 +60,10 @@ func PlanLeave(ctx context.Context, e Engine, pool string) (all []Leaving, aside
 }
 
 // Stays reports whether the dataset remains mounted while it is given back.
-func (l Leaving) Stays() bool { return l.Active && local(l.Dataset, markPlace) != "" }
+func (l Leaving) Stays() bool { return l.Active && l.InPlace() }
+
+// InPlace reports whether the dataset is a replica in place.
+func (l Leaving) InPlace() bool { return local(l.Dataset, markPlace) != "" }
 
 // GiveBack turns the replica into a plain dataset and keeps all its snapshots. The agent must not be
 // running. After an interruption, call PlanLeave and GiveBack again.
@@ -68,7 +71,7 @@ func (l Leaving) GiveBack(ctx context.Context, e Engine) error {
 	d, m := l.Dataset, marksOf(l.Dataset)
 	id, released := strings.CutPrefix(m.replica, releasedPrefix)
 	w := &Worker{cfg: Config{Engine: e, ReplicaID: id}, log: slog.New(slog.DiscardHandler)}
-	if local(d, markPlace) != "" {
+	if l.InPlace() {
 		w.l.place = d.Name
 	}
 	if !released && !l.AsBefore {

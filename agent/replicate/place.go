@@ -33,8 +33,10 @@ type placement struct {
 	// mountpoint.
 	granted bool
 	path    string
-	// wanted and found are the wanted path and the dataset's mountpoint at the last complete claim.
+	// wanted is the wanted path at the last claim, and found and guid describe the dataset then. complete
+	// means that the path was granted too.
 	wanted, found string
+	guid          zfs.GUID
 	complete      bool
 	// arrived means that the dataset has been mounted at the share's path.
 	arrived bool
@@ -43,11 +45,31 @@ type placement struct {
 // PlacedBy returns the ID of the replica that d is in place for the agent with the given base dataset,
 // or "".
 func PlacedBy(d zfs.Dataset, root string) string {
-	if local(d, markPlace) != path.Base(root) || strings.HasPrefix(d.Name, root+"/") || marksOf(d).role == "" ||
+	if base := local(d, markPlace); base == "" || base != path.Base(root) || strings.HasPrefix(d.Name, root+"/") || marksOf(d).role == "" ||
 		strings.HasPrefix(marksOf(d).replica, releasedPrefix) {
 		return ""
 	}
 	return marksOf(d).replica
+}
+
+// Locate returns the name of the dataset of a replica in place that was last known as name, or "" if the
+// pool has none. If the pool cannot be listed, it returns name.
+func Locate(ctx context.Context, e Datasets, replica, name string) string {
+	pool, _, _ := strings.Cut(name, "/")
+	for _, root := range []string{name, pool} {
+		list, err := e.Datasets(ctx, root)
+		for _, d := range list {
+			if PlacedBy(d, path.Join(pool, local(d, markPlace))) == replica {
+				return d.Name
+			}
+		}
+		if err != nil && (root == pool || !errors.Is(err, zfs.ErrNotExist)) {
+			break
+		} else if root == pool {
+			return ""
+		}
+	}
+	return name
 }
 
 func (s *state) inPlace() bool { return s.l.place != "" }
@@ -84,7 +106,7 @@ func (s *state) unclaimed() bool { return s.inPlace() && !s.place.granted }
 // claimDue reports whether the replica's own dataset needs a new claim.
 func (s *state) claimDue() bool {
 	p := s.place
-	return s.inPlace() && s.f.ds != nil && s.marked(s.f.marks) && (!p.complete || p.wanted != s.wantedPath() || p.found != s.f.ds.Mountpoint)
+	return s.inPlace() && s.f.ds != nil && s.marked(s.f.marks) && (!p.complete || p.wanted != s.wantedPath() || p.found != s.f.ds.Mountpoint || p.guid != s.f.ds.GUID)
 }
 
 // claim claims the replica's name and path. If the path is refused, an existing replica goes on at its own
@@ -92,7 +114,7 @@ func (s *state) claimDue() bool {
 func (w *Worker) claim(ctx context.Context) error {
 	s := &w.s
 	p := place.Place{Replica: w.l.replica, Dataset: w.l.place, Path: s.wantedPath()}
-	next := placement{granted: true, wanted: p.Path, found: s.placed().Mountpoint, arrived: s.place.arrived}
+	next := placement{granted: true, wanted: p.Path, found: s.placed().Mountpoint, guid: s.placed().GUID, arrived: s.place.arrived}
 	refused := w.cfg.Places.Claim(ctx, p)
 	if _, taken := errors.AsType[place.Refusal](refused); refused != nil && (!taken || s.f.ds == nil) {
 		return refused
@@ -182,7 +204,7 @@ func (w *Worker) movedTo() *tarnv1.Place {
 	case d == nil || !d.Mounted || !s.own() || s.a.GetPath() == "":
 	case d.Mountpoint == s.a.GetPath():
 		s.place.arrived = true
-	case s.place.arrived && s.place.path == s.a.GetPath() && s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE && s.conforms():
+	case s.place.arrived && s.place.path == s.a.GetPath() && s.place.found == d.Mountpoint && s.a.GetRole() == tarnv1.Role_ROLE_ACTIVE && s.conforms():
 		return &tarnv1.Place{Dataset: d.Name, Path: d.Mountpoint}
 	}
 	return nil
@@ -204,8 +226,9 @@ func (w *Worker) checkIdentity(ctx context.Context) error {
 }
 
 // finish ends the life of the replica on this host.
-func (w *Worker) finish(ctx context.Context) (err error) {
-	if w.s.inPlace() {
+func (w *Worker) finish(ctx context.Context) error {
+	err := w.stopTarget(ctx)
+	if err == nil && w.s.inPlace() {
 		err = w.cfg.Places.Release(ctx, w.l.replica)
 	}
 	w.s.gone = err == nil

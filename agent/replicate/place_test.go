@@ -100,21 +100,28 @@ func TestPromotionInPlaceKeepsThePath(t *testing.T) {
 }
 
 func TestDivergedReplicaReturnsToItsPlace(t *testing.T) {
+	t.Run("the share's path", func(t *testing.T) { divergedInPlace(t, "/"+foreignName, "/"+foreignName) })
+	t.Run("its own path", func(t *testing.T) { divergedInPlace(t, "", "/srv/own") })
+}
+
+func divergedInPlace(t *testing.T, shared, at string) {
 	c, a, b := pairInPlace(t, inMemory)
 	b.kill()
 	base := zfs.GUID(b.head())
 	a.write("never sent\n")
 	a.kill()
+	a.path = shared
+	c.must(errors.Join(a.fs.Unmount(t.Context(), foreignName, false), a.fs.Set(t.Context(), foreignName, map[string]string{zfs.PropMountpoint: at})))
 	b.start()
 	c.activate(b, a, 2, base)
 	b.write("later\n")
 	a.start()
 	c.until("the old owner follows", func() bool { return inSync(b, a)() && len(a.report().GetDivergentCopies()) == 1 && a.peek().Mounted })
 	aside, _, _ := a.fs.Peek(a.report().GetDivergentCopies()[0].GetDataset())
-	if got, _ := a.fs.Read(aside.Name); got != threeDays+"never sent\n" || aside.Mountpoint == a.path || a.heard("full") > 0 {
+	if got, _ := a.fs.Read(aside.Name); got != threeDays+"never sent\n" || aside.Mountpoint == at || a.heard("full") > 0 {
 		t.Errorf("%q is aside at %s, after the steps %v", got, aside.Mountpoint, a.steps)
 	}
-	if d := a.peek(); d.Mountpoint != a.path || PlacedBy(d, a.root()) != a.replica {
+	if d := a.peek(); d.Mountpoint != at || PlacedBy(d, a.root()) != a.replica {
 		t.Errorf("the replica is %+v", d)
 	}
 }
@@ -150,6 +157,9 @@ func TestRenamedInPlaceIsFollowed(t *testing.T) {
 	c.must(errors.Join(a.fs.Unmount(t.Context(), foreignName, false), a.fs.Rename(t.Context(), foreignName, testPool+"/new name")))
 	a.foreign(foreignName)
 	other := a.portrait(foreignName)
+	if name := Locate(t.Context(), a.fs, a.replica, foreignName); name != testPool+"/new name" || Locate(t.Context(), a.fs, "none", foreignName) != "" {
+		t.Errorf("the dead-man would fence %q", name)
+	}
 	a.start()
 	c.until("the new name is reported", func() bool { return a.report().GetMovedTo().GetDataset() == testPool+"/new name" })
 	if _, err := a.worker.Grant(b.id); err == nil || a.report().GetMovedTo().GetPath() != "/tank/new name" || a.report().GetError() != nil {

@@ -69,6 +69,7 @@ func serveRules(s *state) []rule {
 		// Set the root directory's owner and mode before the first client connects.
 		may(s.lease && s.rootPending(), do(doRoot)),
 		may(s.lease && !s.exported(false), action{kind: doExport}),
+		may(s.wantedTarget() != "" && s.wantedTarget() != s.target.started, do(doStartTarget)),
 		may(len(s.statesToKeep()) > 0, do(doKeepStates)),
 		may(s.unadopted(), do(doAdoptSnaps)),
 		may(s.hasRemovedSnapshot(), do(doRetire)),

@@ -150,7 +150,9 @@ func (w *Worker) beginEpisode(old *tarnv1.Assignment) {
 // refresh updates the lease status, and reads the facts again if they may have changed.
 func (w *Worker) refresh(ctx context.Context) error {
 	a := w.s.a
+	had := w.s.lease
 	w.s.lease = a.GetRole() == tarnv1.Role_ROLE_ACTIVE && w.cfg.Lease.Held(a.GetShareId(), a.GetReplicaId(), a.GetEpoch())
+	w.stale = w.stale || w.s.inPlace() && had != w.s.lease // another dataset may have its name by now
 	comparing := w.compare && !w.s.pulling
 	w.stale = w.stale || w.keyDue(time.Now())
 	w.askCatalog()

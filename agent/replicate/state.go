@@ -56,6 +56,7 @@ type state struct {
 	keyErr error
 	props  shareProperties
 	place  placement
+	target target
 	tail   tail
 	// backoff reports whether an action has failed recently and must not be retried yet.
 	backoff func(kind) bool

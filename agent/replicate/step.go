@@ -11,6 +11,9 @@ func step(s *state) action {
 	if s.gone {
 		return do(doIdle)
 	}
+	if s.targetMustStop() && !s.backoff(doStopTarget) {
+		return do(doStopTarget)
+	}
 	if s.claimDue() && !s.backoff(doClaim) {
 		return do(doClaim)
 	}

@@ -45,6 +45,8 @@ type Config struct {
 	Places Places
 	// Assigned returns the dataset of another replica on this host, or "" for an unknown ID; optional.
 	Assigned func(replicaID string) string
+	// Targets are the host's systemd targets; optional.
+	Targets Targets
 	// Unprivileged means that the agent uses the root helper.
 	Unprivileged bool
 
@@ -217,7 +219,7 @@ func NewWorker(cfg Config) (*Worker, error) {
 		cfg: cfg, hooks: cfg.Hooks.withDefaults(),
 		l:   layout{pool: cfg.Pool, base: cfg.Base, share: cfg.ShareID, replica: cfg.ReplicaID, place: cfg.Place},
 		log: cfg.Logger.With("share", cfg.ShareID, "replica", cfg.ReplicaID),
-		s:   state{unlisted: cfg.Lacks.HoldList}, wake: make(chan struct{}, 1), failures: map[kind]*failure{}, errorsOf: map[string]string{}, stale: true,
+		s:   state{unlisted: cfg.Lacks.HoldList, target: target{present: cfg.Targets != nil}}, wake: make(chan struct{}, 1), failures: map[kind]*failure{}, errorsOf: map[string]string{}, stale: true,
 		jobs: make(chan func(context.Context)), followers: map[string]follower{},
 	}
 	w.pruner = w.newPruner()

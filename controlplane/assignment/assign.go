@@ -98,6 +98,7 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		ManagedFrom:      r.GetManagedFrom(),
 		NoQuota:          extraspec.NoQuota(f.share.GetExtraSpecs()),
 	}
+	a.TargetName = targetName(f.share)
 	if r.GetDataset() != "" {
 		a.Dataset, a.Path = r.GetDataset(), f.share.GetPath()
 	}
@@ -124,6 +125,15 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		a.Source = f.source(fencing.GetOwnerReplicaId())
 	}
 	return a
+}
+
+// targetName returns the name of a share's systemd target. Outside of the default project it is the id,
+// so that a tenant's share cannot start or stop the programs of another share by taking its name.
+func targetName(s *tarnv1.Share) string {
+	if s.GetProjectId() == "default" && s.GetName() != "" {
+		return s.GetName()
+	}
+	return s.GetId()
 }
 
 // fillPromotion sets the fields that the owner and the target of a running promotion need.

@@ -1,34 +1,84 @@
 package deploy
 
-// inPlace replicates a dataset below /var/lib under a running program, moves it, and renames it.
+import (
+	"os"
+	"path"
+	"strings"
+)
+
+// inPlace follows a dataset that its user renames.
 func inPlace(s *site, s1, s2 *server) {
-	const replicate = "tarn replicate tank/db --to s2 --timeout 2m"
-	s1.sh("zfs create -o mountpoint=/var/lib/mydb tank/db; mkfifo /run/lines")
-	s1.sh("systemd-run --unit writer sh -c 'exec 3<>/run/lines; exec cat <&3 >/var/lib/mydb/log'")
-	s1.refuses(replicate, "tarn allow-dataset tank/db /var/lib/mydb")
-	s1.sh("tarn allow-dataset tank/db /var/lib/mydb")
-	s1.refuses(replicate, "s2: /var/lib/mydb is a path of the operating system")
-	s2.sh("tarn allow-dataset tank/db /var/lib/mydb; mkdir /var/lib/mydb; touch /var/lib/mydb/own; zfs create tank/db")
-	s1.refuses(replicate, "tank/db exists already")
-	s2.until("zfs destroy tank/db") // zfs-fuse is busy for a moment after an unmount
-	s1.refuses(replicate, "the path /var/lib/mydb is taken")
-	s.says(s1.sh(replicate+" --own-paths --dry-run"), "the copy is the dataset tank/db\n")
-	s2.sh("rm /var/lib/mydb/own")
-	s.says(s1.sh(replicate), "stays mounted at /var/lib/mydb with its files open", "in_sync")
-	s1.sh("echo adopted >/run/lines; systemctl is-active writer")
-	s1.until("grep adopted /var/lib/mydb/log")
-	s1.sh("systemctl stop writer; tarn replica promote db/s2 --wait")
-	s2.sh("grep adopted /var/lib/mydb/log; echo moved >>/var/lib/mydb/log")
-	s2.sh("test \"$(zfs get -H -o value setuid,devices,sharenfs tank/db | sort -u)\" = off")
+	s1.sh("zfs create -o mountpoint=/srv/taken tank/taken")
+	s2.sh("mkdir /srv/taken; touch /srv/taken/own; zfs create tank/taken")
+	const replicate = "tarn replicate tank/taken --to s2 --dry-run"
+	s1.refuses(replicate, "tank/taken exists already")
+	s1.refuses(replicate+" --into tank/free", "the path /srv/taken is taken")
+	s.says(s1.sh(replicate+" --into tank/free --own-paths"), "the copy is the dataset tank/free\n")
 
 	s1.sh("zfs create tank/web; echo page >/tank/web/index; tarn replicate tank/web --to s2 --into tank/sites/web --timeout 2m")
 	s2.until("grep page /tank/web/index")
-	s1.until("zfs rename tank/web tank/shop")
+	s1.until("zfs unmount tank/web; zfs rename tank/web tank/shop") // zfs-fuse is busy for a moment after an unmount
 	s1.sh("zfs create tank/web; echo other >/tank/web/index")
-	s1.until("tarn replica show web/s1 | grep -w tank/shop && tarn share show web | grep /tank/shop && echo sale >/tank/shop/offer")
+	s1.until("tarn replica show web/s1 | grep -w tank/shop && tarn share show web | grep /tank/shop && mountpoint /tank/shop && echo sale >/tank/shop/offer")
 	s2.until("grep sale /tank/shop/offer")
 	s1.until("tarn check")
 	s1.sh("! zfs list -H -t snapshot | grep tank/web@; grep other /tank/web/index")
 	s1.sh("tarn replica delete web/s2 --wait; tarn share unmanage web --wait --timeout 1m; touch /tank/shop/mine; ! zfs get -H -s local all tank/shop | grep tarn:")
 	s2.sh("! zfs list tank/sites/web; ! grep -q sites /var/lib/tarn-helper/places.json")
+}
+
+// recipe returns the nth configuration file of docs/use/programs.md, as a command that appends it to file.
+func (s *site) recipe(n int, file string) string {
+	page, err := os.ReadFile("../../docs/use/programs.md")
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	text, _, _ := strings.Cut(strings.Split(string(page), "```ini\n")[n], "```")
+	return "mkdir -p " + path.Dir(file) + "; cat >>" + file + " <<EOF\n" + strings.Replace(text, "/17/", "/$(ls /usr/lib/postgresql | tail -1)/", 1) + "EOF\n"
+}
+
+// programs moves PostgreSQL and Samba with their data, by the recipes of the manual.
+func programs(s *site, s1, s2 *server) {
+	const sql = "runuser -u postgres -- psql -Atc "
+	s1.sh(`zfs create -o mountpoint=/var/lib/mydb tank/db; chown postgres: /var/lib/mydb; cd /; bin=$(ls -d /usr/lib/postgresql/*/bin | tail -1)
+		runuser -u postgres -- $bin/initdb -N /var/lib/mydb/data; systemd-run --unit before --uid postgres -p KillSignal=SIGINT $bin/postgres -D /var/lib/mydb/data`)
+	s1.until(sql + `"create table t as select 'before' as step"`)
+	started := s1.sh(sql + "'select pg_postmaster_start_time()'")
+	s1.refuses("tarn replicate tank/db --to s2", "tarn allow-dataset tank/db /var/lib/mydb")
+	for _, v := range []*server{s1, s2} {
+		v.types("tarn allow-dataset tank/db /var/lib/mydb")
+		v.sh(s.recipe(1, "/etc/systemd/system/mydb.service") + s.recipe(2, "/etc/samba/smb.conf") + s.recipe(3, "/etc/systemd/system/smbd.service.d/tarn.conf"))
+		v.sh("printf 'secret\\nsecret\\n' | smbpasswd -sa root")
+		v.types("systemctl disable smbd.service")
+		v.types("systemctl add-wants tarn-share@home.target smbd.service")
+	}
+	s2.types("systemctl enable mydb.service")
+	s.says(s1.types("tarn replicate tank/db --to s2"), "stays mounted at /var/lib/mydb with its files open")
+	s.says(s1.sh(sql+"'select pg_postmaster_start_time()'"), started)
+	s1.types("systemctl enable mydb.service")
+	s1.sh("systemctl stop before; systemctl start mydb; " + sql + `"insert into t values ('planned')"`)
+	s2.refuses("systemctl start mydb", "dependency")
+
+	s1.types("tarn replica promote db/s2 --wait")
+	s.says(s2.until(sql+"'table t'"), "before\nplanned")
+	s1.sh("! systemctl is-active mydb tarn-share@db.target")
+	s2.sh("journalctl -u mydb | grep 'database system was shut down'; test \"$(zfs get -H -o value setuid,devices,sharenfs tank/db | sort -u)\" = off")
+	s1.sh("tarn replica promote home/s2 --wait")
+	s2.until("smbclient //localhost/home -U root%secret -c 'get old /tmp/old; put /tmp/old smb' && grep old /tank/home/smb")
+
+	s2.sh("systemctl stop tarn-agent; ! systemctl is-active mydb smbd")
+	s2.refuses("touch /var/lib/mydb/stray", "Operation not permitted")
+	s2.sh("systemctl start tarn-agent")
+	s2.until(sql + `"insert into t values ('forced')"`)
+	s2.sh("tarn replica resync db/s1 --wait")
+
+	// With a lease and an agent that hangs, only the dead-man can end the server's writes.
+	s2.sh("tarn share set db -e tarn:on_isolation=stop")
+	s2.until("tarn share show db -o json >/tmp/share && ! grep -E 'ON_ISOLATION_(SERVE|ENDING)' /tmp/share")
+	s2.sh("systemctl kill -s STOP mydb; systemctl kill --kill-who=main -s STOP tarn-agent")
+	s2.until("systemctl show -p ExecMainStatus mydb | grep =9 && ! pgrep -x postgres")
+	s2.off()
+	s1.types("tarn takeover --s2-is-off")
+	s.says(s1.until(sql+"'table t'"), "before\nplanned\nforced")
+	s1.until("smbclient //localhost/home -U root%secret -c 'ls old'")
 }

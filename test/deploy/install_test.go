@@ -18,9 +18,9 @@ func TestInstall(t *testing.T) {
 	if os.Getenv("TARN_E2E") == "" {
 		t.Skip("skipped: takes minutes; run make test-install")
 	}
-	testenv.Programs(t, "zfs-fuse", "zpool", "ganesha.nfsd", "nfs-cp")
+	testenv.Programs(t, "zfs-fuse", "zpool", "ganesha.nfsd", "nfs-cp", "psql", "smbd", "smbclient")
 	g, deb := readGuide(t), debs(t, "1.0")[0]
-	stories := map[string]func(s *site, s1, s2 *server){"deaths": deaths, "wrong words": wrongWords, "witness": witness, "second day": secondDay, "address": oneAddress, "ways out": waysOut, "in place": inPlace}
+	stories := map[string]func(s *site, s1, s2 *server){"deaths": deaths, "wrong words": wrongWords, "witness": witness, "second day": secondDay, "address": oneAddress, "ways out": waysOut, "in place": inPlace, "programs": programs}
 	told := make(chan bool, len(stories))
 	t.Cleanup(func() {
 		for command, ran := range g.ran {

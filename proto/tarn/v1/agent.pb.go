@@ -483,8 +483,10 @@ type Assignment struct {
 	// name the wrong members.
 	Suspended bool `protobuf:"varint,302,opt,name=suspended,proto3" json:"suspended,omitempty"`
 	// Replica.dataset and Share.path of a replica in place.
-	Dataset       string `protobuf:"bytes,320,opt,name=dataset,proto3" json:"dataset,omitempty"`
-	Path          string `protobuf:"bytes,321,opt,name=path,proto3" json:"path,omitempty"`
+	Dataset string `protobuf:"bytes,320,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	Path    string `protobuf:"bytes,321,opt,name=path,proto3" json:"path,omitempty"`
+	// NAME of the share's systemd unit tarn-share@NAME.target, not escaped yet.
+	TargetName    string `protobuf:"bytes,322,opt,name=target_name,json=targetName,proto3" json:"target_name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -774,6 +776,13 @@ func (x *Assignment) GetDataset() string {
 func (x *Assignment) GetPath() string {
 	if x != nil {
 		return x.Path
+	}
+	return ""
+}
+
+func (x *Assignment) GetTargetName() string {
+	if x != nil {
+		return x.TargetName
 	}
 	return ""
 }
@@ -3907,7 +3916,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vassignments\x18\x03 \x03(\v2\x13.tarn.v1.AssignmentR\vassignments\x12+\n" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
-	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\"\x85\v\n" +
+	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\"\xa7\v\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -3951,7 +3960,9 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\tset_aside\x18\xad\x02 \x01(\bR\bsetAside\x12\x1d\n" +
 	"\tsuspended\x18\xae\x02 \x01(\bR\tsuspended\x12\x19\n" +
 	"\adataset\x18\xc0\x02 \x01(\tR\adataset\x12\x13\n" +
-	"\x04path\x18\xc1\x02 \x01(\tR\x04path\"c\n" +
+	"\x04path\x18\xc1\x02 \x01(\tR\x04path\x12 \n" +
+	"\vtarget_name\x18\xc2\x02 \x01(\tR\n" +
+	"targetName\"c\n" +
 	"\rRootDirectory\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
