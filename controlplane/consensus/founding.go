@@ -12,8 +12,9 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"tarn/internal/durable"
 	"time"
+
+	"tarn/internal/durable"
 
 	"github.com/hashicorp/raft"
 )
@@ -126,7 +127,7 @@ func (n *Node) HandleJoin(ctx context.Context, req JoinRequest) (JoinAnswer, err
 }
 
 // enter joins or bootstraps a cluster. It returns once this server is a member under its current
-// address, or ctx ends.
+// address, or ctx ends. It returns ErrRemoved for a former member, which must not join by itself.
 func (n *Node) enter(ctx context.Context, r *raft.Raft) error {
 	n.found.learn(n.self())
 	for ctx.Err() == nil {
@@ -138,6 +139,9 @@ func (n *Node) enter(ctx context.Context, r *raft.Raft) error {
 			return nil
 		}
 		n.found.learn(append(servers, n.self())...) // after a change of address, ask the known members
+		if exists(filepath.Join(n.cfg.Dir, memberFile)) && n.cfg.Peers != nil && n.askLeader(ctx, r) == JoinRemoved {
+			return n.markRemoved()
+		}
 		if err := n.joinRound(ctx, r); err != nil {
 			return err
 		}

@@ -62,6 +62,12 @@ func TestRemovedFollowerEndsForGood(t *testing.T) {
 // TestRemovedWhileAwayEndsForGood: nobody tells a server that was down at its
 // removal; it finds out by asking.
 func TestRemovedWhileAwayEndsForGood(t *testing.T) {
+	t.Run("same address", func(t *testing.T) { removedWhileAway(t, false) })
+	// It does not find itself in its own log then, as when the entry of its removal has reached it.
+	t.Run("new address", func(t *testing.T) { removedWhileAway(t, true) })
+}
+
+func removedWhileAway(t *testing.T, moves bool) {
 	c := three(t)
 	c.write("a")
 	c.agree()
@@ -72,6 +78,9 @@ func TestRemovedWhileAwayEndsForGood(t *testing.T) {
 	}
 	if err := c.leader().node.RemoveServer(t.Context(), gone.node.ID()); err != nil {
 		t.Fatal(err)
+	}
+	if moves {
+		gone.addr = anyPort()
 	}
 	c.start(gone)
 	if err := gone.ended(); !errors.Is(err, ErrRemoved) {

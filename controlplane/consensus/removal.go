@@ -4,8 +4,9 @@ import (
 	"context"
 	"errors"
 	"path/filepath"
-	"tarn/internal/durable"
 	"time"
+
+	"tarn/internal/durable"
 
 	"github.com/hashicorp/raft"
 )
@@ -42,9 +43,14 @@ func (n *Node) runMembership(ctx context.Context, r *raft.Raft) error {
 			return err
 		}
 		if out {
-			return errors.Join(ErrRemoved, durable.Replace(filepath.Join(n.cfg.Dir, removedFile), nil))
+			return n.markRemoved()
 		}
 	}
+}
+
+// markRemoved keeps this server from starting again, and returns ErrRemoved.
+func (n *Node) markRemoved() error {
+	return errors.Join(ErrRemoved, durable.Replace(filepath.Join(n.cfg.Dir, removedFile), nil))
 }
 
 // seesRemoval reports whether this server was once a member and is missing from the committed
