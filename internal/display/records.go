@@ -98,8 +98,8 @@ func Epoch(r *tarnv1.AuditRecord) string {
 	switch {
 	case r.GetShareId() == "":
 		return "-"
-	case r.GetOldEpoch() == r.GetNewEpoch():
-		return strconv.FormatUint(r.GetNewEpoch(), 10)
+	case r.GetOldEpoch() == r.GetNewEpoch() || min(r.GetOldEpoch(), r.GetNewEpoch()) == 0: // 0: the object is new, or gone
+		return strconv.FormatUint(max(r.GetOldEpoch(), r.GetNewEpoch()), 10)
 	}
 	return fmt.Sprintf("%d → %d", r.GetOldEpoch(), r.GetNewEpoch())
 }
