@@ -58,6 +58,9 @@ type Tracked struct {
 	Peers []string
 	// History means that a retention policy keeps past states of the share.
 	History bool
+	// InPlace means that the dataset's user may unmount it to destroy it. The round that finds it
+	// unmounted then takes no snapshot.
+	InPlace bool
 	// Renewals is a counter that the caller increments to force a snapshot although nothing was
 	// written.
 	Renewals uint64

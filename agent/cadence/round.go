@@ -233,7 +233,7 @@ func (c *Cadence) selectSnapshots(due []*entry, there map[string]*zfs.Dataset, b
 	below := naming.Children(there)
 	for _, e := range due {
 		d := there[e.Dataset]
-		if d == nil { // renamed or destroyed outside tarn
+		if d == nil || e.InPlace && e.seen.Mounted && !d.Mounted { // it is, or may be about to be, renamed or destroyed outside tarn
 			e.seen.Mounted, e.seen.Listed = false, begun
 			defer e.Notify()
 			continue

@@ -16,13 +16,13 @@ import (
 // be snapshotted, because it is not active or its marks do not say so yet.
 func (w *Worker) tracked() (t cadence.Tracked, ok bool) {
 	a, f := w.s.a, &w.s.f
-	if a.GetRole() != tarnv1.Role_ROLE_ACTIVE || f.ds == nil || !w.s.own() || f.marks.role != rolePrimary || f.marks.epoch != a.GetEpoch() {
+	if a.GetRole() != tarnv1.Role_ROLE_ACTIVE || f.ds == nil || !w.s.own() || f.marks.role != rolePrimary || f.marks.epoch != a.GetEpoch() || w.leftAlone() {
 		return cadence.Tracked{}, false
 	}
 	t = cadence.Tracked{
 		Share: a.GetShareId(), Replica: a.GetReplicaId(), Dataset: w.l.dataset(), Epoch: a.GetEpoch(),
 		Every: a.GetCadence().AsDuration(), Peers: peerHosts(a), Notify: w.poke,
-		Resyncs: peerResyncs(a), Catalog: &w.catalog, History: a.GetKeep() != nil, Renewals: w.renewals,
+		Resyncs: peerResyncs(a), Catalog: &w.catalog, History: a.GetKeep() != nil, Renewals: w.renewals, InPlace: w.s.inPlace(),
 	}
 	if a.GetMirror() != nil {
 		t.Peers = nil // they only fetch a user's snapshot, so the brick needs no others

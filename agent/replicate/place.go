@@ -9,6 +9,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"time"
 
 	"tarn/agent/place"
 	"tarn/internal/mounts"
@@ -208,6 +209,25 @@ func (w *Worker) movedTo() *tarnv1.Place {
 		return &tarnv1.Place{Dataset: d.Name, Path: d.Mountpoint}
 	}
 	return nil
+}
+
+// handsOff is how long tarn neither mounts nor snapshots a dataset in place that its user has unmounted.
+// zfs destroy -r unmounts first, and would fail if the dataset were mounted again meanwhile.
+const handsOff = 30 * time.Second
+
+var errUnmounted = fmt.Errorf("the dataset was unmounted outside of tarn, and is mounted again after %s", handsOff)
+
+// noticeUnmount delays the next mount if the new facts f show that an active replica in place has lost its mount.
+func (w *Worker) noticeUnmount(f facts) {
+	if now := time.Now(); w.s.inPlace() && w.s.lease && w.s.mounted() && f.ds != nil && !f.ds.Mounted && !f.astray {
+		w.failures[doMount] = &failure{count: 1, since: now, until: now.Add(handsOff), err: errUnmounted}
+	}
+}
+
+// leftAlone reports whether that delay still lasts.
+func (w *Worker) leftAlone() bool {
+	f := w.failures[doMount]
+	return f != nil && errors.Is(f.err, errUnmounted) && time.Now().Before(f.until) && !w.s.mounted()
 }
 
 // errReplaced stops work on a dataset that has only the name of the replica's.

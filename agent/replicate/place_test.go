@@ -178,6 +178,16 @@ func TestRenamedInPlaceIsFollowed(t *testing.T) {
 	}
 }
 
+// TestUnmountedInPlaceIsLeftAlone: a mount or a snapshot would make a running zfs destroy -r fail.
+func TestUnmountedInPlaceIsLeftAlone(t *testing.T) {
+	c, a, _ := pairInPlace(t, inMemory)
+	c.must(a.fs.Unmount(t.Context(), foreignName, false))
+	c.until("the unmount is reported", func() bool { return strings.Contains(a.report().GetError().GetMessage(), errUnmounted.Error()) })
+	if _, tracked := a.worker.cfg.Cadence.Tracking(a.replica); tracked || a.peek().Mounted || a.report().GetWritable() {
+		t.Errorf("it is tracked (%v), or served: %v", tracked, a.report())
+	}
+}
+
 func TestTakenNameOrPathOfACopy(t *testing.T) {
 	c := newCluster(t, 2)
 	a, b := c.hosts[0], c.hosts[1]

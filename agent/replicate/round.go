@@ -164,6 +164,7 @@ func (w *Worker) refresh(ctx context.Context) error {
 		w.s.opened = w.s.opened && !errors.Is(err, zfs.ErrPoolUnavailable) // a reimported pool may have an intent log to replay
 		return err
 	}
+	w.noticeUnmount(f)
 	w.s.f, w.stale, w.keySeen, w.s.changedAt = f, false, time.Now(), time.Now()
 	if comparing {
 		// A resync also checks for local writes after the head, which otherwise only a failed receive
