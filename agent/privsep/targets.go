@@ -22,12 +22,19 @@ type Targets Client
 
 // Start starts a replica's target.
 func (t Targets) Start(ctx context.Context, replica, name string) error {
-	_, err := Client(t).do(ctx, call{Verb: verbTargetStart, Args: []string{replica, name}})
-	return err
+	return t.call(ctx, verbTargetStart, replica, name)
 }
 
 // Stop stops a replica's target.
 func (t Targets) Stop(ctx context.Context, replica string) error {
-	_, err := Client(t).do(ctx, call{Verb: verbTargetStop, Args: []string{replica, ""}})
+	return t.call(ctx, verbTargetStop, replica, "")
+}
+
+// call ignores a refusal: a helper that is not upgraded yet knows no targets, and must not block an unmount.
+func (t Targets) call(ctx context.Context, verb string, args ...string) error {
+	a, err := Client(t).do(ctx, call{Verb: verb, Args: args})
+	if a.Refused != "" {
+		return nil
+	}
 	return err
 }

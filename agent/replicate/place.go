@@ -28,7 +28,7 @@ type Places interface {
 	Release(ctx context.Context, replica string) error
 }
 
-// placement is what the worker knows about the claim of a replica in place.
+// placement is the state of the claim of a replica in place.
 type placement struct {
 	// granted means that the dataset may be used, and path is then where to mount it; "" for its own
 	// mountpoint.

@@ -158,7 +158,7 @@ func (c *replicateCmd) printPlan(w io.Writer, req *tarnv1.ReplicateDatasetReques
 	}
 }
 
-// adoptionText says what an adoption does to the dataset's name and mount.
+// adoptionText describes the dataset's name and mount after its adoption.
 func adoptionText(found *tarnv1.ManageFinding) string {
 	switch {
 	case !found.GetInPlace():
