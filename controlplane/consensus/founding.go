@@ -98,6 +98,9 @@ func (n *Node) HandleJoin(ctx context.Context, req JoinRequest) (JoinAnswer, err
 	if err != nil {
 		return JoinAnswer{}, err
 	}
+	if servers, err := members(r); err == nil {
+		n.trans.moves.note(servers, req.Server)
+	}
 	if r.State() == raft.Leader && req.StillMember {
 		return n.handleStillMember(ctx, req.Server.ID)
 	}

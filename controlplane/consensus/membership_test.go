@@ -223,6 +223,29 @@ func TestMovedServerTellsItsNewAddress(t *testing.T) {
 	c.agree()
 }
 
+// TestMovedServerIsNeededForTheElection: of two servers, the moved one has the shorter log and cannot lead.
+func TestMovedServerIsNeededForTheElection(t *testing.T) {
+	c := three(t)
+	c.write("a")
+	others := c.followers()
+	if err := errors.Join(others[0].stop(), others[1].stop()); err != nil {
+		t.Fatal(err)
+	}
+	stayed := slices.DeleteFunc(slices.Clone(c.members), func(m *member) bool { return slices.Contains(others, m) })[0]
+	r := stayed.node.raft.Load()
+	_ = r.Barrier(0).Error() // it appends an entry that it cannot commit
+	c.mu.Lock()
+	others[0].addr = anyPort()
+	c.mu.Unlock()
+	c.start(others[0])
+	eventually(t, "the new address is known", func() bool {
+		servers, err := stayed.node.Servers()
+		me, _ := find(servers, others[0].node.ID())
+		return err == nil && me.Addr == others[0].addr
+	})
+	c.write("b")
+}
+
 func TestConsentIsForOneSetForEver(t *testing.T) {
 	c := &cluster{t: t}
 	m := c.add(nil)

@@ -120,7 +120,7 @@ func (n *Node) Fail(err error) {
 func (n *Node) start(store *storage) (*raft.Raft, error) {
 	rc := n.cfg.raftConfig()
 	n.logs, n.disk = store.logs, store.db
-	n.trans = transport{acks: n.acks, NetworkTransport: newNetworkTransport(n.cfg.Stream, rc.Logger)}
+	n.trans = transport{acks: n.acks, moves: new(moves), NetworkTransport: newNetworkTransport(n.cfg.Stream, rc.Logger)}
 	r, err := newRaft(rc, n.fsm, store, n.trans)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("start raft: %w", err), n.trans.Close())

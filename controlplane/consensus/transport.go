@@ -33,7 +33,8 @@ func newNetworkTransport(stream raft.StreamLayer, logger hclog.Logger) *raft.Net
 // voted for another server.
 type transport struct {
 	*raft.NetworkTransport
-	acks *ackTable
+	acks  *ackTable
+	moves *moves
 }
 
 // SetHeartbeatHandler ignores the handler, so that heartbeats are queued like all other RPCs.
@@ -42,7 +43,7 @@ func (t transport) SetHeartbeatHandler(func(raft.RPC)) {}
 // AppendEntries implements raft.Transport, and records the acknowledgement.
 func (t transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	began := t.acks.begin()
-	err := t.NetworkTransport.AppendEntries(id, target, req, resp)
+	err := t.NetworkTransport.AppendEntries(id, t.moves.address(id, target), req, resp)
 	if err == nil && resp.Term == req.Term {
 		t.acks.record(id, ack{term: req.Term, began: began, lastLog: resp.LastLog, at: time.Now()})
 	}

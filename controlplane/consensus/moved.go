@@ -1,0 +1,51 @@
+package consensus
+
+import (
+	"sync"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// Only a leader can record the new address of a server. If the cluster needs that server's vote, and the
+// server's log is too short for it to lead, the others must reach it before that.
+
+// moveLasts is how long a new address is used after the request to join that named it.
+const moveLasts = 30 * time.Second
+
+// moves holds the new addresses that members have named, by raft.ServerID.
+type moves struct{ all sync.Map }
+
+type move struct {
+	from, to raft.ServerAddress
+	at       time.Time
+}
+
+// note records the address of a server that asks to join, if the membership has it under another one.
+func (m *moves) note(members []Server, asking Server) {
+	if known, ok := find(members, asking.ID); ok && known.Addr != asking.Addr {
+		m.all.Store(raft.ServerID(asking.ID), move{raft.ServerAddress(known.Addr), raft.ServerAddress(asking.Addr), time.Now()})
+	}
+}
+
+// address returns the address at which to reach a server that the membership lists at target.
+func (m *moves) address(id raft.ServerID, target raft.ServerAddress) raft.ServerAddress {
+	if m == nil {
+		return target
+	}
+	stored, _ := m.all.Load(id)
+	if now, ok := stored.(move); ok && now.from == target && time.Since(now.at) < moveLasts {
+		return now.to
+	}
+	return target
+}
+
+// RequestVote implements raft.Transport.
+func (t transport) RequestVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
+	return t.NetworkTransport.RequestVote(id, t.moves.address(id, target), req, resp)
+}
+
+// RequestPreVote implements raft.WithPreVote.
+func (t transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, req *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	return t.NetworkTransport.RequestPreVote(id, t.moves.address(id, target), req, resp)
+}
