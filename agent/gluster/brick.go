@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -51,7 +52,8 @@ func (r *replica) runBrick(ctx context.Context) error {
 	defer t.close()
 	source := newResponder(r.share, r.brickVolfile(false))
 	_ = os.Remove(r.brickSocket()) // if it is still there, the brick fails
-	if err := t.listen(t.path+"-volfile", source.serve); err != nil {
+	err = errors.Join(t.listen(t.path+"-volfile", source.serve), t.listen(r.healerSocket(), func(conn net.Conn) { r.carryHealer(t.ctx, conn) }))
+	if err != nil {
 		return err
 	}
 	err = t.spawn(nil, "glusterfsd", "-N", "-s", t.path+"-volfile", "--volfile-server-transport", "unix", "--volfile-id", source.name, "-l", t.log, "-L", "WARNING")

@@ -34,7 +34,7 @@ func single() *tarnv1.Assignment {
 func lonely(dir string) Config {
 	return Config{
 		DataDir: dir, ExportHost: "host", Listen: netip.MustParseAddr("127.0.0.1"), FirstPort: 20480, LastPort: 20481, Clock: clock,
-		Dial: func(context.Context, string, string) (net.Conn, error) { return nil, errors.ErrUnsupported },
+		Dial: func(context.Context, string, string, bool) (net.Conn, error) { return nil, errors.ErrUnsupported },
 	}
 }
 
@@ -69,7 +69,7 @@ func TestBadAssignmentsAreRefused(t *testing.T) {
 			t.Errorf("mountpoint %q is accepted", mountpoint)
 		}
 	}
-	if _, err := e.Connect(t.Context(), dir); err == nil {
+	if _, err := e.Connect(t.Context(), dir, false); err == nil {
 		t.Error("an unknown brick accepts a connection")
 	}
 	if err := errors.Join(e.Remove(t.Context(), dir), Sever(t.Context(), dir, "pool/"+someReplica), Sever(t.Context(), dir, "pool/..")); err != nil {

@@ -33,6 +33,7 @@ var errQuorum = errors.New("the NFS server has lost its quorum")
 type client struct {
 	*task
 	links [slots]*link
+	heals bool // it is the healer
 	// starting marks the slots for whose first connection the process still waits before it serves.
 	starting [slots]bool
 	// quorum is the number of bricks below which the process is killed; 0 for the healer.
@@ -136,7 +137,7 @@ func (r *replica) carry(c *client, slot int, conn net.Conn) {
 	slow := time.AfterFunc(patience, cancel)
 	defer slow.Stop()
 	var copying sync.WaitGroup
-	if brick, err := r.dial(ctx, l.replica); err == nil {
+	if brick, err := r.dial(ctx, l.replica, c.heals); err == nil {
 		splice(&copying, conn, brick, cancel, func() {
 			slow.Stop()
 			r.update(func() { l.up, c.starting[slot] = ctx.Err() == nil, false })
@@ -150,7 +151,8 @@ func (r *replica) carry(c *client, slot int, conn net.Conn) {
 }
 
 // lose prepares a client for the end of a link, or for a refusal. It kills a head that would be left without
-// its quorum, and waits until any other head has stopped using eager locks.
+// its quorum. For any other head it waits until healers have lost this host's brick, and until the head
+// has stopped using eager locks.
 func (r *replica) lose(c *client, slot int, l *link) {
 	var fatal bool
 	r.update(func() {
@@ -162,6 +164,7 @@ func (r *replica) lose(c *client, slot int, l *link) {
 	if fatal {
 		c.end(errQuorum)
 	}
+	r.await(c.ctx, func() bool { return c.heals || r.healers == 0 || !r.degraded(c) })
 	if l != nil {
 		r.await(c.ctx, func() bool { return !c.eager || r.hasAll(c) })
 		r.update(func() { c.links[slot] = nil })
@@ -184,11 +187,14 @@ func (r *replica) admit(c *client, slot int) (l *link) {
 }
 
 // dial connects to the brick of a replica.
-func (r *replica) dial(ctx context.Context, replica string) (net.Conn, error) {
-	if replica == r.id {
-		return new(net.Dialer).DialContext(ctx, "unix", r.brickSocket())
+func (r *replica) dial(ctx context.Context, replica string, healer bool) (net.Conn, error) {
+	switch {
+	case replica != r.id:
+		return r.config.Dial(ctx, r.id, replica, healer)
+	case healer:
+		return new(net.Dialer).DialContext(ctx, "unix", r.healerSocket())
 	}
-	return r.config.Dial(ctx, r.id, replica)
+	return new(net.Dialer).DialContext(ctx, "unix", r.brickSocket())
 }
 
 // watchSlot keeps track of whether the brick of a slot answers, until ctx ends.
@@ -216,7 +222,7 @@ func (r *replica) ping(ctx context.Context, slot int, replica string) error {
 	defer cancel(nil)
 	silent := time.AfterFunc(pingTimeout, func() { cancel(fmt.Errorf("no answer for %s", pingTimeout)) })
 	defer silent.Stop()
-	conn, err := r.dial(ctx, replica)
+	conn, err := r.dial(ctx, replica, false)
 	if err != nil {
 		return err
 	}

@@ -77,6 +77,8 @@ type cluster struct {
 	mu    sync.Mutex
 	cuts  map[[2]*host]bool // from, to
 	conns map[[2]*host][]net.Conn
+	// noHealers are the hosts whose healers get no new connection to another host.
+	noHealers []*host
 }
 
 type host struct {
@@ -151,16 +153,16 @@ func (h *host) start() {
 	h.stop = func() { cancel(); running.Wait() }
 }
 
-func (h *host) dial(ctx context.Context, _, to string) (net.Conn, error) {
+func (h *host) dial(ctx context.Context, _, to string, healer bool) (net.Conn, error) {
 	c := h.c
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	at := slices.IndexFunc(c.hosts, func(h *host) bool { return h.id == to })
 	way := [2]*host{h, c.hosts[at]}
-	if c.cuts[way] {
+	if c.cuts[way] || healer && slices.Contains(c.noHealers, h) {
 		return nil, errors.New("cut")
 	}
-	conn, err := way[1].engine.Connect(ctx, way[1].mount)
+	conn, err := way[1].engine.Connect(ctx, way[1].mount, healer)
 	if err == nil {
 		c.conns[way] = append(c.conns[way], conn)
 	}
@@ -183,6 +185,12 @@ func (c *cluster) mend() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	clear(c.cuts)
+}
+
+func (c *cluster) refuseHealers(of ...*host) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.noHealers = of
 }
 
 func (c *cluster) must(err error) {

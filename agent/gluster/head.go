@@ -143,7 +143,7 @@ func (r *replica) readFrom(c *client) int {
 }
 
 func (r *replica) runHealer(ctx context.Context) error {
-	c := &client{task: r.newTask(ctx, partHealer, netns.Host, nil)}
+	c := &client{task: r.newTask(ctx, partHealer, netns.Host, nil), heals: true}
 	defer r.release(partHealer, c)
 	if err := errors.Join(r.open(partHealer, c), os.WriteFile(c.path+".vol", []byte(r.healerVolfile(c)), 0o600)); err != nil {
 		return err

@@ -34,7 +34,7 @@ func TestGrowReplaceAndShrinkUnderAWriter(t *testing.T) {
 	stop := c.keepWriting(a.client(), log)
 
 	c.change(1, a.as(complete), b.as(marking), old.as(marking))
-	if _, err := b.engine.Connect(c.ctx, b.mount); err == nil || !b.report.Ready || b.pid("brick-glusterfsd") != 0 || !a.lags(b) || !a.lags(old) {
+	if _, err := b.engine.Connect(c.ctx, b.mount, false); err == nil || !b.report.Ready || b.pid("brick-glusterfsd") != 0 || !a.lags(b) || !a.lags(old) {
 		t.Fatalf("while marking: Connect returns %v, and the reports are %v and %v", err, a.report, b.report)
 	}
 	c.change(1, a.as(complete), b.as(filling), old.as(filling))

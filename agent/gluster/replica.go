@@ -74,6 +74,7 @@ type replica struct {
 	settled    [slots]bool   // it has done so for settleTime
 	late       [slots]bool   // its answer to the last ping is late
 	clients    map[part]*client
+	healers    int              // the connections of all hosts' healers to the brick
 	service    *tarnv1.Endpoint // the service address that may be up
 	addressUp  bool
 	visitors   []string       // the NFS clients that are connected to it

@@ -85,7 +85,7 @@ func (r *replica) changeRoot(ctx context.Context) (err error) {
 
 // forward copies between a connection and a replica's brick until either ends.
 func (r *replica) forward(ctx context.Context, conn net.Conn, replica string) {
-	brick, err := r.dial(ctx, replica)
+	brick, err := r.dial(ctx, replica, false)
 	if err != nil {
 		return
 	}

@@ -27,14 +27,15 @@ type Engine interface {
 	// process has left. It keeps the data. An unknown mountpoint is no error.
 	Remove(ctx context.Context, mountpoint string) error
 
-	// Connect opens a connection to a replica's brick, for the engine of another host.
-	Connect(ctx context.Context, mountpoint string) (net.Conn, error)
+	// Connect opens a connection to a replica's brick, for the engine of another host. healer says
+	// that the connection is for repairs, and not for the calls of clients.
+	Connect(ctx context.Context, mountpoint string, healer bool) (net.Conn, error)
 }
 
 // Dialer opens a connection from the engine of the local replica from to the brick of the replica to
 // on another host. It fails unless that brick runs. The connection fails within Timeout when the
-// other host is lost.
-type Dialer func(ctx context.Context, from, to string) (net.Conn, error)
+// other host is lost. healer is passed on to Engine.Connect.
+type Dialer func(ctx context.Context, from, to string, healer bool) (net.Conn, error)
 
 // Slot returns the index and the state of a replica's slot; -1 if it has none.
 func Slot(m *tarnv1.Mirror, replicaID string) (int, tarnv1.SlotState) {

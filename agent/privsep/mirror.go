@@ -34,8 +34,8 @@ func (s *Server) mirror(ctx context.Context, conn *net.UnixConn, asked call) (ch
 		changes, err = true, engine.Remove(ctx, asked.Args[0])
 	case verbMirrorApply: // it is repeated every second, so the engine logs the changes itself
 		a.Report, err = s.applyMirror(ctx, asked)
-	case verbMirrorConnect:
-		return false, s.connectBrick(ctx, conn, asked.Args[0])
+	case verbMirrorConnect, verbMirrorHeal:
+		return false, s.connectBrick(ctx, conn, asked.Args[0], asked.Verb == verbMirrorHeal)
 	}
 	if err != nil {
 		return changes, err
@@ -56,8 +56,8 @@ func (s *Server) applyMirror(ctx context.Context, asked call) ([]byte, error) {
 }
 
 // connectBrick hands the agent a connection to a brick, so that its data do not pass through the helper.
-func (s *Server) connectBrick(ctx context.Context, conn *net.UnixConn, mountpoint string) error {
-	brick, err := s.config.Mirror.Connect(ctx, mountpoint)
+func (s *Server) connectBrick(ctx context.Context, conn *net.UnixConn, mountpoint string, healer bool) error {
+	brick, err := s.config.Mirror.Connect(ctx, mountpoint, healer)
 	if err != nil {
 		return err
 	}
@@ -104,8 +104,12 @@ func (m Mirror) Remove(ctx context.Context, mountpoint string) error {
 }
 
 // Connect implements mirror.Engine.
-func (m Mirror) Connect(ctx context.Context, mountpoint string) (net.Conn, error) {
-	conn, err := m.Client.ask(ctx, call{Verb: verbMirrorConnect, Args: []string{mountpoint}})
+func (m Mirror) Connect(ctx context.Context, mountpoint string, healer bool) (net.Conn, error) {
+	asked := call{Verb: verbMirrorConnect, Args: []string{mountpoint}}
+	if healer {
+		asked.Verb = verbMirrorHeal
+	}
+	conn, err := m.Client.ask(ctx, asked)
 	if err != nil {
 		return nil, err
 	}

@@ -49,6 +49,7 @@ const (
 	verbMirrorApply   = "mirror-apply"   // args: mountpoint; with Assignment
 	verbMirrorRemove  = "mirror-remove"  // args: mountpoint
 	verbMirrorConnect = "mirror-connect" // args: mountpoint; the answer has one file
+	verbMirrorHeal    = "mirror-heal"    // as verbMirrorConnect, for a healer
 )
 
 // classes are the errors that keep their identity across the socket, by their name on the wire.

@@ -104,6 +104,12 @@ func (n *Node) admit(ctx context.Context, id, addr string, proven bool) error {
 				return nil, fmt.Errorf("%w: server %s is at %s; only the server itself changes that, by starting with another advertise address", ErrConflict, id, s.Addr)
 			}
 		}
+		if known, ok := find(servers, id); ok && known.Addr != addr {
+			if !n.IsLeader() { // it may need the moved server for its first commit
+				return nil, fmt.Errorf("%w: the leader is not ready yet, retry", ErrConflict)
+			}
+			n.trans.moves.forget(id)
+		}
 		return r.AddNonvoter(raft.ServerID(id), raft.ServerAddress(addr), index, enqueueTimeout(ctx)), nil
 	})
 }

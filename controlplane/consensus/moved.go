@@ -28,6 +28,10 @@ func (m *moves) note(members []Server, asking Server) {
 	}
 }
 
+// forget ends the use of a server's new address, just before the leader records it. If an append to the
+// old address succeeded then, raft 1.8.0 would read its record of the peer without a lock.
+func (m *moves) forget(id string) { m.all.Delete(raft.ServerID(id)) }
+
 // address returns the address at which to reach a server that the membership lists at target.
 func (m *moves) address(id raft.ServerID, target raft.ServerAddress) raft.ServerAddress {
 	if m == nil {
