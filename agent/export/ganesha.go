@@ -225,6 +225,18 @@ func (g *Ganesha) apply(ctx context.Context, export Export) error {
 		return errors.Join(err, g.outdate(export))
 	}
 	defer b.close()
+	// Ganesha would hide the exports that are inside a new one.
+	around := []string{export.Mountpoint}
+	if _, known := g.table.at(export.Mountpoint); !known && len(g.below(around)) > 0 {
+		defer g.restoreBelow(ctx, around)
+		var inner []string
+		for _, e := range g.below(around) {
+			inner = append(inner, e.Mountpoint)
+		}
+		if err := b.removeAll(ctx, inner); err != nil {
+			return err
+		}
+	}
 	if g.addNew(ctx, b, export) {
 		return nil
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -100,14 +101,17 @@ func (b *bus) remove(ctx context.Context, id uint16) error {
 	return b.call(ctx, "RemoveExport", nil, id)
 }
 
-// removeAll removes every export of the mountpoints and checks that it is gone.
+// removeAll removes every export of the mountpoints and checks that it is gone. The exports inside those
+// go first, because Ganesha "cannot remove export with submounts".
 func (b *bus) removeAll(ctx context.Context, mountpoints []string) error {
 	inUse, err := b.ids(ctx)
 	if err != nil {
 		return err
 	}
-	for id, path := range inUse {
-		if !slices.Contains(mountpoints, path) {
+	served := slices.DeleteFunc(slices.Collect(maps.Values(inUse)), func(path string) bool { return !slices.Contains(mountpoints, path) })
+	for _, id := range slices.SortedFunc(maps.Keys(inUse), func(a, b uint16) int { return strings.Compare(inUse[b], inUse[a]) }) {
+		path := inUse[id]
+		if !slices.Contains(served, path) && !liesBelow(path, served) {
 			continue
 		}
 		if err := b.remove(ctx, id); err != nil {

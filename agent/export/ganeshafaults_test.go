@@ -163,3 +163,29 @@ func TestGaneshaRemovesTogetherAndBlamesOne(t *testing.T) {
 	client.mustNotRead(a + "/hello")
 	client.mustNotRead(b + "/hello")
 }
+
+// The exports of a tree lie inside each other, and come and go in any order.
+func TestGaneshaKeepsExportsInsideEachOtherApart(t *testing.T) {
+	dir := shortDir(t)
+	server := freePort(t)
+	outer := share(t, filepath.Join(dir, "outer"))
+	inner := share(t, filepath.Join(outer, "inner"))
+	g := newGanesha(t, dir, server)
+	runExporter(t, g)
+	until(t, 2*time.Minute, func() error { return g.runner.answers(t.Context()) })
+	pid := ganeshaPID(g.runner.layout)
+	mustApply(t, g, inner, exportsOf("0198f0aa-1111-7222-8333-444455557777", rule("w", "127.0.0.6", rw)), false)
+	mustApply(t, g, outer, exportsOf(shareFSID, rule("w", "127.0.0.5", rw), rule("v", "127.0.0.6", rw)), false)
+	outsider, insider := newClient(t, 4, "127.0.0.5", server), newClient(t, 4, "127.0.0.6", server)
+	until(t, 2*time.Minute, func() error {
+		_, err := outsider.read(outer + "/hello")
+		return err
+	})
+	outsider.mustNotRead(inner + "/hello")
+
+	mustRemove(t, g, outer)
+	insider.mustNotRead(outer + "/hello")
+	if _, err := insider.read(inner + "/hello"); err != nil || ganeshaPID(g.runner.layout) != pid {
+		t.Errorf("the inner export has not outlived the outer one in the same server: %v", err)
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path"
 	"slices"
 )
 
@@ -34,14 +35,76 @@ func (g *Ganesha) Remove(ctx context.Context, mountpoint string) error {
 }
 
 func (g *Ganesha) remove(ctx context.Context, mountpoints ...string) error {
+	defer g.restoreBelow(ctx, mountpoints)
+	// Other exports of a tree may keep a mountpoint open.
+	closing := slices.DeleteFunc(slices.Clone(mountpoints), func(m string) bool {
+		_, known := g.table.at(m)
+		return !known && len(g.below([]string{m})) > 0 || g.staysAround(m, mountpoints)
+	})
 	err := g.where.sever(ctx, mountpoints...)
 	if err == nil {
 		err = g.table.remove(mountpoints...)
 	}
 	if err == nil && g.runner != nil {
-		err = g.runner.waitClosed(ctx, mountpoints)
+		err = g.runner.waitClosed(ctx, closing)
 	}
 	return err
+}
+
+// liesBelow reports whether dir is inside one of the mountpoints.
+func liesBelow(dir string, mountpoints []string) bool {
+	for dir = path.Dir(dir); len(dir) > 1; dir = path.Dir(dir) {
+		if slices.Contains(mountpoints, dir) {
+			return true
+		}
+	}
+	return false
+}
+
+// below returns the recorded exports inside the mountpoints, the outer ones first.
+func (g *Ganesha) below(mountpoints []string) (all []Export) {
+	for _, e := range g.table.rows {
+		if liesBelow(e.Mountpoint, mountpoints) {
+			all = append(all, e.Export)
+		}
+	}
+	return all
+}
+
+// staysAround reports whether dir is inside a recorded export that is not among the leaving ones.
+func (g *Ganesha) staysAround(dir string, leaving []string) bool {
+	for dir = path.Dir(dir); len(dir) > 1; dir = path.Dir(dir) {
+		if _, known := g.table.at(dir); known && !slices.Contains(leaving, dir) {
+			return true
+		}
+	}
+	return false
+}
+
+// restoreBelow puts the exports back in force that had to make way for a change of the ones around them.
+// Those that were severed have no files, and stay away.
+func (g *Ganesha) restoreBelow(ctx context.Context, mountpoints []string) {
+	inner := g.below(mountpoints)
+	if len(inner) == 0 {
+		return
+	}
+	b, err := dialBus(ctx, g.where.Bus)
+	if err != nil {
+		return // a server that starts reads the files
+	}
+	defer b.close()
+	for _, e := range inner {
+		file := g.where.file(e.Mountpoint)
+		if _, gone := os.Stat(file); gone != nil {
+			continue
+		}
+		if _, err = b.show(ctx, e.ID); errors.Is(err, errNoExport) {
+			err = b.add(ctx, file, e.ID)
+		}
+		if err != nil {
+			g.config.Logger.Warn("an export inside another one could not be restored", "mountpoint", e.Mountpoint, "err", err)
+		}
+	}
 }
 
 // sever removes the exports of mountpoints from the server without updating the table. If a private
