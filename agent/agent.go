@@ -23,6 +23,7 @@ type Agent struct {
 	storage *hostStorage // the storage engine
 	pools   *hostPools   // pool health, free space, orphans and purges
 	workers *workers     // one for each replica
+	trees   *trees       // surveys of the share groups that the host owns
 	lease   *hostLease   // the rights to write, and the dead-man that enforces their end
 	exports Exporter     // serves shares to clients
 	nfs     *nfsServer   // probes whether the NFS server responds
@@ -123,11 +124,12 @@ func (a *Agent) assemble(cfg Config, peers *peers, held *heldSettings, counters 
 	if a.renewer, err = newRenewer(cfg, peers); err != nil {
 		return err
 	}
-	places, err := openPlaces(cfg, a.storage, a.workers)
+	places, err := openPlaces(cfg, a.storage.Storage, a.workers)
 	if err != nil {
 		return err
 	}
-	reports, inquiries := newReports(a.nfs, news), newInquiries((&examiner{cfg, a.storage, a.workers, places}).answer, news)
+	a.trees, a.pools.orphans.Places = &trees{cfg: cfg, storage: a.storage.Storage, workers: a.workers}, places
+	reports, inquiries := newReports(a.nfs, news), newInquiries((&examiner{cfg, a.storage, a.workers, places, a.trees}).answer, news)
 	a.reporter = &reporter{
 		cfg: cfg, control: a.control, lease: a.lease, pools: a.pools, peers: peers, ring: a.ring, inquiries: inquiries, reports: reports, live: a.liveness,
 		clients: &a.nfs.clients,

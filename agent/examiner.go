@@ -24,6 +24,7 @@ type examiner struct {
 	storage Storage
 	workers *workers
 	places  replicate.Places
+	trees   *trees
 }
 
 // errQuestion is the answer to a kind of inquiry that this version does not support.
@@ -93,6 +94,14 @@ func (e *examiner) foreseeAdoption(ctx context.Context, q *tarnv1.ManageQuestion
 	if _, ok := e.cfg.pool(pool); !ok {
 		return nil, fmt.Errorf("pool %s is none of this host's: %w", pool, errNotHere)
 	}
+	if q.GetTree() != nil {
+		return e.foreseeTree(ctx, q)
+	}
+	return e.foreseeDataset(ctx, q)
+}
+
+func (e *examiner) foreseeDataset(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
+	pool, _, _ := strings.Cut(q.GetDataset(), "/")
 	found, err := replicate.Foresee(ctx, replicate.Config{
 		Engine: e.storage, Pool: pool, Base: e.cfg.Base, Places: e.places, Assigned: e.workers.datasetOf,
 		Unprivileged: e.cfg.Helper.Socket != "", Lacks: replicate.Lacks{MountProperties: e.cfg.Storage == StorageDir},
@@ -151,7 +160,7 @@ func (e *examiner) foreseeCopy(ctx context.Context, q *tarnv1.ManageQuestion) (*
 	for _, guid := range q.GetCopyOf() {
 		if name := holders[guid]; name != "" {
 			return e.foreseeAdoption(ctx, &tarnv1.ManageQuestion{
-				Dataset: name, Secondary: true, Encrypted: q.GetEncrypted(), InPlace: q.GetInPlace(), Path: q.GetPath(),
+				Dataset: name, Secondary: true, Encrypted: q.GetEncrypted(), InPlace: q.GetInPlace(), Path: q.GetPath(), Tree: q.GetTree(),
 			})
 		}
 	}

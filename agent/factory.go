@@ -99,8 +99,12 @@ func (l ownLease) Changed() <-chan struct{} { return l.Keeper.Changed(l.replicaI
 // publish queues a worker's report for the control plane. If the report shows that the replica can no
 // longer be written, it also releases the replica from the dead-man.
 func (f *workerFactory) publish(r *tarnv1.ReplicaReport) {
-	if as := f.lease.workers.assignment(r.GetReplicaId()); as != nil && (replicate.Harmless(r) || droppedAddress(as, r)) {
+	as := f.lease.workers.assignment(r.GetReplicaId())
+	if as != nil && (replicate.Harmless(r) || droppedAddress(as, r)) {
 		f.lease.markSettled(as)
+	}
+	if as.GetTree() != nil {
+		f.lease.workers.regrouped.send()
 	}
 	f.reports.publish(f.nfs.addFailure(r))
 }

@@ -220,7 +220,7 @@ func RecallAdopted(ctx context.Context, cfg Config) error {
 		for _, d := range list {
 			name, assignments := replicate.Former(d)
 			if id := replicate.PlacedBy(d, cfg.root(pool.Name)); id != "" {
-				errs = append(errs, places.Recall(place.Record{Place: place.Place{Replica: id, Dataset: d.Name, Path: d.Mountpoint}, GUID: d.GUID, Original: assignments}))
+				errs = append(errs, places.Recall(place.Record{Place: place.Place{Replica: id, Dataset: d.Name, Path: d.Mountpoint, Tree: replicate.TreeOf(d)}, GUID: d.GUID, Original: assignments}))
 			} else if name != "" && path.Dir(d.Name) == cfg.root(pool.Name) {
 				errs = append(errs, adopted.Recall(name, d.Mountpoint, assignments))
 			}

@@ -82,13 +82,14 @@ func rootStorage(cfg Config) (Storage, error) {
 	return openZFS(cfg, nil)
 }
 
-// AllowDataset records that root lets tarn keep a dataset in place, mounted at dir.
-func AllowDataset(cfg Config, dataset, dir string) error {
+// AllowDataset records that root lets tarn keep a dataset in place, mounted at dir. With tree
+// that includes all datasets below it.
+func AllowDataset(cfg Config, dataset, dir string, tree bool) error {
 	pool, _, _ := strings.Cut(dataset, "/")
 	if _, ok := cfg.pool(pool); !ok {
 		return fmt.Errorf("%s is on no pool that this host uses: give the dataset's full name first, and then its path", dataset)
 	}
-	return place.Allow(cfg.rootDir(), dataset, dir)
+	return place.Allow(cfg.rootDir(), dataset, dir, tree)
 }
 
 // inPlace returns the ids of the assigned replicas that are in place on a pool, by their datasets.
@@ -126,18 +127,47 @@ func (l replicaListing) placed(root string) map[string]string {
 	return l.workers.inPlace(path.Dir(root))
 }
 
+// tops returns the datasets whose listings cover the replicas in placed. A tree is listed from its root.
+func (l replicaListing) tops(placed map[string]string) (names []string) {
+	roots := map[string]bool{}
+	for name, id := range placed {
+		roots[strings.TrimSuffix(name, "/"+l.workers.assignment(id).GetMemberName())] = true
+	}
+	for name := range roots {
+		above := path.Dir(name)
+		for above != "." && !roots[above] {
+			above = path.Dir(above)
+		}
+		if above == "." {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
 // Datasets leaves out a dataset that has only the name of a replica in place.
 func (l replicaListing) Datasets(ctx context.Context, root string) ([]zfs.Dataset, error) {
 	list, err := l.hostStorage.Datasets(ctx, root)
-	if err == nil && !strings.HasPrefix(root+"/", l.root+"/") &&
-		!slices.ContainsFunc(list, func(d zfs.Dataset) bool { return d.Name == root && l.isOwn(d) }) {
-		return nil, zfs.ErrNotExist
+	if err == nil && !strings.HasPrefix(root+"/", l.root+"/") {
+		if list = l.onlyOwn(list, l.placed(l.root)); len(list) == 0 || list[0].Name != root {
+			return nil, zfs.ErrNotExist
+		}
 	}
-	for name := range l.placed(root) {
-		more, failed := l.Datasets(ctx, name)
-		list, err = append(list, more...), errors.Join(err, unlessMissing(failed))
+	placed := l.placed(root)
+	for _, name := range l.tops(placed) {
+		more, failed := l.hostStorage.Datasets(ctx, name)
+		list, err = append(list, l.onlyOwn(more, placed)...), errors.Join(err, unlessMissing(failed))
 	}
 	return list, err
+}
+
+// onlyOwn returns the replicas in place of a sorted listing, and their children that have no replica's name.
+func (l replicaListing) onlyOwn(list []zfs.Dataset, placed map[string]string) []zfs.Dataset {
+	own := map[string]bool{}
+	return slices.DeleteFunc(list, func(d zfs.Dataset) bool {
+		own[d.Name] = l.isOwn(d)
+		return !own[d.Name] && (placed[d.Name] != "" || !own[path.Dir(d.Name)])
+	})
 }
 
 func (l replicaListing) isOwn(d zfs.Dataset) bool {
@@ -152,20 +182,21 @@ func (l replicaListing) VersionsBelow(ctx context.Context, root string) (map[str
 // AllProperties implements pools.PropertyLister.
 func (l replicaListing) AllProperties(ctx context.Context, root string, below bool) (map[string]zfs.Properties, error) {
 	return withPlaced(l, root, func(name string) (map[string]zfs.Properties, error) {
-		return l.hostStorage.AllProperties(ctx, name, below && name == root)
+		return l.hostStorage.AllProperties(ctx, name, below || name != root)
 	})
 }
 
 // Shared implements sharer.
 func (l replicaListing) Shared(ctx context.Context, root string) (map[string][]string, error) {
-	return withPlaced(l, root, func(name string) (map[string][]string, error) {
-		if name != root {
-			if _, err := l.Datasets(ctx, name); err != nil {
-				return nil, err
+	shared, err := withPlaced(l, root, func(name string) (map[string][]string, error) { return l.hostStorage.Shared(ctx, name) })
+	for name := range l.placed(root) {
+		if _, listed := shared[name]; listed {
+			if _, foreign := l.Datasets(ctx, name); foreign != nil {
+				delete(shared, name)
 			}
 		}
-		return l.hostStorage.Shared(ctx, name)
-	})
+	}
+	return shared, err
 }
 
 // withPlaced returns the listing of root, and adds the entry of each replica in place.
@@ -176,10 +207,13 @@ func withPlaced[T any](l replicaListing, root string, list func(root string) (ma
 	}
 	merged := map[string]T{}
 	maps.Copy(merged, all)
-	for name := range l.placed(root) {
-		more, failed := list(name)
-		if entry, ok := more[name]; ok {
-			merged[name] = entry
+	placed := l.placed(root)
+	for _, top := range l.tops(placed) {
+		more, failed := list(top)
+		for name, entry := range more {
+			if placed[name] != "" {
+				merged[name] = entry
+			}
 		}
 		err = errors.Join(err, unlessMissing(failed))
 	}

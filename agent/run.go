@@ -121,7 +121,7 @@ func (a *Agent) work(ctx context.Context) error {
 	group, ctx := errgroup.WithContext(ctx)
 	a.workers.begin(ctx)
 	group.Go(func() error {
-		return runAll(ctx, a.lease.Run, a.lease.saved.run, a.streams.feed.Run, a.pools.Run, a.nfs.run, a.renewAddresses)
+		return runAll(ctx, a.lease.Run, a.lease.saved.run, a.streams.feed.Run, a.pools.Run, a.nfs.run, a.renewAddresses, a.trees.run)
 	})
 	group.Go(func() error {
 		if err := a.follower.begin(ctx, a.cfg.Lease.Renew); err != nil {

@@ -52,6 +52,8 @@ type workers struct {
 	cfg     Config
 	changed signal // the assignments or the running workers have changed
 	log     *slog.Logger
+	// regrouped says that the assignments, or the report of a group's share, have changed.
+	regrouped signal
 
 	revision atomic.Uint64 // revision of the applied assignments; 0 before the first
 
@@ -64,7 +66,7 @@ type workers struct {
 
 func newWorkers(cfg Config) *workers {
 	return &workers{
-		cfg: cfg, changed: make(signal, 1), log: cfg.Logger, units: map[string]*unit{}, leaving: map[string][]*unit{},
+		cfg: cfg, changed: make(signal, 1), regrouped: make(signal, 1), log: cfg.Logger, units: map[string]*unit{}, leaving: map[string][]*unit{},
 	}
 }
 
@@ -121,6 +123,7 @@ func (w *workers) apply(change assigned.Change) {
 		}
 	}
 	w.revision.Store(change.Revision)
+	w.regrouped.send()
 	w.changed.send()
 }
 

@@ -100,9 +100,9 @@ func (s *state) subnetFor(share *tarnv1.Share, n *tarnv1.ShareNetwork, zone stri
 	return SubnetIn(n, zone)
 }
 
-// derivedID returns a version 8 UUID computed from the SHA-256 of its argument.
-func derivedID(of string) string {
-	b := sha256.Sum256([]byte(of))
+// derivedID returns a version 8 UUID computed from the SHA-256 of its arguments.
+func derivedID(of ...any) string {
+	b := sha256.Sum256(fmt.Append(nil, of...))
 	b[6], b[8] = b[6]&0x0f|0x80, b[8]&0x3f|0x80
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:16])
 }

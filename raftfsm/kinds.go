@@ -30,7 +30,8 @@ var recordKinds = []recordKind{
 			func(r *tarnv1.Share) bool { return r.GetSnapshotId() != "" }),
 		sparse(by((*tarnv1.Share).GetId), (*tarnv1.Share).GetIsPublic),
 		sparse(by(addressPoolOf, (*tarnv1.Share).GetId), func(r *tarnv1.Share) bool { return r.GetServiceAddress() != nil }),
-		sparse(by((*tarnv1.Share).GetId), func(r *tarnv1.Share) bool { return len(r.GetFormerAddresses()) > 0 })),
+		sparse(by((*tarnv1.Share).GetId), func(r *tarnv1.Share) bool { return len(r.GetFormerAddresses()) > 0 }),
+		sparse(by((*tarnv1.Share).GetGroupId, (*tarnv1.Share).GetMemberName, (*tarnv1.Share).GetId), IsMember)),
 	kindOf(func(s *state) **table[tarnv1.Replica] { return &s.replicas }, (*loader).replica,
 		by((*tarnv1.Replica).GetId),
 		by((*tarnv1.Replica).GetShareId, (*tarnv1.Replica).GetId),
@@ -88,6 +89,7 @@ const (
 	sharePublic     = 4
 	shareByAddress  = 5
 	shareReleasing  = 6
+	shareByGroup    = 7
 
 	replicaByShare  = 1
 	replicaByHost   = 2

@@ -71,7 +71,9 @@ func (tx *txn) followMove(s *tarnv1.Share, next *tarnv1.Replica, t *raftv1.Repli
 	if next.GetDataset() == "" || !isBelow(t.GetDataset(), next.GetPool()) {
 		return s
 	}
-	next.Dataset = t.GetDataset()
+	if next.Dataset = t.GetDataset(); next.GetWantedDataset() == t.GetDataset() {
+		next.WantedDataset = ""
+	}
 	if s.GetFencing().GetOwnerReplicaId() != next.GetId() || t.GetPath() == "" || s.GetPath() == "" {
 		return s
 	}

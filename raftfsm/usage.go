@@ -70,11 +70,17 @@ func poolLess(a, b *poolRow) bool {
 	return cmp.Or(strings.Compare(a.host, b.host), strings.Compare(a.pool, b.pool)) < 0
 }
 
-// sizeOf returns the size that a share is charged for: during a resize, the larger of the two.
-func sizeOf(s *tarnv1.Share) int64 { return max(s.GetSizeGib(), s.GetPendingSizeGib()) }
+// sizeOf returns the size that a share is charged for: during a resize, the larger of the two. A group is
+// charged as one share.
+func sizeOf(s *tarnv1.Share) int64 {
+	if IsMember(s) {
+		return 0
+	}
+	return max(s.GetSizeGib(), s.GetPendingSizeGib())
+}
 
 func shareUse(s *tarnv1.Share) amounts {
-	if s == nil {
+	if s == nil || IsMember(s) {
 		return amounts{}
 	}
 	return amounts{useShares: 1, useGigabytes: sizeOf(s)}
@@ -83,14 +89,14 @@ func shareUse(s *tarnv1.Share) amounts {
 // replicaUse returns the quota usage of n replicas of a share. A share without replication_type has a
 // replica too, but Manila's replica quotas do not count it.
 func replicaUse(s *tarnv1.Share, n int64) amounts {
-	if s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED {
+	if s.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED || IsMember(s) {
 		return amounts{}
 	}
 	return amounts{useReplicas: n, useReplicaGigabytes: n * sizeOf(s)}
 }
 
 func snapshotUse(s *tarnv1.Snapshot) amounts {
-	if s == nil {
+	if s == nil || IsMemberSnapshot(s) {
 		return amounts{}
 	}
 	return amounts{useSnapshots: 1, useSnapshotGigabytes: s.GetSizeGib()}

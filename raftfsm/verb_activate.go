@@ -238,6 +238,7 @@ func afterTransfer(s *tarnv1.Share, r *tarnv1.Replica, former string, head uint6
 	switch r.GetId() {
 	case s.GetFencing().GetOwnerReplicaId():
 		next.ReplicaState, next.CastRulesToReadonly, next.HeadGuid = tarnv1.ReplicaState_REPLICA_STATE_ACTIVE, false, head
+		next.WantedDataset = ""
 	case former:
 		next.ReplicaState, next.CastRulesToReadonly = tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC, readable(s)
 	default:

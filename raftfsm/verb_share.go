@@ -34,7 +34,7 @@ func (tx *txn) createShare(c *raftv1.CreateShare) (*tarnv1.Share, *Error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(tx.checkManaged(replica, host), tx.checkPlace(replica, share, host)); err != nil {
+	if err := cmp.Or(tx.checkManaged(replica, host), tx.checkPlace(replica, share, host), tx.checkTree(replica, share, host)); err != nil {
 		return nil, err
 	}
 	if err := cmp.Or(tx.checkCloneSource(share, host, pool), tx.startMirror(share, replica), tx.checkOrigin(share, replica)); err != nil {
@@ -173,7 +173,9 @@ func (tx *txn) storeNewShare(s *tarnv1.Share, r *tarnv1.Replica, h *tarnv1.Host)
 	s.CreatedAt, s.UpdatedAt = tx.now, nil
 	s.PendingSizeGib, s.AccessRevision, s.RootRevision = 0, 0, tx.initialRootRevision(s, r)
 	s.ResizeStatus, s.FormerAddresses, s.HomeZone = tarnv1.Status_STATUS_AVAILABLE, nil, ""
-	clearShareOutput(s)
+	if clearShareOutput(s); s.GetTree() != nil {
+		s.GroupId = s.GetId()
+	}
 	s.Fencing = &tarnv1.Fencing{
 		Epoch: 1, Phase: tarnv1.FencingPhase_FENCING_PHASE_ACTIVE, OwnerReplicaId: r.GetId(),
 		Lineage: []*tarnv1.LineageEntry{{Epoch: 1, OwnerReplicaId: r.GetId(), At: tx.now}},
@@ -198,7 +200,7 @@ func (tx *txn) newReplica(asked *tarnv1.Replica, s *tarnv1.Share, h *tarnv1.Host
 		Status: tarnv1.Status_STATUS_CREATING, AvailabilityZone: tx.zoneOf(h, asked.GetPool()),
 		Host: fullName(h, asked.GetPool()), HostId: h.GetId(), Pool: asked.GetPool(),
 		CreatedAt: tx.now, Metadata: asked.GetMetadata(), ManagedFrom: asked.GetManagedFrom(), ShareServer: asked.GetShareServer(),
-		Keep: asked.GetKeep(), NoHistory: asked.GetNoHistory(), Dataset: tx.datasetOf(asked, s, h),
+		Keep: asked.GetKeep(), NoHistory: asked.GetNoHistory(), Dataset: tx.datasetOf(asked, s, h), Container: tx.containerOf(asked, s),
 	}
 	if r.GetManagedFrom() != "" {
 		r.Status = tarnv1.Status_STATUS_MANAGE_STARTING

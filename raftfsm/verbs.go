@@ -53,6 +53,7 @@ var verbs = map[string]verb{
 	"unmanage_share":     withResult(Version6, (*txn).unmanageShare),
 	"resize_share":       withResult(baseVersion, (*txn).resizeShare),
 	"reset_share_status": withResult(baseVersion, (*txn).resetShareStatus),
+	"change_group":       noResult(Version8, (*txn).changeGroup),
 
 	"allow_access":  withResult(baseVersion, (*txn).allowAccess),
 	"update_access": withResult(baseVersion, (*txn).updateAccess),
@@ -123,7 +124,18 @@ func (tx *txn) apply(cmd *raftv1.Command) (proto.Message, *Error) {
 		return nil, refuse(InvalidArgument, "verb", "this build has no such verb")
 	}
 	tx.cmd, tx.actor = cmd, cmd.GetActor()
-	return v.apply(tx, args)
+	share, replica := tx.s.addressee(args)
+	if share.GetGroupId() == "" {
+		return v.apply(tx, args)
+	}
+	if err := tx.checkGrouped(share, args); err != nil {
+		return nil, err
+	}
+	record, err := v.apply(tx, args)
+	if err == nil && share.GetTree() != nil {
+		err = tx.spread(share, replica, args)
+	}
+	return record, err
 }
 
 // verbName returns the name of the command's verb, such as promote_replica.

@@ -52,7 +52,7 @@ var arrows = map[string][]string{
 	"internal/display":      {"proto/tarn/v1"},
 	"internal/promotion":    {"proto/tarn/v1"},
 	"internal/extraspec":    {"proto/tarn/v1"},
-	"agent": {"agent/assigned", "agent/cadence", "agent/endpoint", "agent/export", "agent/gluster", "agent/mirror", "controlplane/gossip", "agent/keys", "agent/lease", "agent/place", "agent/pools", "agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "agent/units", "controlplane/client",
+	"agent": {"agent/assigned", "agent/cadence", "agent/endpoint", "agent/export", "agent/gluster", "agent/mirror", "controlplane/gossip", "agent/keys", "agent/lease", "agent/place", "agent/pools", "agent/privsep", "agent/replicate", "agent/retention", "agent/stream", "agent/tree", "agent/units", "controlplane/client",
 		"controlplane/identity", "metrics", "zfs", "zfs/dirzfs", "proto/tarn/v1"},
 	"agent/assigned":              {"proto/tarn/v1"},
 	"agent/export":                {"agent/export", "agent/export/nfs3", "agent/netns", "proto/tarn/v1"},
@@ -67,7 +67,8 @@ var arrows = map[string][]string{
 	"agent/lease":                 {"proto/tarn/v1"},
 	"agent/place":                 {"zfs"},
 	"agent/units":                 {"zfs"},
-	"agent/pools":                 {"agent/replicate", "agent/retention", "zfs", "proto/tarn/v1"},
+	"agent/tree":                  {"agent/place", "agent/replicate", "zfs", "proto/tarn/v1"},
+	"agent/pools":                 {"agent/place", "agent/replicate", "agent/retention", "zfs", "proto/tarn/v1"},
 	"agent/privsep":               {"agent/endpoint", "agent/export", "agent/mirror", "agent/place", "agent/units", "zfs", "proto/tarn/v1"}, // the helper serves exports and starts zfs; nothing decides there
 	"agent/cadence":               {"agent/catalog", "agent/naming", "agent/stream", "zfs"},
 	"agent/catalog":               {"zfs"},

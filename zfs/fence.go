@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"strings"
 	"time"
 
 	"tarn/internal/mounts"
@@ -13,7 +14,7 @@ import (
 // datasets to fence.
 const fenceDeadline = 5 * time.Second
 
-// Fence makes a dataset unreachable by path immediately. It does not depend on the process that
+// Fence makes a dataset and those below it unreachable by path immediately. It does not depend on the process that
 // manages the dataset, which may be stopped or dead. It is idempotent.
 //
 // Fence detaches each mount of the dataset in this mount namespace with MNT_DETACH, which succeeds
@@ -33,7 +34,17 @@ func Fence(ctx context.Context, dataset string) error {
 	if err := ValidateDataset(dataset); err != nil {
 		return &Error{Op: "fence", Object: dataset, Class: ErrInvalid, Text: err.Error()}
 	}
+	var below error
+	for _, m := range Mounts() { // they inherit readonly
+		if strings.HasPrefix(m.Dataset, dataset+"/") {
+			inUse, err := detachInTime(ctx, m.Dataset)
+			if below = errors.Join(below, err); inUse != "" && !KernelModule() {
+				below = errors.Join(below, fenceMark(ctx, m.Dataset, propDetached+"="+inUse))
+			}
+		}
+	}
 	inUse, err := detachInTime(ctx, dataset)
+	err = errors.Join(below, err)
 	assignment := "readonly=on"
 	if !KernelModule() {
 		if assignment = propDetached + "=" + inUse; inUse == "" {

@@ -130,7 +130,9 @@ func (h *Host) mountAnew(ctx context.Context, name string) error {
 	if err != nil || len(list) == 0 {
 		return err
 	}
-	if err := h.Unmount(ctx, name, false); err != nil {
+	if err := h.Unmount(ctx, name, false); errors.Is(err, ErrBusy) && len(fuseMountsBelow(name)) > len(list) {
+		return nil // children are mounted in it, so the value applies from its next mount
+	} else if err != nil {
 		return err
 	}
 	return h.Mount(ctx, name)

@@ -64,14 +64,21 @@ type Tracked struct {
 	// Renewals is a counter that the caller increments to force a snapshot although nothing was
 	// written.
 	Renewals uint64
-	// Wanted are the names of users' snapshots that have to exist. A missing one is taken at once.
-	Wanted []string
+	// Wanted are the users' snapshots that have to exist. A missing one is taken at once.
+	Wanted []Wanted
 	// Resyncs holds the generation of the resync requested for each secondary, by replica. When one
 	// changes, the data written so far is snapshotted at once. The map must not be modified.
 	Resyncs map[string]uint64
 	// Notify is called after a snapshot was taken or failed, and when the dataset is found
 	// unmounted or idle. It must neither block nor call back.
 	Notify func()
+}
+
+// Wanted is a user's snapshot. If Set is not empty, it is one of Size snapshots of several replicas, which
+// are taken in one call once all of them are wanted.
+type Wanted struct {
+	Name, Set string
+	Size      int
 }
 
 // Tracking is the last observed state of a tracked replica.
@@ -127,6 +134,8 @@ type entry struct {
 	due      time.Time
 	// renewed is Renewals as of the newest snapshot, renewing as of the one that is being taken.
 	renewed, renewing uint64
+	// together is the snapshot of a set that the current round takes, or "".
+	together string
 	// serving holds Resyncs as of the start of the current round.
 	serving map[string]uint64
 }
@@ -268,6 +277,7 @@ func (c *Cadence) dueEntries(now time.Time) []*entry {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var list []*entry
+	c.hurrySets(now)
 	for _, e := range c.all {
 		// A due time more than one interval ahead means that the wall clock jumped back; it counts as
 		// due.

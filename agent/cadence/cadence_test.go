@@ -45,7 +45,11 @@ func rig(t *testing.T, n int, body func(c *Cadence, fs *memzfs.Host, names []str
 }
 
 func track(name string, every time.Duration, wanted ...string) Tracked {
-	return Tracked{Share: "12345678", Replica: name, Dataset: name, Epoch: 1, Every: every, Peers: []string{"p"}, Wanted: wanted, Notify: func() {}}
+	tracked := Tracked{Share: "12345678", Replica: name, Dataset: name, Epoch: 1, Every: every, Peers: []string{"p"}, Notify: func() {}}
+	for _, snapshot := range wanted {
+		tracked.Wanted = append(tracked.Wanted, Wanted{Name: snapshot})
+	}
+	return tracked
 }
 
 func TestTakesAllDueInOneCall(t *testing.T) {

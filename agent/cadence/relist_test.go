@@ -49,7 +49,7 @@ func TestListsOnlyWhereThatDecides(t *testing.T) {
 		tick("written to", true, 0)
 		tick("written to again", true, 0)
 		tick("unchanged, and its head is the same", false, 0)
-		tracked.Wanted = []string{naming.UserPrefix + "1"}
+		tracked.Wanted = []Wanted{{Name: naming.UserPrefix + "1"}}
 		tick("a user's snapshot", true, 1)
 		tick("which is there", true, 0)
 		tracked.Wanted = nil

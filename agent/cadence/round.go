@@ -263,7 +263,7 @@ func (c *Cadence) selectSnapshots(due []*entry, there map[string]*zfs.Dataset, b
 			defer e.Notify()
 		}
 	}
-	return batch
+	return wholeSet(batch, due)
 }
 
 // nextSnapshot returns the name of the snapshot to take now, if any. A missing user's snapshot comes
@@ -290,11 +290,14 @@ func (e *entry) canBeHead(name string) bool {
 	return naming.IsReplication(name) || strings.HasPrefix(name, naming.UserPrefix) && !e.History
 }
 
-// missing returns the name of a wanted user's snapshot that does not exist yet.
+// missing returns the name of a wanted user's snapshot that does not exist yet, and can be taken now.
 func (e *entry) missing() (name string, ok bool) {
-	for _, name := range e.Wanted {
-		if _, there := e.Catalog.Versions().Named(name); !there {
-			return name, true
+	if _, there := e.Catalog.Versions().Named(e.together); e.together != "" && !there {
+		return e.together, true
+	}
+	for _, w := range e.Wanted {
+		if _, there := e.Catalog.Versions().Named(w.Name); !there && w.Set == "" {
+			return w.Name, true
 		}
 	}
 	return "", false

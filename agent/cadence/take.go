@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -23,7 +24,7 @@ type pending struct {
 func (p pending) fullName() string { return p.e.Dataset + "@" + p.name }
 
 // take creates the snapshots of a batch in one atomic call. If that fails, it creates them one by one,
-// so that one bad dataset cannot block the others.
+// so that one bad dataset cannot block the others. Those of a set stay together.
 func (c *Cadence) take(ctx context.Context, batch []pending) error {
 	names := make([]string, len(batch))
 	for i, p := range batch {
@@ -31,8 +32,13 @@ func (c *Cadence) take(ctx context.Context, batch []pending) error {
 	}
 	begun := time.Now()
 	err := c.cfg.Engine.Snapshot(ctx, names...)
-	if err == nil || len(batch) == 1 {
+	others := slices.DeleteFunc(slices.Clone(batch), pending.inSet)
+	switch {
+	case errors.Is(err, zfs.ErrUnsupported) && len(batch) > 1: // zfs-fuse takes one snapshot at a time
+	case err == nil || len(batch) == 1 || len(others) == 0:
 		return errors.Join(err, c.settle(ctx, batch, begun, err))
+	case len(others) < len(batch):
+		return errors.Join(c.take(ctx, slices.DeleteFunc(batch, func(p pending) bool { return !p.inSet() })), c.takeEach(ctx, others))
 	}
 	return c.takeEach(ctx, batch)
 }

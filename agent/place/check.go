@@ -42,8 +42,8 @@ var (
 // IsSystemPath reports whether dir is, or lies in, a directory of the operating system.
 func IsSystemPath(dir string) bool { return systemPath.MatchString(dir) }
 
-// allowable reports whether dir is a system path at which programs keep their data.
-func allowable(dir string) bool { return dataPath.MatchString(dir) && !sharedPath.MatchString(dir) }
+// Allowable reports whether dir is a system path at which programs keep their data.
+func Allowable(dir string) bool { return dataPath.MatchString(dir) && !sharedPath.MatchString(dir) }
 
 func isClean(dir string) bool {
 	return path.IsAbs(dir) && path.Clean(dir) == dir && !strings.ContainsFunc(dir, unicode.IsControl)
@@ -84,6 +84,12 @@ func (s *Store) examine(ctx context.Context, p Place) (f finding, err error) {
 	}
 	held, known := s.Of(p.Dataset)
 	consent, byRoot := allowed[p.Dataset]
+	if p.Tree != "" {
+		if consent, err = s.treeConsent(p, allowed, cmp.Or(p.Path, f.mountpoint), consent); err != nil {
+			return f, err
+		}
+		byRoot = true
+	}
 	// The mountpoint that the dataset has or inherits counts too, since it can be mounted there.
 	dirs := []string{p.Path, cmp.Or(f.top, f.mountpoint)}
 	if own := s.records()[p.Replica]; f.guid != 0 && own.GUID == f.guid {
@@ -109,7 +115,7 @@ func (s *Store) examine(ctx context.Context, p Place) (f finding, err error) {
 // its name, or that the name is claimed already.
 func (s *Store) checkNew(p Place, f finding, permitted bool) error {
 	for _, other := range s.records() {
-		if name := other.Dataset; name != "" && name != p.Dataset && other.Replica != p.Replica && (within(name, p.Dataset) || within(p.Dataset, name)) {
+		if name := other.Dataset; name != "" && name != p.Dataset && other.Replica != p.Replica && !p.isFellow(other) && (within(name, p.Dataset) || within(p.Dataset, name)) {
 			return refusef("dataset %s and the replica %s lie within each other: name a dataset elsewhere", p.Dataset, name)
 		}
 	}
@@ -177,13 +183,19 @@ func (s *Store) findParent(ctx context.Context, dataset string) (f finding, err 
 
 // checkPath decides whether the dataset of p may be mounted at dir. consent is the path that root allowed.
 func (s *Store) checkPath(p Place, dir, consent string, f finding) error {
+	if len(s.enclosing(p, dir)) > 0 {
+		return nil // it is mounted without following links
+	}
+	if p.Tree != "" && consent != "" && within(dir, consent) {
+		consent = dir
+	}
 	if other := s.overlap(p, dir); other != "" {
 		return refusef("the path %s is taken: it overlaps %s, where tarn mounts another replica. Give the dataset another mountpoint", dir, other)
 	}
 	mounted := slices.Contains(f.mounted, dir)
 	switch {
 	case !IsSystemPath(dir) || dir == consent || mounted && !s.cfg.Unprivileged:
-	case allowable(dir):
+	case Allowable(dir):
 		return needsRoot(p, dir, dir+" is a path of the operating system")
 	default:
 		return refusef("%s is a path of the operating system: give the dataset another mountpoint (zfs set mountpoint=/srv/NAME)", dir)
@@ -211,7 +223,7 @@ func (s *Store) overlap(p Place, dir string) string {
 		taken = append(taken, s.cfg.Taken()...)
 	}
 	for _, other := range s.records() {
-		if other.Dataset != p.Dataset && other.Replica != p.Replica {
+		if other.Dataset != p.Dataset && other.Replica != p.Replica && !p.isFellow(other) {
 			taken = append(taken, other.Path, other.Found)
 		}
 	}

@@ -33,7 +33,7 @@ func TestClaimsAreChecked(t *testing.T) {
 	cfg, dir := host(t)
 	must(t, os.MkdirAll(dir+"/tank/full/x", 0o755), os.Mkdir(dir+"/open", 0o755), os.Chmod(dir+"/open", 0o777), os.Symlink(dir+"/tank", dir+"/link"))
 	s, err := Open(cfg)
-	must(t, err, s.Claim(t.Context(), Place{"r", "tank/a", dir + "/a"}))
+	must(t, err, s.Claim(t.Context(), Place{Replica: "r", Dataset: "tank/a", Path: dir + "/a"}))
 	for _, c := range []struct{ dataset, path, refusal string }{
 		{"tank/b", dir + "/b", ""},
 		{"tank/new/b c", "", ""},
@@ -54,7 +54,7 @@ func TestClaimsAreChecked(t *testing.T) {
 		{"tank/etc/b", dir + "/b", "path of the operating system: give"},
 		{"tank/db", "/var/lib/mydb", "tarn allow-dataset tank/db /var/lib/mydb"},
 	} {
-		err := s.Check(t.Context(), Place{"other", c.dataset, c.path})
+		err := s.Check(t.Context(), Place{Replica: "other", Dataset: c.dataset, Path: c.path})
 		if why, _ := errors.AsType[Refusal](err); (err == nil) != (c.refusal == "") || !strings.Contains(why.Error(), c.refusal) {
 			t.Errorf("%s at %q: %v, want %q", c.dataset, c.path, err, c.refusal)
 		}
@@ -67,12 +67,12 @@ func TestRootAllowsOneDatasetAtOnePath(t *testing.T) {
 	s, err := Open(cfg)
 	must(t, err)
 	for _, at := range []string{"/", "/etc/x", "/var", "/var/lib", "/var/lib/tarn-helper/x", "relative", filepath.Dir(cfg.Dir)} {
-		if Allow(cfg.Dir, "tank/db", at) == nil {
+		if Allow(cfg.Dir, "tank/db", at, false) == nil {
 			t.Errorf("%s is allowed", at)
 		}
 	}
-	must(t, Allow(cfg.Dir, "tank/db", "/var/lib/mydb"), s.Claim(t.Context(), Place{"r", "tank/db", "/var/lib/mydb"}))
-	for _, p := range []Place{{"r", "tank/db", "/var/lib/other"}, {"s", "tank/b", dir + "/b"}} {
+	must(t, Allow(cfg.Dir, "tank/db", "/var/lib/mydb", false), s.Claim(t.Context(), Place{Replica: "r", Dataset: "tank/db", Path: "/var/lib/mydb"}))
+	for _, p := range []Place{{Replica: "r", Dataset: "tank/db", Path: "/var/lib/other"}, {Replica: "s", Dataset: "tank/b", Path: dir + "/b"}} {
 		if s.Claim(t.Context(), p) == nil {
 			t.Errorf("%v is granted", p)
 		}
@@ -85,16 +85,16 @@ func TestClaimFollowsItsDataset(t *testing.T) {
 	e, ctx := cfg.Engine.(*memzfs.Host), t.Context()
 	cfg.OnlyAllowed = true
 	s, err := Open(cfg)
-	must(t, err, e.Create(ctx, "tank/b", nil, false), Allow(cfg.Dir, "tank/db", "/var/lib/mydb"), Allow(cfg.Dir, "tank/b", dir+"/tank/b"))
-	must(t, s.Claim(ctx, Place{"r", "tank/db", "/var/lib/mydb"}), s.Claim(ctx, Place{"s", "tank/b", ""}))
+	must(t, err, e.Create(ctx, "tank/b", nil, false), Allow(cfg.Dir, "tank/db", "/var/lib/mydb", false), Allow(cfg.Dir, "tank/b", dir+"/tank/b", false))
+	must(t, s.Claim(ctx, Place{Replica: "r", Dataset: "tank/db", Path: "/var/lib/mydb"}), s.Claim(ctx, Place{Replica: "s", Dataset: "tank/b", Path: ""}))
 	before, _ := s.Of("tank/b")
 	must(t, e.Set(ctx, "tank/b", map[string]string{zfs.PropCanMount: "noauto"}), e.Unmount(ctx, "tank/b", false), e.Unmount(ctx, "tank/db", false))
 	must(t, e.Rename(ctx, "tank/b", "tank/c"), e.Rename(ctx, "tank/db", "tank/b"))
-	must(t, s.Claim(ctx, Place{"r", "tank/b", "/var/lib/mydb"}), s.Claim(ctx, Place{"s", "tank/c", ""}))
+	must(t, s.Claim(ctx, Place{Replica: "r", Dataset: "tank/b", Path: "/var/lib/mydb"}), s.Claim(ctx, Place{Replica: "s", Dataset: "tank/c", Path: ""}))
 	if after, _ := s.Of("tank/c"); !slices.Equal(after.Original, before.Original) || filepath.Base(after.Found) != "c" {
 		t.Errorf("the record was %v, and is %v", before, after)
 	}
-	if s.Claim(ctx, Place{"s", "tank/etc", ""}) == nil {
+	if s.Claim(ctx, Place{Replica: "s", Dataset: "tank/etc", Path: ""}) == nil {
 		t.Error("a claim has moved to another dataset")
 	}
 }
@@ -102,7 +102,7 @@ func TestClaimFollowsItsDataset(t *testing.T) {
 func TestRecordEndsWithItsReplica(t *testing.T) {
 	cfg, dir := host(t)
 	s, err := Open(cfg)
-	must(t, err, s.Claim(t.Context(), Place{"r", "tank/new/a", dir + "/a"}))
+	must(t, err, s.Claim(t.Context(), Place{Replica: "r", Dataset: "tank/new/a", Path: dir + "/a"}))
 	parent, err := cfg.Engine.Get(t.Context(), "tank/new", zfs.PropCanMount)
 	if name, _, _ := Recorded(cfg.Dir, "r"); err != nil || parent[zfs.PropCanMount].Value != "off" || name != "tank/new/a" {
 		t.Errorf("the parent has %v (%v), the record %v", parent, err, s.records())

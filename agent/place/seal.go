@@ -57,10 +57,10 @@ func (s *Store) reseal(earlier, next Record) {
 	if s.cfg.Unsealed == nil || s.cfg.NoPaths {
 		return
 	}
-	if old := earlier.mountpoint(); old != "" && old != next.mountpoint() {
+	if old := earlier.sealed(); old != "" && old != next.sealed() {
 		_ = Seal(old, false) // the directory may be gone, or its file system may have no such flag
 	}
-	if dir := next.mountpoint(); dir != "" {
+	if dir := next.sealed(); dir != "" {
 		if err := Seal(dir, true); err != nil {
 			s.cfg.Unsealed(dir, err)
 		}
@@ -68,3 +68,11 @@ func (s *Store) reseal(earlier, next Record) {
 }
 
 func (r Record) mountpoint() string { return cmp.Or(r.Path, r.Found) }
+
+// sealed returns the directory that is sealed for a record, or "".
+func (r Record) sealed() string {
+	if r.Nested {
+		return ""
+	}
+	return r.mountpoint()
+}

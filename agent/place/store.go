@@ -1,6 +1,7 @@
 package place
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -24,6 +25,10 @@ type Place struct {
 	Dataset string `json:"dataset"`
 	// Path is empty if the replica needs no mountpoint besides the one that it has.
 	Path string `json:"path,omitempty"`
+	// Tree is the id of the replica's share group. The places of one tree may lie within each other.
+	Tree string `json:"tree,omitempty"`
+	// Nested means that the path may lie in another dataset of the tree, so that it is not sealed.
+	Nested bool `json:"nested,omitempty"`
 }
 
 // Record is a place that was granted.
@@ -42,6 +47,10 @@ type Engine interface {
 	Datasets(ctx context.Context, root string) ([]zfs.Dataset, error)
 	Get(ctx context.Context, name string, props ...string) (map[string]zfs.Property, error)
 	Create(ctx context.Context, name string, props map[string]string, parents bool) error
+	Destroy(ctx context.Context, name string) error
+	Rename(ctx context.Context, from, to string) error
+	Mount(ctx context.Context, name string) error
+	Unmount(ctx context.Context, name string, force bool) error
 }
 
 // Config configures a Store.
@@ -67,6 +76,7 @@ type Config struct {
 type Store struct {
 	cfg    Config
 	change sync.Mutex                        // serializes claims and releases
+	replay sync.Mutex                        // serializes the mounts of Replay
 	all    atomic.Pointer[map[string]Record] // by replica; replaced, never modified
 }
 
@@ -150,16 +160,16 @@ func (s *Store) Claim(ctx context.Context, p Place) error {
 	if err := zfs.ValidateComponent(p.Replica); err != nil {
 		return err
 	}
+	earlier, known := s.records()[p.Replica]
+	p.Tree = cmp.Or(p.Tree, earlier.Tree)
 	found, err := s.examine(ctx, p)
+	if err == nil {
+		err = s.createParents(ctx, found.missing)
+	}
 	if err != nil {
 		return err
 	}
-	for _, parent := range found.missing {
-		if err := s.cfg.Engine.Create(ctx, parent, map[string]string{zfs.PropCanMount: "off"}, false); err != nil {
-			return err
-		}
-	}
-	earlier, known := s.records()[p.Replica]
+	p.Nested = p.Nested || len(s.enclosing(p, cmp.Or(p.Path, found.mountpoint))) > 0
 	next := Record{Place: p, GUID: found.guid, Found: found.mountpoint, Original: earlier.Original}
 	if !found.exists && earlier.Dataset == p.Dataset { // it is put aside, and will be made anew
 		next.Found = earlier.Found
@@ -186,7 +196,7 @@ func (s *Store) Recall(r Record) error {
 }
 
 // Release forgets a replica's place, and with it the rights to its dataset.
-func (s *Store) Release(_ context.Context, replica string) error {
+func (s *Store) Release(ctx context.Context, replica string) error {
 	s.change.Lock()
 	defer s.change.Unlock()
 	earlier, ok := s.records()[replica]
@@ -194,6 +204,7 @@ func (s *Store) Release(_ context.Context, replica string) error {
 		return nil
 	}
 	s.reseal(earlier, Record{})
+	defer s.dropParents(ctx, earlier)
 	return s.replace(replica, nil)
 }
 
@@ -232,23 +243,27 @@ func (s *Store) original(ctx context.Context, dataset string) (assignments []str
 
 const allowedFile = "allowed.json"
 
-// Allow records in dir that root lets tarn keep the dataset, mounted at mountpoint.
-func Allow(dir, dataset, mountpoint string) error {
+// Allow records in dir that root lets tarn keep the dataset, mounted at mountpoint. With tree that
+// includes all datasets and directories below them.
+func Allow(dir, dataset, mountpoint string, tree bool) error {
 	if err := zfs.ValidateDataset(dataset); err != nil {
 		return err
 	}
 	switch {
 	case !isClean(mountpoint):
 		return fmt.Errorf("%q is not an absolute path", mountpoint)
-	case IsSystemPath(mountpoint) && !allowable(mountpoint) || within(dir, mountpoint) || within(mountpoint, dir):
+	case IsSystemPath(mountpoint) && !Allowable(mountpoint) || within(dir, mountpoint) || within(mountpoint, dir):
 		return fmt.Errorf("the operating system or tarn needs %s: mount the dataset below /srv, /var/lib or /opt", mountpoint)
-	case path.Dir(dataset) == ".":
-		return fmt.Errorf("%s is a whole pool: name a dataset below it", dataset)
+	case path.Dir(dataset) == "." && !tree:
+		return fmt.Errorf("%s is a whole pool: name a dataset below it, or give -r", dataset)
 	}
 	file := filepath.Join(dir, allowedFile)
 	all, err := load[string](file)
 	if err != nil {
 		return err
+	}
+	if tree {
+		dataset += "/"
 	}
 	all[dataset] = mountpoint
 	if err := os.MkdirAll(dir, 0o700); err != nil {

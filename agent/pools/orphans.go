@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"tarn/agent/place"
 	"tarn/agent/replicate"
 	tarnv1 "tarn/proto/tarn/v1"
 	"tarn/zfs"
@@ -39,6 +40,7 @@ type Orphans struct {
 	Storage  replicate.Engine
 	Exports  replicate.Exporter
 	Targets  replicate.Targets // optional
+	Places   replicate.Places  // optional
 	Roots    map[string]string // the base dataset of each pool
 	Replicas Replicas
 	Wake     <-chan struct{}                    // triggers a sweep
@@ -221,6 +223,9 @@ func (o *Orphans) withdraw(ctx context.Context, d zfs.Dataset) error {
 	if err := o.stopUnits(ctx, d.User[markReplica].Value); err != nil {
 		return err
 	}
+	if tree := replicate.TreeOf(d); tree != "" && o.Places != nil {
+		_ = o.Places.Do(ctx, place.Clear, place.Place{Replica: d.User[markReplica].Value, Tree: tree}) // the unmount fails, too
+	}
 	return o.Storage.Unmount(ctx, d.Name, false)
 }
 
@@ -269,7 +274,7 @@ func (o *Orphans) withdrawAll(ctx context.Context, datasets []zfs.Dataset) error
 	var group errgroup.Group
 	var failed atomic.Int64
 	group.SetLimit(withdrawAtOnce)
-	for _, d := range datasets {
+	for _, d := range slices.Backward(datasets) { // in a tree, children first
 		group.Go(func() error {
 			err := o.withdraw(ctx, d)
 			if err != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 
 	"tarn/agent/place"
 	"tarn/zfs"
@@ -41,20 +42,25 @@ func (p Policy) checkHarmless(dataset string, assignments []string) error {
 // place handles the verbs that check, claim and release a place.
 func (s *Server) place(ctx context.Context, asked call) (a answer, err error) {
 	store := s.config.Policy.Places
-	if store == nil || len(asked.Args) != 3 {
+	if store == nil || len(asked.Args) != 3 && len(asked.Args) != 6 {
 		return a, fmt.Errorf("%w: a place is a replica, a path and a dataset", ErrRefused)
 	}
-	p := place.Place{Replica: asked.Args[0], Path: asked.Args[1], Dataset: asked.Args[2]}
+	args := append(slices.Clone(asked.Args), "", "", "")
+	p := place.Place{Replica: args[0], Path: args[1], Dataset: args[2], Tree: args[3], Nested: args[4] == "true"}
 	switch asked.Verb {
 	case verbPlaceCheck:
 		err = store.Check(ctx, p)
 	case verbPlaceClaim:
 		err = store.Claim(ctx, p)
+	case verbPlaceDo:
+		err = store.Do(ctx, place.Op(args[5]), p)
 	default:
 		err = store.Release(ctx, p.Replica)
 	}
 	if why, ok := errors.AsType[place.Refusal](err); ok {
-		s.log.Warn("place is refused", "dataset", p.Dataset, "path", p.Path, "err", why)
+		if asked.Verb != verbPlaceDo { // tasks mostly wait for each other
+			s.log.Warn("place is refused", "dataset", p.Dataset, "path", p.Path, "err", why)
+		}
 		return answer{Obstacle: why}, nil
 	}
 	return a, err
@@ -74,21 +80,30 @@ func (s *Server) screenFor(ctx context.Context, target string) func(zfs.StreamHe
 
 // Check has the helper call place.Store.Check.
 func (c Client) Check(ctx context.Context, p place.Place) error {
-	return c.place(ctx, verbPlaceCheck, p)
+	return c.place(ctx, verbPlaceCheck, "", p)
 }
 
 // Claim has the helper call place.Store.Claim.
 func (c Client) Claim(ctx context.Context, p place.Place) error {
-	return c.place(ctx, verbPlaceClaim, p)
+	return c.place(ctx, verbPlaceClaim, "", p)
 }
 
 // Release has the helper call place.Store.Release.
 func (c Client) Release(ctx context.Context, replica string) error {
-	return c.place(ctx, verbPlaceRelease, place.Place{Replica: replica})
+	return c.place(ctx, verbPlaceRelease, "", place.Place{Replica: replica})
 }
 
-func (c Client) place(ctx context.Context, verb string, p place.Place) error {
-	a, err := c.do(ctx, call{Verb: verb, Args: []string{p.Replica, p.Path, p.Dataset}})
+// Do has the helper call place.Store.Do.
+func (c Client) Do(ctx context.Context, op place.Op, p place.Place) error {
+	return c.place(ctx, verbPlaceDo, op, p)
+}
+
+func (c Client) place(ctx context.Context, verb string, op place.Op, p place.Place) error {
+	args := []string{p.Replica, p.Path, p.Dataset}
+	if p.Tree != "" || op != "" {
+		args = append(args, p.Tree, strconv.FormatBool(p.Nested), string(op))
+	}
+	a, err := c.do(ctx, call{Verb: verb, Args: args})
 	if a.Obstacle != "" {
 		return a.Obstacle
 	}

@@ -318,7 +318,7 @@ func (s *Server) service(ctx context.Context, asked call) (a answer, changes boo
 			return a, true, fmt.Errorf("%w: %w", ErrRefused, err)
 		}
 		return a, true, zfs.Unmount(asked.Args[0])
-	case verbPlaceCheck, verbPlaceClaim, verbPlaceRelease:
+	case verbPlaceCheck, verbPlaceClaim, verbPlaceRelease, verbPlaceDo:
 		a, err = s.place(ctx, asked)
 		return a, asked.Verb != verbPlaceCheck, err
 	case verbTargetStart, verbTargetStop:

@@ -38,7 +38,8 @@ const (
 	verbRenew    = "renew"    // no args; with Ends
 	verbFeatures = "features" // no args
 
-	verbPlaceCheck   = "place-check"   // args: replica, path, dataset
+	verbPlaceCheck   = "place-check"   // args: replica, path, dataset; in a tree also its id, nested, task
+	verbPlaceDo      = "place-do"      // the same
 	verbPlaceClaim   = "place-claim"   // the same
 	verbPlaceRelease = "place-release" // the same; only the replica counts
 
@@ -53,7 +54,7 @@ const (
 )
 
 // classes are the errors that keep their identity across the socket, by their name on the wire.
-var classes = map[string]error{"busy": zfs.ErrBusy, "not mounted": zfs.ErrNotMounted, "read-only": zfs.ErrReadOnly}
+var classes = map[string]error{"busy": zfs.ErrBusy, "not mounted": zfs.ErrNotMounted, "read-only": zfs.ErrReadOnly, "missing": zfs.ErrNotExist}
 
 // classOf returns the key of err in classes, or "".
 func classOf(err error) string {

@@ -66,6 +66,8 @@ const (
 	doExamineTail    kind = "examine another tool's snapshots"
 	doClearTail      kind = "remove another tool's snapshots"
 	doKeepStates     kind = "keep states as snapshots"
+	doMove           kind = "repeat a rename"
+	doReunite        kind = "take children back"
 )
 
 // action is the next thing to do. The fields that a kind does not need are zero.

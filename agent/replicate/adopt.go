@@ -259,7 +259,7 @@ func (w *Worker) restore(ctx context.Context, d zfs.Dataset) error {
 		}
 	}
 	for name, p := range d.User {
-		if p.Source != zfs.SourceLocal || !strings.HasPrefix(name, tarnMark) || name == markReplica {
+		if p.Source != zfs.SourceLocal || !strings.HasPrefix(name, tarnMark) || name == markReplica || name == Exclude {
 			continue
 		}
 		if err := w.cfg.Engine.Inherit(ctx, d.Name, name); err != nil {
@@ -291,6 +291,11 @@ func (w *Worker) restoreProps(ctx context.Context, d zfs.Dataset) error {
 	if stays {
 		delete(changed, zfs.PropMountpoint)
 	}
+	if TreeOf(d) != "" { // its quotas were never tarn's
+		isQuota := func(prop string) bool { return prop == zfs.PropQuota || prop == zfs.PropRefQuota }
+		maps.DeleteFunc(changed, func(prop, _ string) bool { return isQuota(prop) })
+		inherited = slices.DeleteFunc(inherited, isQuota)
+	}
 	if len(changed) > 0 {
 		if err := w.cfg.Engine.Set(ctx, d.Name, changed); err != nil {
 			return fmt.Errorf("put properties back: %w", err)
@@ -315,7 +320,7 @@ func (w *Worker) restoreProps(ctx context.Context, d zfs.Dataset) error {
 	if !before.mounted || before.path == "" && !stays { // zfs does not mount a legacy dataset
 		return nil
 	}
-	if err := w.cfg.Engine.Mount(ctx, d.Name); err != nil {
+	if err := w.mount(ctx, d.Name); err != nil {
 		return fmt.Errorf("mount what was mounted: %w", err)
 	}
 	return nil

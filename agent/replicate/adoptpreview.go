@@ -28,6 +28,9 @@ func Foresee(ctx context.Context, c Config, q *tarnv1.ManageQuestion) (*tarnv1.M
 	s := &state{l: layout{pool: c.Pool, base: c.Base}, a: &tarnv1.Assignment{
 		ManagedFrom: name, SizeGib: q.GetSizeGib(), Role: tarnv1.Role_ROLE_ACTIVE, Encrypted: q.GetEncrypted(), TakesOrphan: q.GetTakesOrphan(), Path: q.GetPath(),
 	}}
+	if q.GetTree() != nil {
+		s.a.GroupId = "preview"
+	}
 	if q.GetCreate() || q.GetInPlace() && !strings.HasPrefix(name, s.l.root()+"/") {
 		s.l.place = name
 	}
@@ -62,7 +65,7 @@ func foreseePlace(ctx context.Context, c Config, s *state, out *tarnv1.ManageFin
 	if out.GetObstacle() != "" {
 		return out, nil
 	}
-	err := c.Places.Check(ctx, place.Place{Dataset: s.l.place, Path: s.wantedPath()})
+	err := c.Places.Check(ctx, place.Place{Dataset: s.l.place, Path: s.wantedPath(), Tree: s.a.GetGroupId()})
 	if why, refused := errors.AsType[place.Refusal](err); refused {
 		out.Obstacle, err = why.Error(), nil
 	}

@@ -33,6 +33,9 @@ func (w *Worker) sealHead(ctx context.Context) error {
 // already names the snapshot from which rebase recreates the replica.
 func (w *Worker) putAside(ctx context.Context) error {
 	e, f := w.cfg.Engine, &w.s.f
+	if err := w.checkNoMembersBelow(ctx); err != nil {
+		return err
+	}
 	if f.ds.ResumeToken != "" {
 		if err := w.abort(ctx, f.ds, "diverged"); err != nil {
 			return fmt.Errorf("abort half a receive: %w", err)
@@ -132,6 +135,11 @@ func (w *Worker) rebase(ctx context.Context) error {
 // finishAside marks the dataset that was put aside as a divergent copy, which is kept until an
 // operator purges it.
 func (w *Worker) finishAside(ctx context.Context) error {
+	if w.s.inTree() && w.s.f.ds != nil && w.s.f.carrier == "" && !w.s.unclaimed() { // the facts do not list volumes
+		if err := w.reunite(ctx, w.s.f.moved.Name); err != nil {
+			return fmt.Errorf("take volumes back: %w", err)
+		}
+	}
 	if moved := *w.s.f.moved; local(moved, markWas) != "" || w.s.inPlace() { // mounted at the adopted path, it would hide the replica
 		if err := ignore(w.cfg.Engine.Inherit(ctx, moved.Name, zfs.PropMountpoint), zfs.ErrUnsupported); err != nil {
 			return fmt.Errorf("give up the replica's path: %w", err)

@@ -85,7 +85,10 @@ func (w *Worker) installStaging(ctx context.Context) error {
 		}
 	}
 	w.s.released = true // it was never mounted
-	return w.cfg.Engine.Rename(ctx, w.l.staging(), w.l.dataset())
+	if err := w.cfg.Engine.Rename(ctx, w.l.staging(), w.l.dataset()); err != nil || !w.s.inTree() || w.s.f.replaced() == "" {
+		return err
+	}
+	return w.reunite(ctx, w.s.f.replaced()) // the facts do not list volumes
 }
 
 // withOriginProps calls run with props plus the properties of the share from whose snapshot this

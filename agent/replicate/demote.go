@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"tarn/agent/naming"
+	"tarn/agent/place"
 )
 
 // finalSnapshot takes and holds the snapshot that ends an owner's epoch and contains everything
@@ -48,18 +49,25 @@ func (w *Worker) readLog(ctx context.Context) error {
 		}
 		return nil
 	}
-	if err := w.cfg.Engine.Mount(ctx, name); err != nil {
-		return fmt.Errorf("mount, to have the intent log read: %w", err)
-	}
-	w.s.opened, w.s.released = true, false
-	if err := w.cfg.Engine.Unmount(ctx, name, false); err != nil {
+	if err := w.mountOnce(ctx, name); err != nil {
 		return err
 	}
-	w.s.released = true
+	w.s.opened, w.s.released = true, true
 	d, err := w.cfg.Engine.Dataset(ctx, name)
 	if err != nil {
 		return fmt.Errorf("look at dataset: %w", err)
 	}
 	w.s.f.ds = &d
 	return nil
+}
+
+func (w *Worker) mountOnce(ctx context.Context, name string) error {
+	if w.s.inTree() {
+		return w.inTurn(ctx, place.Replay)
+	}
+	if err := w.cfg.Engine.Mount(ctx, name); err != nil {
+		return fmt.Errorf("mount, to have the intent log read: %w", err)
+	}
+	w.s.opened, w.s.released = true, false
+	return w.cfg.Engine.Unmount(ctx, name, false)
 }

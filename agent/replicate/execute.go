@@ -95,6 +95,10 @@ func (w *Worker) transform(ctx context.Context, a action) error {
 		return err
 	case doDropStaging:
 		return w.dropStaging(ctx)
+	case doMove:
+		return w.moveInTree(ctx)
+	case doReunite:
+		return w.reunite(ctx, w.s.f.carrier)
 	case doGone:
 		return w.finish(ctx)
 	}
@@ -109,6 +113,9 @@ func (w *Worker) manage(ctx context.Context, a action) error {
 	case doRecord:
 		return w.recordFormer(ctx)
 	case doFree:
+		if err := w.clearBelow(ctx); err != nil {
+			return err
+		}
 		if err := w.cfg.Engine.Unmount(ctx, w.s.f.former.ds.Name, false); err != nil {
 			return err
 		}
@@ -144,7 +151,7 @@ func (w *Worker) change(ctx context.Context, a action) error {
 	ds, name := w.s.f.ds, w.l.dataset()
 	switch a.kind {
 	case doMount:
-		if err := w.cfg.Engine.Mount(ctx, name); err != nil {
+		if err := w.mount(ctx, name); err != nil {
 			return err
 		}
 		ds.Mounted, w.s.released, w.s.opened, w.s.f.astray = true, false, true, false
@@ -204,6 +211,9 @@ func (w *Worker) mark(ctx context.Context, m marks) error {
 // forces: it waits for its writers, whose data must not be lost.
 func (w *Worker) unmount(ctx context.Context, name string) error {
 	if err := w.stopTarget(ctx); err != nil {
+		return err
+	}
+	if err := w.clearBelow(ctx); err != nil {
 		return err
 	}
 	f, role := w.failures[doUnmount], w.s.a.GetRole()

@@ -17,6 +17,11 @@ func (w *Worker) expose(ctx context.Context, a action) error {
 	if w.s.f.ds != nil {
 		mountpoint = w.s.f.ds.Mountpoint
 	}
+	if a.kind == doExport {
+		if err := w.awaitTreeForExport(ctx); err != nil {
+			return err
+		}
+	}
 	w.s.export = nil
 	if a.kind == doUnexport {
 		if err := w.unexport(ctx, mountpoint); err != nil {

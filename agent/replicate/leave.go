@@ -39,8 +39,14 @@ func PlanLeave(ctx context.Context, e Engine, pool string) (all []Leaving, aside
 		taken[d.Name] = true
 	}
 	// Sort parents before their children. If two datasets had the same name, the later epoch gets it.
+	future := func(d zfs.Dataset) string {
+		if local(d, markPlace) != "" {
+			return d.Name
+		}
+		return local(d, markFrom)
+	}
 	slices.SortStableFunc(list, func(a, b zfs.Dataset) int {
-		return cmp.Or(strings.Compare(local(a, markFrom), local(b, markFrom)), cmp.Compare(marksOf(b).epoch, marksOf(a).epoch))
+		return cmp.Or(strings.Compare(future(a), future(b)), cmp.Compare(marksOf(b).epoch, marksOf(a).epoch))
 	})
 	for _, d := range list {
 		m, from := marksOf(d), local(d, markFrom)

@@ -28,8 +28,11 @@ func refuseManaging(u unmanageable) action {
 // once: if the replica has been available, a missing dataset is an error, and an adopted dataset that
 // was put aside is replaced like any other.
 func (s *state) mustAdopt() bool {
-	return s.a.GetManagedFrom() != "" && !s.a.GetEstablished() && s.f.ds == nil && len(s.f.asides) == 0
+	return s.a.GetManagedFrom() != "" && !s.a.GetEstablished() && s.f.ds == nil && len(s.f.asides) == 0 && !s.newCopy()
 }
+
+// newCopy reports whether the copy of a member finds no dataset to adopt, so that it is sent in full.
+func (s *state) newCopy() bool { return s.isMember() && s.following() && s.f.former == nil }
 
 // marked reports whether m belongs to this replica, including marks that restore is removing.
 func (s *state) marked(m marks) bool {
@@ -87,13 +90,15 @@ func (s *state) adoptionObstacle() unmanageable {
 		return unfitf("dataset %s contains %s, where tarn keeps its own: adopt one that does not", d.Name, root)
 	case f.marks.replica != "" && !s.marked(f.marks) && !s.adoptsOrphan():
 		return unfitf("dataset %s carries the marks of replica %s: unmanage that one, or remove its tarn: properties", d.Name, f.marks.replica)
+	case s.isMember() && s.following() && Excluded(*d):
+		return unfitf("dataset %s has %s=on, and tarn leaves it alone: exclude its namesake on the active host, too, or rename one of them", d.Name, Exclude)
 	case f.volume:
 		return unfitf("%s is no file system: tarn shares file systems, volumes it leaves alone", d.Name)
-	case f.below != "":
-		return unfitf("dataset %s has others below it, %s for one: adopt each by itself, or move them away", d.Name, f.below)
+	case f.below != "" && !s.inTree():
+		return unfitf("dataset %s has others below it, %s for one: `tarn replicate -r` takes the whole tree", d.Name, f.below)
 	case strings.HasPrefix(d.Origin, root+"/"):
 		return unfitf("dataset %s is a clone of %s, which is a share's own: make a share of that snapshot instead (tarn share create --snapshot), or adopt a copy (zfs send | zfs receive)", d.Name, d.Origin)
-	case d.Origin != "":
+	case d.Origin != "" && !s.inTree():
 		return unfitf("dataset %s is a clone of %s: promote it first (zfs promote)", d.Name, d.Origin)
 	case legacyMount(*d) && (!s.inPlace() || s.a.GetPath() == ""):
 		return unfitf("dataset %s is mounted from /etc/fstab or by hand (mountpoint=legacy): unmount it (umount) and take it out of there", d.Name)

@@ -30,7 +30,11 @@ func (s *state) misplaced() bool {
 	if d == nil || d.Mounted || d.Mountpoint == "" {
 		return d != nil && !d.Mounted
 	}
+	// The copy of a member gets its path at its promotion, so that it can go on inheriting it through renames.
 	want := s.formerPath()
+	if s.isMember() && s.following() {
+		want = ""
+	}
 	return !s.pathTried && want != "" && want != d.Mountpoint
 }
 

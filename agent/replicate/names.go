@@ -37,7 +37,13 @@ const (
 	markReceived = "tarn:received"
 	// markPlace is the agent's base, on a dataset in place. Several agents may share a pool.
 	markPlace = "tarn:place"
+	// markTree is the id of the share group, on a dataset in place.
+	markTree = "tarn:tree"
 )
+
+// Exclude is the user property with which people keep a dataset out of a share group (on), or take it in
+// against a pattern (off). It is inherited, and is no mark.
+const Exclude = "tarn:exclude"
 
 // Marks of an adopted dataset.
 const (
@@ -52,7 +58,7 @@ const (
 // Marks returns the names of the user properties that this package reads.
 func Marks() []string {
 	return []string{markShare, markReplica, markRole, markEpoch, markOp, markPeers, markSince, markFrom, markWas, markBase, markFlags, markRoot,
-		markReceived, markPlace, properties.Mark}
+		markReceived, markPlace, markTree, Exclude, properties.Mark}
 }
 
 // Values of tarn:role.

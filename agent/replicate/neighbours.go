@@ -29,7 +29,7 @@ func (w *Worker) tracked() (t cadence.Tracked, ok bool) {
 	}
 	for _, s := range a.GetSnapshots() {
 		if s.GetGuid() == 0 && s.GetManagedFrom() == "" {
-			t.Wanted = append(t.Wanted, naming.UserPrefix+s.GetSnapshotId())
+			t.Wanted = append(t.Wanted, cadence.Wanted{Name: naming.UserPrefix + s.GetSnapshotId(), Set: s.GetGroupSnapshotId(), Size: int(s.GetGroupSize())})
 		}
 	}
 	return t, true

@@ -26,6 +26,7 @@ type Places interface {
 	Check(ctx context.Context, p place.Place) error
 	Claim(ctx context.Context, p place.Place) error
 	Release(ctx context.Context, replica string) error
+	Do(ctx context.Context, op place.Op, p place.Place) error
 }
 
 // placement is the state of the claim of a replica in place.
@@ -114,7 +115,7 @@ func (s *state) claimDue() bool {
 // mountpoint, and the error is reported.
 func (w *Worker) claim(ctx context.Context) error {
 	s := &w.s
-	p := place.Place{Replica: w.l.replica, Dataset: w.l.place, Path: s.wantedPath()}
+	p := place.Place{Replica: w.l.replica, Dataset: w.l.place, Path: s.wantedPath(), Tree: s.a.GetGroupId(), Nested: strings.Contains(s.a.GetMemberName(), "/")}
 	next := placement{granted: true, wanted: p.Path, found: s.placed().Mountpoint, guid: s.placed().GUID, arrived: s.place.arrived}
 	refused := w.cfg.Places.Claim(ctx, p)
 	if _, taken := errors.AsType[place.Refusal](refused); refused != nil && (!taken || s.f.ds == nil) {
@@ -141,13 +142,17 @@ func (s *state) offPath() bool {
 // placeProps returns the properties that a new dataset in place needs, because it inherits nothing from
 // the base. It returns none for other replicas.
 func (w *Worker) placeProps() map[string]string {
-	switch {
-	case !w.s.inPlace():
+	if !w.s.inPlace() {
 		return nil
-	case w.cfg.Lacks.MountProperties:
-		return map[string]string{markPlace: w.l.base}
 	}
-	return map[string]string{markPlace: w.l.base, zfs.PropSetuid: off, zfs.PropDevices: off, propShareNFS: off, propShareSMB: off}
+	props := map[string]string{markPlace: w.l.base}
+	if w.s.inTree() {
+		props[markTree] = w.s.a.GetGroupId()
+	}
+	if !w.cfg.Lacks.MountProperties {
+		maps.Copy(props, map[string]string{zfs.PropSetuid: off, zfs.PropDevices: off, propShareNFS: off, propShareSMB: off})
+	}
+	return props
 }
 
 // adoptInPlace completes an adoption without a rename. An active replica stays mounted and writable.

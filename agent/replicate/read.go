@@ -124,6 +124,9 @@ type renamedAway struct{ now, name string }
 
 // Error implements error.
 func (r renamedAway) Error() string {
+	if strings.Contains(r.now, "/"+divergentDir+"/") {
+		return "the replica's dataset was put aside with its parent, as " + r.now + ", and waits until the parent has been copied anew"
+	}
 	return fmt.Sprintf("the replica's dataset was renamed to %s: rename it back with `zfs rename %s %s`, "+
 		"or, to go on without it, take tarn's mark off with `zfs inherit %s %s`", r.now, r.now, r.name, markReplica, r.now)
 }
@@ -132,7 +135,7 @@ func (r renamedAway) Error() string {
 // f.away to that name. It searches only if the dataset existed before: once, and then again as long as
 // the search succeeds.
 func (w *Worker) findRenamed(ctx context.Context, l layout, f *facts) error {
-	if !w.seek || w.s.a.GetRole() == tarnv1.Role_ROLE_DELETING {
+	if !w.seek || w.s.a.GetRole() == tarnv1.Role_ROLE_DELETING && !w.s.inTree() {
 		return nil
 	}
 	list, err := w.cfg.Engine.Datasets(ctx, l.pool)
@@ -147,12 +150,12 @@ func (w *Worker) findRenamed(ctx context.Context, l layout, f *facts) error {
 }
 
 // isRenamed reports whether d is the replica's dataset under another name. Staging datasets and
-// divergent copies have the same marks, but do not count.
+// divergent copies have the same marks, but do not count. A member that was put aside with its parent does.
 func isRenamed(d zfs.Dataset, l layout) bool {
 	m := marksOf(d)
 	dir := path.Dir(d.Name)
 	return d.Name != l.dataset() && m.replica == l.replica && m.share == l.share && m.role != roleDivergent && m.role != "" &&
-		!strings.HasPrefix(dir+"/", l.divergents()+"/") && !strings.HasPrefix(dir+"/", path.Dir(l.staging())+"/")
+		dir != l.divergents() && !strings.HasPrefix(dir+"/", path.Dir(l.staging())+"/")
 }
 
 func (w *Worker) dataset(ctx context.Context, name string) (*zfs.Dataset, error) {
@@ -223,6 +226,9 @@ func (w *Worker) readAsides(ctx context.Context, l layout, f *facts) error {
 	}
 	for _, d := range list {
 		m := marksOf(d)
+		if above := path.Dir(d.Name); path.Dir(above) == l.divergents() && strings.HasPrefix(path.Base(above), l.replica+"-") {
+			f.carrier = above
+		}
 		if !strings.HasPrefix(path.Base(d.Name), l.replica+"-") || m.replica != l.replica {
 			continue
 		}

@@ -37,7 +37,7 @@ func (w *Worker) observation() *tarnv1.ReplicaReport {
 		Ready: w.ready(), Exports: w.paths, RuleErrors: w.ruleErrs, Gone: w.s.gone, DirtyBytes: -1,
 		ResyncGeneration: w.resync.done, Error: w.problem(), DivergentCopies: copies(f.asides),
 		Snapshots: w.snapshots(), AppliedAccessRevision: w.accessRevision(), InUse: w.use,
-		DifferingProperties: w.s.differing(), EarlyPruning: w.early.current(time.Now()), MovedTo: w.movedTo(),
+		DifferingProperties: w.s.differing(), EarlyPruning: w.early.current(time.Now()), MovedTo: w.movedTo(), Tree: w.survey(),
 	}
 	if f.ds != nil && !w.s.gone && (w.s.own() || !w.s.inPlace()) {
 		w.describe(r)
@@ -235,7 +235,7 @@ func (w *Worker) problem() *tarnv1.ReplicaError {
 	case w.key.misfit != nil:
 		return w.keyReport()
 	default:
-		return cmp.Or(w.childReport(), w.propertiesReport())
+		return cmp.Or(w.treeReport(), w.childReport(), w.propertiesReport())
 	}
 	code, sentence := explain(of, worst.err)
 	if code == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_OUT_OF_SPACE {
@@ -275,7 +275,7 @@ func (w *Worker) child() string {
 // is none.
 func (w *Worker) childReport() *tarnv1.ReplicaError {
 	below := w.child()
-	if below == "" {
+	if below == "" || w.s.inTree() {
 		return nil
 	}
 	out := path.Join(w.l.pool, path.Base(below))

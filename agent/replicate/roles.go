@@ -79,6 +79,9 @@ func serveRules(s *state) []rule {
 // needsResize reports whether the quota differs from the assigned size, unless ZFS has already rejected
 // that size.
 func (s *state) needsResize() bool {
+	if s.inTree() { // its quotas are its user's
+		return false
+	}
 	if s.a.GetNoQuota() {
 		return s.f.ds.RefQuota != 0 || s.f.ds.Quota != 0
 	}
@@ -187,7 +190,9 @@ func followRules(s *state) []rule {
 	differs := len(s.differing()) > 0
 	show := s.readable() && !s.locked() && !differs && !s.unclaimed() && !s.offPath()
 	return []rule{
-		may(s.f.ds.Quota != 0 || s.f.ds.RefQuota != 0, do(doQuota)),
+		may(!s.inTree() && (s.f.ds.Quota != 0 || s.f.ds.RefQuota != 0), do(doQuota)),
+		may(s.a.GetWantedDataset() != "" && s.open(), do(doUnmount)),
+		may(s.mustMove(), do(doMove)),
 		may(s.locked() && s.keyErr == nil, do(doLoadKey)),
 		// Otherwise clients would see the directory underneath the mountpoint.
 		may(s.reachable() && !s.f.ds.Mounted || s.exportedElsewhere(), do(doUnexport)),
@@ -260,6 +265,7 @@ func deleteRules(s *state) []rule {
 	return []rule{
 		must(f.moved != nil, do(doFinishAside)),
 		must(f.ds == nil && s.exposed(), do(doUnexport)),
+		must(f.away != "", refuse(tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING, renamedAway{f.away, s.l.dataset()})),
 		must(mine && s.unclaimed(), do(doClaim)),
 		must(mine && s.reachable(), do(doUnexport)),
 		must(mine && f.ds.Mounted, do(doUnmount)),

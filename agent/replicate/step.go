@@ -52,6 +52,7 @@ func rebaseRules(s *state) []rule {
 		must(f.moved != nil && f.ds == nil && s.unclaimed(), do(doClaim)),
 		must(f.moved != nil && f.ds == nil && f.common() != 0, do(doRebase)),
 		must(cloneOf, do(doPromote)),
+		may(f.carrier != "" && f.ds != nil && s.own() && s.inTree() && !s.unclaimed(), do(doReunite)),
 		must(f.moved != nil, do(doFinishAside)),
 	}
 }

@@ -3,6 +3,7 @@ package replicate
 import (
 	"context"
 
+	"tarn/agent/place"
 	tarnv1 "tarn/proto/tarn/v1"
 )
 
@@ -43,6 +44,11 @@ func (s *state) targetMustStop() bool {
 
 func (w *Worker) startTarget(ctx context.Context) error {
 	name := w.s.wantedTarget()
+	if w.s.a.GetTree() != nil {
+		if err := w.inTurn(ctx, place.AwaitMounts); err != nil {
+			return err
+		}
+	}
 	w.s.target = target{present: true}
 	err := w.cfg.Targets.Start(ctx, w.cfg.ReplicaID, name)
 	if err == nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -137,6 +138,7 @@ type Worker struct {
 
 	pruner  *retention.Pruner
 	catalog catalog.Catalog
+	tree    atomic.Pointer[surveyed]
 
 	mu        sync.Mutex
 	assigned  *tarnv1.Assignment

@@ -47,7 +47,7 @@ func mayBeEmpty() map[string]string {
 		"CreateUser.project_id": "an operator", "TestPolicy.project_id": "in no project", "CreateJoinToken.project_id": "a machine", "CreateJoinToken.node_id": "a new identity",
 		"CancelPromotion.op_id": any, "GetPromotion.share_id": any, "GetDivergentCopy.host_id": any, "PurgeDivergentCopy.host_id": any,
 
-		"ListShares.share_type_id": all, "ListShares.snapshot_id": all, "ListReplicas.share_id": all,
+		"ListShares.group_id": all, "ListShares.share_type_id": all, "ListShares.snapshot_id": all, "ListReplicas.share_id": all,
 		"ListDivergentCopies.share_id": all, "ListDivergentCopies.replica_id": all, "ListUnknownReplicas.share_id": all,
 		"ListSnapshots.share_id": all, "ListSnapshotInstances.snapshot_id": all, "ListSnapshotInstances.share_id": all,
 		"ListMessages.resource_id": all, "ListMessages.action_id": all, "ListMessages.detail_id": all, "ListEvents.share_id": all,

@@ -65,8 +65,14 @@ func planManaged(v *raftfsm.View, who gate.Caller, req *tarnv1.ManageShareReques
 			return nil, nil, err
 		}
 	}
-	share.InPlace, share.Path = req.GetInPlace(), req.GetPath()
+	share.InPlace, share.Path, share.Tree = req.GetInPlace(), req.GetPath(), req.GetTree()
 	replica := &tarnv1.Replica{Id: newID(), ManagedFrom: req.GetDataset()}
+	if req.GetTree().GetContainer() {
+		share.InPlace, share.Path, share.SizeGib, replica.ManagedFrom, replica.Container = false, "", 1, "", req.GetDataset()
+	}
+	if refusal := raftfsm.CheckGroupSpecs(specs.ReplicationType, share); refusal != nil && share.GetTree() != nil {
+		return nil, nil, refusal
+	}
 	cmd := &raftv1.Command{Verb: &raftv1.Command_CreateShare{CreateShare: &raftv1.CreateShare{Share: share, Replica: replica}}}
 	return cmd, &schedule.Request{
 		ShareProto: share.GetShareProto(), ExtraSpecs: share.GetExtraSpecs(), ReplicationType: specs.ReplicationType,

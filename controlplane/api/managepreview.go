@@ -29,7 +29,7 @@ func (s *shares) ManageSharePreview(ctx context.Context, req *tarnv1.ManageShare
 	}
 	out, err := s.previewAdoption(ctx, v, cmd.GetCreateShare().GetReplica(), wanted, &tarnv1.ManageQuestion{
 		Dataset: m.GetDataset(), SizeGib: m.GetSizeGib(), Encrypted: extraspec.Encrypted(wanted.ExtraSpecs),
-		InPlace: m.GetInPlace() && v.CommandVersion() >= raftfsm.Version8,
+		InPlace: m.GetInPlace() && v.CommandVersion() >= raftfsm.Version8, Tree: m.GetTree(),
 	}, req.GetMaxWait())
 	found := out.GetFinding()
 	if found != nil && req.GetOwnPaths() && found.GetPath() == found.GetMountpoint() {
@@ -38,6 +38,9 @@ func (s *shares) ManageSharePreview(ctx context.Context, req *tarnv1.ManageShare
 	q := &tarnv1.ManageQuestion{
 		Dataset: cmp.Or(req.GetNewCopy(), req.GetNamedCopy()), Create: req.GetNewCopy() != "", Secondary: true,
 		Encrypted: extraspec.Encrypted(wanted.ExtraSpecs), InPlace: found.GetInPlace(), Path: found.GetPath(),
+	}
+	if m.GetTree() != nil {
+		q.Tree = &tarnv1.Tree{Container: found.GetContainer()}
 	}
 	if q.GetDataset() == "" {
 		q.CopyOf = found.GetGuids()
@@ -81,6 +84,7 @@ func (s *replicas) ManageReplicaPreview(ctx context.Context, req *tarnv1.ManageR
 	share, _ := v.Share(req.GetShareId())
 	question := &tarnv1.ManageQuestion{
 		Dataset: req.GetFromDataset(), Secondary: true, Encrypted: extraspec.Encrypted(wanted.ExtraSpecs), InPlace: share.GetInPlace(), Path: share.GetPath(),
+		Tree: share.GetTree(),
 	}
 	out, err := s.previewAdoption(ctx, v, cmd.GetCreateReplica().GetReplica(), wanted, question, req.GetMaxWait())
 	if err != nil || out.GetFinding().GetObstacle() != "" {
@@ -109,7 +113,7 @@ func (c *core) previewAdoption(ctx context.Context, v *raftfsm.View, r *tarnv1.R
 		return nil, err
 	}
 	for other := range v.ReplicasOnHost(chosen.HostID) {
-		if other.GetManagedFrom() == r.GetManagedFrom() && other.GetLaunchedAt() == nil {
+		if r.GetManagedFrom() != "" && other.GetManagedFrom() == r.GetManagedFrom() && other.GetLaunchedAt() == nil {
 			return nil, gate.Refused("dataset", "is being adopted as replica %s", other.GetId())
 		}
 	}

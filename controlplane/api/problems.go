@@ -47,6 +47,12 @@ type finding struct {
 }
 
 func (t *tally) addProblem(f finding, format string, args ...any) {
+	if once := (groupProblem{t.group, f.kind}); t.group != "" {
+		if t.told[once] {
+			return
+		}
+		t.told[once] = true
+	}
 	t.problems.Add(&tarnv1.Problem{Kind: f.kind, Resource: f.about, Since: f.since, Command: f.command, ErrorCode: f.code}, format, args...)
 }
 

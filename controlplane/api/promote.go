@@ -58,7 +58,8 @@ func (s *replicas) PromoteReplica(ctx context.Context, req *tarnv1.PromoteReplic
 
 // checkPromotion makes the checks that need the hosts' reports. The state machine makes the others.
 func (s *replicas) checkPromotion(v *raftfsm.View, who gate.Caller, share *tarnv1.Share, target *tarnv1.Replica, req *tarnv1.PromoteReplicaRequest) error {
-	return errors.Join(s.checkOwnerResponds(v, who, share, target, req), s.checkKey(who, share, target), s.checkTarget(target, req.GetForce()), s.checkConsent(v, share, target, req))
+	return errors.Join(s.checkOwnerResponds(v, who, share, target, req), s.checkKey(who, share, target), s.checkTarget(target, req.GetForce()), s.checkConsent(v, share, target, req),
+		s.checkMembers(v, who, share, target, req.GetForce()))
 }
 
 // alreadyActive returns the response to a promotion of the replica that is already active: a success

@@ -69,7 +69,7 @@ func (s *replicas) GetPromotion(ctx context.Context, req *tarnv1.GetPromotionReq
 	}
 	for share := range searchedShares(v, who, req.GetShareId()) {
 		for _, p := range slices.Backward(share.GetPromotions()) {
-			if p.GetOpId() == req.GetOpId() {
+			if p.GetOpId() == req.GetOpId() && (req.GetShareId() != "" || !raftfsm.IsMember(share)) {
 				return s.promotionWithWait(v, who, share, p), nil
 			}
 		}

@@ -17,6 +17,7 @@ import (
 
 func redactShare(v *raftfsm.View, who gate.Caller, s *tarnv1.Share) *tarnv1.Share {
 	out := v.ExpandShare(s)
+	out.Members = int32(len(v.MembersOf(s)))
 	out.ExportLocations = visibleLocations(who, out.GetExportLocations())
 	if !who.IsOperator() {
 		out.Host, out.ShareServerId, out.Path = "", "", ""
@@ -42,7 +43,12 @@ func redactShare(v *raftfsm.View, who gate.Caller, s *tarnv1.Share) *tarnv1.Shar
 }
 
 func (c *core) replicaWithObservation(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica) *tarnv1.Replica {
-	return redactReplica(v, who, r, c.observation(v, who, r, time.Now()))
+	now := time.Now()
+	out := redactReplica(v, who, r, c.observation(v, who, r, now))
+	if share, _ := v.Share(r.GetShareId()); share.GetTree() != nil && share.GetFencing().GetOwnerReplicaId() != r.GetId() {
+		c.addWorstMember(v, share, r, out, now)
+	}
+	return out
 }
 
 func redactReplica(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica, observed *tarnv1.ReplicaObservation) *tarnv1.Replica {
@@ -58,6 +64,7 @@ func redactReplica(v *raftfsm.View, who gate.Caller, r *tarnv1.Replica, observed
 // hideHost clears all fields of r that name hosts, pools or datasets.
 func hideHost(r *tarnv1.Replica) {
 	r.Host, r.HostId, r.Pool, r.ManagedFrom, r.Dataset = "", "", "", "", ""
+	r.Container, r.WantedDataset = "", ""
 	if r.GetShareServer() != nil {
 		r.ShareServer.Id = ""
 	}
@@ -113,6 +120,7 @@ func redactRule(v *raftfsm.View, who gate.Caller, r *tarnv1.AccessRule) *tarnv1.
 
 func redactSnapshot(v *raftfsm.View, who gate.Caller, snap *tarnv1.Snapshot) *tarnv1.Snapshot {
 	out := v.ExpandSnapshot(snap)
+	out.Status = snapshotOfAll(v, snap, out.GetStatus())
 	// As in Manila, the snapshot of a replicated share has no location of its own.
 	if share, _ := v.Share(snap.GetShareId()); who.IsOperator() && share.GetReplicationType() == tarnv1.ReplicationType_REPLICATION_TYPE_UNSPECIFIED {
 		i, _ := v.InstanceOn(snap.GetId(), share.GetFencing().GetOwnerReplicaId())

@@ -57,6 +57,9 @@ func planReplica(v *raftfsm.View, who gate.Caller, req *tarnv1.CreateReplicaRequ
 		return nil, nil, err
 	}
 	verb := &raftv1.CreateReplica{Replica: requestedReplica(req), SnapshotInstanceIds: instanceIDs(v, share.GetId()), Replaces: req.GetReplaces()}
+	if share.GetTree().GetContainer() {
+		verb.Replica.Container, verb.Replica.Dataset, verb.Replica.ManagedFrom = cmp.Or(req.GetDataset(), req.GetFromDataset()), "", ""
+	}
 	if raftfsm.Mirrored(share) {
 		if req.GetFromDataset() != "" {
 			return nil, nil, raftfsm.NotForMirror(share, "from_dataset", "manage")
@@ -151,7 +154,7 @@ func (s *replicas) ListReplicas(ctx context.Context, req *tarnv1.ListReplicasReq
 		return nil, err
 	}
 	order := func(r *tarnv1.Replica) gate.Cursor { return byTime(r.GetCreatedAt(), r.GetId()) }
-	found, next, total := page(replicasIn(v, who, req), replicaFilter(who, req), order,
+	found, next, total := page(replicasIn(v, who, req), replicaFilter(v, who, req), order,
 		window{limit: req.GetLimit(), token: req.GetPageToken()})
 	out := &tarnv1.ListReplicasResponse{NextPageToken: next, Total: total}
 	for _, r := range found {
@@ -180,8 +183,14 @@ func replicasIn(v *raftfsm.View, who gate.Caller, req *tarnv1.ListReplicasReques
 	}
 }
 
-func replicaFilter(who gate.Caller, req *tarnv1.ListReplicasRequest) func(*tarnv1.Replica) bool {
+// replicaFilter leaves out the replicas of a group's members, unless the request names the member.
+func replicaFilter(v *raftfsm.View, who gate.Caller, req *tarnv1.ListReplicasRequest) func(*tarnv1.Replica) bool {
 	return func(r *tarnv1.Replica) bool {
+		if r.GetDataset() != "" && req.GetShareId() == "" {
+			if share, _ := v.Share(r.GetShareId()); raftfsm.IsMember(share) {
+				return false
+			}
+		}
 		return who.MayWrite(r.GetProjectId()) &&
 			onHost(r.GetHost(), r.GetHostId(), req.GetHost()) &&
 			(req.GetReplicaState() == 0 || req.GetReplicaState() == raftfsm.ShownState(r)) &&

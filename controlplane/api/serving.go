@@ -27,7 +27,7 @@ func Serving(policy reconcile.Policy, v *raftfsm.View, soft *observe.State, leas
 	// This snapshot is as large as the cluster, and is needed only for shares that no replica may
 	// write.
 	heard := sync.OnceValue(func() *observe.Snapshot { return soft.Snapshot(now, leases) })
-	return func(share *tarnv1.Share) *tarnv1.Serving {
+	return servingAll(v, func(share *tarnv1.Share) *tarnv1.Serving {
 		o := reconcile.Owner{Now: now}
 		if r, ok := v.Replica(servingReplica(share, v, soft, now)); ok {
 			o.Replica, o.Heard, o.LeaseExpired = r, soft.Contact(r), leases.Expired(r.GetHostId(), wait, now)
@@ -39,7 +39,7 @@ func Serving(policy reconcile.Policy, v *raftfsm.View, soft *observe.State, leas
 			o.Waits = reconcile.WaitingFor(policy, v, heard(), share, detail)
 		}
 		return reconcile.Served(share, o)
-	}
+	})
 }
 
 // servingReplica returns the id of the replica that decides whether a share is served: its owner, or,

@@ -76,6 +76,9 @@ func shareFilter(v *raftfsm.View, req *tarnv1.ListSharesRequest) func(*tarnv1.Sh
 			!containsPairs(s.GetMetadata(), req.GetMetadata()) {
 			return false
 		}
+		if !matches(req.GetGroupId(), s.GetGroupId()) || raftfsm.IsMember(s) && req.GetGroupId()+req.GetName() == "" {
+			return false
+		}
 		if !projected {
 			return true
 		}

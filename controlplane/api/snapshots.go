@@ -101,7 +101,7 @@ func snapshotsIn(v *raftfsm.View, who gate.Caller, req *tarnv1.ListSnapshotsRequ
 
 func snapshotFilter(v *raftfsm.View, who gate.Caller, req *tarnv1.ListSnapshotsRequest) func(*tarnv1.Snapshot) bool {
 	return func(snap *tarnv1.Snapshot) bool {
-		return who.MayWrite(snap.GetProjectId()) && matches(req.GetName(), snap.GetName()) &&
+		return who.MayWrite(snap.GetProjectId()) && matches(req.GetName(), snap.GetName()) && (req.GetShareId() != "" || !raftfsm.IsMemberSnapshot(snap)) &&
 			(req.GetStatus() == 0 || req.GetStatus() == v.ExpandSnapshot(snap).GetStatus())
 	}
 }

@@ -83,7 +83,7 @@ func (s *shareTypes) ApplyShareTypePreview(ctx context.Context, req *tarnv1.Appl
 		return nil, err
 	}
 	out := &tarnv1.ApplyShareTypePreviewResponse{}
-	all := func(*tarnv1.Share) bool { return true }
+	all := func(share *tarnv1.Share) bool { return !raftfsm.IsMember(share) } // members follow their group
 	order := func(share *tarnv1.Share) gate.Cursor { return byTime(share.GetCreatedAt(), share.GetId()) }
 	var found []*tarnv1.Share
 	found, out.NextPageToken, out.Shares = page(v.SharesOfType(kind.GetId()), all, order, window{limit: req.GetLimit(), token: req.GetPageToken()})

@@ -37,7 +37,7 @@ func (c *core) newTally(v *raftfsm.View, who gate.Caller) *tally {
 		ClusterId: c.ClusterID, LeaderId: leader, LeaderAddress: addr, Term: term,
 		AppliedIndex: v.Index(), AnsweredBy: c.NodeID, Version: c.Version,
 	}
-	t := &tally{core: c, view: v, out: out, who: who, now: time.Now(), leads: c.checkLeading() == nil, serving: c.serving(v, who), unserved: unserved{}}
+	t := &tally{core: c, view: v, out: out, who: who, now: time.Now(), leads: c.checkLeading() == nil, serving: c.serving(v, who), unserved: unserved{}, told: map[groupProblem]bool{}}
 	t.heard = sync.OnceValue(func() *observe.Snapshot { return c.Soft.Snapshot(t.now, c.Leases) })
 	t.shortfall = sync.OnceValue(func() func(*tarnv1.Share) error { return reconcile.Shortfalls(v, t.heard()) })
 	return t
@@ -78,10 +78,17 @@ type tally struct {
 	shortfall func() func(*tarnv1.Share) error
 	problems  problem.List
 	unserved  unserved
+	// group is that of the share that is being checked, and told has the groups' problems so far.
+	group string
+	told  map[groupProblem]bool
 }
 
 func (t *tally) checkShares(all iter.Seq[*tarnv1.Share]) {
 	for s := range all {
+		if t.group = s.GetGroupId(); raftfsm.IsMember(s) {
+			t.checkMember(s)
+			continue
+		}
 		replicas, serving := t.view.ReplicasOfShare(s.GetId()), t.serving(s)
 		t.checkShare(s)
 		t.checkServing(s, serving)
@@ -90,5 +97,6 @@ func (t *tally) checkShares(all iter.Seq[*tarnv1.Share]) {
 			t.checkReplica(s, r, serving)
 		}
 	}
+	t.group = ""
 	t.checkOutages()
 }

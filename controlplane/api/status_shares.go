@@ -97,7 +97,7 @@ func isBeingRemoved(r *tarnv1.Replica) bool {
 func (t *tally) checkReplica(s *tarnv1.Share, r *tarnv1.Replica, serving *tarnv1.Serving) {
 	t.out.Replicas++
 	t.out.DivergentCopies += int32(len(r.GetDivergentCopies()))
-	switch r.GetReplicaState() {
+	switch state, _ := t.view.WorstCopy(s, r); state {
 	case tarnv1.ReplicaState_REPLICA_STATE_ACTIVE:
 		t.out.ReplicasActive++
 	case tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC:

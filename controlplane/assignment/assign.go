@@ -102,6 +102,9 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 	if r.GetDataset() != "" {
 		a.Dataset, a.Path = r.GetDataset(), f.share.GetPath()
 	}
+	if f.share.GetGroupId() != "" {
+		f.fillGroup(a, r)
+	}
 	// A former owner that never followed its successor may have writes that no other replica has.
 	a.KeepUnsent = a.Role == tarnv1.Role_ROLE_DELETING && fencing.GetOwnerReplicaId() != r.GetId()
 	if raftfsm.Mirrored(f.share) {
@@ -125,6 +128,18 @@ func (f *facts) assignment(r *tarnv1.Replica) *tarnv1.Assignment {
 		a.Source = f.source(fencing.GetOwnerReplicaId())
 	}
 	return a
+}
+
+// fillGroup sets the fields of a group's share and of its members.
+func (f *facts) fillGroup(a *tarnv1.Assignment, r *tarnv1.Replica) {
+	a.GroupId, a.MemberName, a.Tree, a.NoQuota = f.share.GetGroupId(), f.share.GetMemberName(), f.share.GetTree(), true
+	a.Container, a.WantedDataset, a.SetAside = r.GetContainer(), r.GetWantedDataset(), r.GetReplaced()
+	if !raftfsm.IsMember(f.share) {
+		return
+	}
+	if a.TargetName = ""; r.GetLaunchedAt() == nil {
+		a.ManagedFrom = r.GetDataset() // another tool may have made a copy of that name
+	}
 }
 
 // targetName returns the name of a share's systemd target. Outside of the default project it is the id,
@@ -179,7 +194,7 @@ func (f *facts) wantedSnapshots(r *tarnv1.Replica) (keep, remove []*tarnv1.Wante
 		}
 		w := &tarnv1.WantedSnapshot{
 			SnapshotId: s.GetId(), Guid: s.GetGuid(), ManagedFrom: s.GetManagedFrom(),
-			Release: s.GetUnmanaging() || s.GetDeleting() && s.GetFromHistory(),
+			Release: s.GetUnmanaging() || s.GetDeleting() && s.GetFromHistory(), GroupSnapshotId: s.GetGroupSnapshotId(), GroupSize: s.GetGroupSize(),
 		}
 		if s.GetDeleting() {
 			remove = append(remove, w)
@@ -201,7 +216,7 @@ func (f *facts) exports(r *tarnv1.Replica, role tarnv1.Role) *tarnv1.Exports {
 	if role == tarnv1.Role_ROLE_ACTIVE && hasAddress(f.share, r) {
 		e.Service = f.service(r)
 	}
-	if f.share.GetIsSoftDeleted() || e.ShareServer != nil && !f.knowsShareServers(r) {
+	if f.share.GetIsSoftDeleted() || f.share.GetTree().GetContainer() || e.ShareServer != nil && !f.knowsShareServers(r) {
 		return e
 	}
 	readOnly := false

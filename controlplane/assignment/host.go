@@ -91,6 +91,9 @@ func gather(view *raftfsm.View, share *tarnv1.Share) *facts {
 			return i
 		},
 	}
+	if raftfsm.IsMember(share) {
+		f.rules = append(f.rules, groupRules(view, share, f.rules)...)
+	}
 	if a := share.GetServiceAddress(); a != nil {
 		f.pool, _ = view.AddressPool(a.GetPoolId())
 		f.network, _ = view.ShareNetwork(share.GetShareNetworkId())
@@ -101,6 +104,13 @@ func gather(view *raftfsm.View, share *tarnv1.Share) *facts {
 		}
 	}
 	return f
+}
+
+// groupRules returns the access rules of a member's group, except for the clients that its own rules name.
+func groupRules(view *raftfsm.View, member *tarnv1.Share, own []*tarnv1.AccessRule) []*tarnv1.AccessRule {
+	return slices.DeleteFunc(slices.Collect(view.AccessRulesOfShare(member.GetGroupId())), func(rule *tarnv1.AccessRule) bool {
+		return slices.ContainsFunc(own, func(o *tarnv1.AccessRule) bool { return !o.GetDenied() && o.GetAccessTo() == rule.GetAccessTo() })
+	})
 }
 
 func older(a, b *tarnv1.Snapshot) int {

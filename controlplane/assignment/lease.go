@@ -53,6 +53,10 @@ func mayServe(view *raftfsm.View, hostID string, wanted *tarnv1.LeaseShare) bool
 	if !ok || r.GetHostId() != hostID {
 		return false
 	}
+	// A member that a forced promotion leaves behind stops with its group.
+	if group, _ := view.Share(share.GetGroupId()); group.GetFencing().GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_FENCING {
+		return false
+	}
 	f := share.GetFencing()
 	return f.GetPhase() == tarnv1.FencingPhase_FENCING_PHASE_ACTIVE && !raftfsm.Unsettled(share) &&
 		hasAddress(share, r) && f.GetEpoch() == wanted.GetEpoch()

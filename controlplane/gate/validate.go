@@ -33,6 +33,7 @@ func longFields() map[protoreflect.Name]int {
 		"url":               2048,
 		"policy":            1 << 20,
 		"path":              2000,
+		"obstacles":         2000,
 		"mountpoint":        4096,
 		"dataset":           4096,
 		"message":           4096,

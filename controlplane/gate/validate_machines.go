@@ -37,6 +37,7 @@ func addAgentRules(r rules) {
 			if to := replica.GetMovedTo(); to != nil && (len(to.GetDataset()) > 255 || to.GetPath() != "" && !isMountpoint(to.GetPath())) {
 				c.fail("replicas.moved_to", "is not a dataset with a clean absolute path")
 			}
+			c.survey(replica.GetTree())
 		}
 	})
 	on(r, func(c *checker, m *tarnv1.RenewLeaseRequest) {

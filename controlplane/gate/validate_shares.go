@@ -38,6 +38,7 @@ func addShareRules(r rules) {
 		c.page(m.GetLimit(), m.GetPageToken())
 		c.optionalID("share_type_id", m.GetShareTypeId())
 		c.optionalID("snapshot_id", m.GetSnapshotId())
+		c.optionalID("group_id", m.GetGroupId())
 		if !slices.Contains(shareSorts(), strings.TrimPrefix(m.GetSort(), "-")) {
 			c.fail("sort", "is %q, created_at, name and size_gib are known, each with a leading - for descending", m.GetSort())
 		}
@@ -86,7 +87,7 @@ func addShareRules(r rules) {
 		if m.GetCopyHost() != "" {
 			c.name("copy_host", m.GetCopyHost())
 		}
-		c.optionalDataset("new_copy", m.GetNewCopy())
+		c.optionalRoot("new_copy", m.GetNewCopy(), m.GetShare().GetTree() != nil)
 		c.optionalDataset("named_copy", m.GetNamedCopy())
 		c.maxWait(m.GetMaxWait())
 	})
@@ -97,7 +98,8 @@ func addShareRules(r rules) {
 // adoption checks a request to adopt a dataset. prefix is put before the field names in violations.
 func (c *checker) adoption(prefix string, m *tarnv1.ManageShareRequest) {
 	c.optionalID(prefix+"id", m.GetId())
-	c.dataset(prefix+"dataset", m.GetDataset())
+	c.datasetOrRoot(prefix+"dataset", m.GetDataset(), m.GetTree() != nil)
+	c.patterns(prefix+"tree.exclude", m.GetTree().GetExclude())
 	if p := m.GetPath(); p != "" && (!m.GetInPlace() || !isMountpoint(p)) {
 		c.fail(prefix+"path", "needs in_place, and must be a clean absolute path")
 	}
@@ -154,7 +156,7 @@ func addReplicaRules(r rules) {
 		c.optionalName("only_host", m.GetOnlyHost())
 		c.keep(m.GetKeep())
 		c.optionalID("replaces", m.GetReplaces())
-		if c.optionalDataset("dataset", m.GetDataset()); m.GetDataset() != "" && (m.GetOnlyHost() == "" || m.GetFromDataset() != "") {
+		if c.optionalRoot("dataset", m.GetDataset(), true); m.GetDataset() != "" && (m.GetOnlyHost() == "" || m.GetFromDataset() != "") {
 			c.fail("dataset", "needs only_host, and names a new dataset: leave from_dataset out")
 		}
 		if m.GetFromDataset() != "" {

@@ -52,7 +52,10 @@ func (c *checker) failover(m *tarnv1.FailOverHostRequest) {
 func (c *checker) replication(m *tarnv1.ReplicateDatasetRequest) {
 	c.required("dataset", m.GetDataset())
 	c.name("to_host", m.GetToHost())
-	c.optionalDataset("into", m.GetInto())
+	c.optionalRoot("into", m.GetInto(), m.GetRecursive())
+	if c.patterns("exclude", m.GetExclude()); len(m.GetExclude()) > 0 && !m.GetRecursive() {
+		c.fail("exclude", "needs recursive")
+	}
 	c.maxWait(m.GetMaxWait())
 	c.keep(m.GetKeep())
 	if _, err := KeepOf(m.GetKeepCopy()); err != nil {

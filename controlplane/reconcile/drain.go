@@ -115,7 +115,7 @@ func (r *round) sharesOn(hostID string) []string {
 
 func (r *round) drainPlan(shareID string) []schedule.DrainStep {
 	share, ok := r.view.Share(shareID)
-	if !ok {
+	if !ok || raftfsm.IsMember(share) {
 		return nil
 	}
 	if raftfsm.Mirrored(share) {
@@ -129,10 +129,11 @@ func (r *round) drainPlan(shareID string) []schedule.DrainStep {
 	for _, rep := range r.view.ReplicasOfShare(shareID) {
 		h := r.hostForDrain(rep.GetHostId())
 		_, silent := r.hostSilence(rep.GetHostId())
+		state, _ := r.view.WorstCopy(share, rep)
 		plan.Replicas = append(plan.Replicas, schedule.DrainReplica{
 			ID: rep.GetId(), Replaces: rep.GetMetadata()[schedule.ReplacesKey], Host: h.GetName(), Draining: draining(h),
 			Down: silent || h.GetState() != tarnv1.HostState_HOST_STATE_UP, Owner: f.GetOwnerReplicaId() == rep.GetId(),
-			Status: rep.GetStatus(), State: rep.GetReplicaState(), Keyless: extraspec.Encrypted(share.GetExtraSpecs()) && !r.hasKey(rep),
+			Status: rep.GetStatus(), State: state, Keyless: extraspec.Encrypted(share.GetExtraSpecs()) && !r.hasKey(rep),
 			Unreachable: r.view.ReplicaUnreachable(share, rep), Targeted: h.GetDrainTarget() != nil, Successor: r.replicaOnTarget(rep).GetId(),
 		})
 	}

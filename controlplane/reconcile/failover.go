@@ -47,7 +47,7 @@ type failoverChoice struct {
 
 func (r *round) chooseFailover(s *shareFacts) failoverChoice {
 	maxAge := extraspec.AutoFailover(s.GetExtraSpecs())
-	if maxAge == 0 || !s.hasSecondaries() || s.fenced() || raftfsm.Unsettled(s.Share) {
+	if maxAge == 0 || raftfsm.IsMember(s.Share) || !s.hasSecondaries() || s.fenced() || raftfsm.Unsettled(s.Share) {
 		return failoverChoice{}
 	}
 	owner, ok := r.view.Replica(s.owner())
@@ -105,10 +105,7 @@ func (r *round) bestTarget(s *shareFacts, maxAge time.Duration) failoverChoice {
 	found := failoverChoice{reason: "no other replica can take over"}
 	least := time.Duration(-1)
 	for _, rep := range s.replicas {
-		if !r.canTakeOver(s, rep) {
-			continue
-		}
-		age, known := r.behindAtContact(s, rep)
+		age, known := r.behindAll(s, rep)
 		if known && (least < 0 || age < least) {
 			least, found.target = age, rep
 		}
@@ -183,7 +180,7 @@ func (s *shareFacts) firstOwnedEpoch() uint64 {
 // failover if the target is lost too, so that the owner may write again if it returns.
 func (r *round) superviseAutoFailover(s *shareFacts) {
 	f := s.fencing
-	if !f.GetAutomatic() {
+	if !f.GetAutomatic() || raftfsm.IsMember(s.Share) {
 		return
 	}
 	r.say(s, shareResource(s), f.GetOpId(), r.lossOfOwner(s)+": the share fails over to replica "+f.GetTargetReplicaId()+
@@ -196,6 +193,10 @@ func (r *round) superviseAutoFailover(s *shareFacts) {
 
 // say adds a user message about a promotion, unless the resource already has one with this key.
 func (r *round) say(s *shareFacts, about resource, key, text string) {
+	about, text, first := r.onBehalf(s, about, text)
+	if !first {
+		return
+	}
 	for m := range r.view.MessagesOfProject(s.GetProjectId()) {
 		if m.GetResourceId() == about.id && m.GetRequestId() == key {
 			return

@@ -55,7 +55,7 @@ func Foresee(policy Policy, view *raftfsm.View, observed *observe.Snapshot, repl
 	if !ok {
 		return Forecast{Obstacle: "its share is gone"}
 	}
-	return r.foresee(r.facts(share), replica)
+	return r.foreseeAll(r.facts(share), replica)
 }
 
 func (r *round) foresee(s *shareFacts, target *tarnv1.Replica) Forecast {

@@ -11,6 +11,7 @@ import (
 	"tarn/controlplane/schedule"
 	"tarn/internal/extraspec"
 	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
 )
 
 // reportPruning adds a user message, once per event, about the snapshots that a replica removed early
@@ -65,6 +66,8 @@ func (r *round) losesHistory(share *tarnv1.Share, rep *tarnv1.Replica) string {
 	switch {
 	case r.givenUp(rep.GetHostId()):
 		return ""
+	case share.GetTree() != nil:
+		return "is the tree " + raftfsm.TreeRoot(rep) + ", whose datasets may have older snapshots that no other replica has"
 	case rep.GetManagedFrom() != "":
 		return "was the dataset " + rep.GetManagedFrom() + ", and may have older snapshots that no other replica has"
 	case extraspec.Keep(share, rep) == nil:

@@ -51,6 +51,8 @@ type simHost struct {
 	// lease is when it was last asked for with success.
 	lease time.Time
 	data  map[string]*simReplica
+	// fresh are its datasets that no replica has.
+	fresh []string
 }
 
 // simReplica is a dataset: a history of snapshots, and what is newer than them.
@@ -69,6 +71,9 @@ type simReplica struct {
 	revision uint64
 	gen      uint64
 	gone     bool
+	// dataset is its name if it is in place, and destroyed means that its user has destroyed it.
+	dataset   string
+	destroyed bool
 }
 
 func (r *simReplica) head() uint64 {
@@ -172,6 +177,7 @@ func (h *simHost) follow(a *tarnv1.Assignment) *tarnv1.ReplicaReport {
 	}
 	r.revision, r.gen = a.GetExports().GetRevision(), a.GetResyncGeneration()
 	h.describe(a, r, out)
+	h.followTree(a, r, out)
 	proto.Merge(out, h.adds)
 	return out
 }

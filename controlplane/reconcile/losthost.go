@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -59,8 +60,9 @@ func ForeseeHost(policy Policy, view *raftfsm.View, observed *observe.Snapshot, 
 			continue
 		}
 		s := r.facts(share)
-		out.Shares = append(out.Shares, r.chooseTarget(s))
-		leasesEnd = leasesEnd && r.leaseEnds(s)
+		if leasesEnd = leasesEnd && r.leaseEnds(s); !raftfsm.IsMember(share) {
+			out.Shares = append(out.Shares, r.chooseTarget(s))
+		}
 	}
 	out.TakeoverIn, out.Missing = r.takeoverEstimate(hostID, leasesEnd)
 	if out.Pools != nil {
@@ -87,7 +89,7 @@ func (r *round) chooseTarget(s *shareFacts) ShareForecast {
 		if rep.GetId() == s.owner() {
 			continue
 		}
-		f := r.foresee(s, rep)
+		f := r.foreseeAll(s, rep)
 		if f.Obstacle == "" {
 			f.addObstacle(r.bulkFailoverObstacle(s, rep, f.Loss))
 		}
@@ -125,7 +127,7 @@ func (r *round) forecastRunning(s *shareFacts, op, targetID string) ShareForecas
 	out := ShareForecast{Share: s.Share}
 	target, ok := r.view.Replica(targetID)
 	if ok {
-		out.Forecast = r.foresee(s, target)
+		out.Forecast = r.foreseeAll(s, target)
 	} else {
 		out.addObstacle(tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_REPLICA, "that replica is gone")
 	}
@@ -143,6 +145,9 @@ func (r *round) forecastRunning(s *shareFacts, op, targetID string) ShareForecas
 func (r *round) bulkFailoverObstacle(s *shareFacts, rep *tarnv1.Replica, loss *tarnv1.LossReport) (tarnv1.FailoverObstacle, string) {
 	if s.report(rep.GetId()).GetError().GetCode() == tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATA_DAMAGED {
 		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_DATA_DAMAGED, ""
+	}
+	if m := r.uncopied(s, rep); m != nil {
+		return tarnv1.FailoverObstacle_FAILOVER_OBSTACLE_NO_DATA, "member " + strconv.Quote(m.GetName()) + " has no copy there; `tarn group promote --force` goes without it"
 	}
 	for _, lost := range loss.GetLostSnapshots() {
 		if lost.GetReplicated() && r.replicaHolding(s, lost) != "" {

@@ -25,8 +25,9 @@ func manageStatus(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaRepo
 func (r *round) trackUnmanage(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport, t *raftv1.ReplicaTransition) {
 	releasing := report.GetObservedRole() == tarnv1.Role_ROLE_RELEASING
 	switch {
+	case report.GetGone() && r.membersRemain(s, rep):
 	case report.GetGone() && releasing:
-		t.Gone = true
+		t.Gone = s.GetGroupId() == "" || s.owner() != rep.GetId() || len(s.replicas) == 1 // a member's copies are put aside first
 	case fatal(report) && releasing && rep.GetStatus() != tarnv1.Status_STATUS_UNMANAGE_ERROR:
 		t.Status, t.Error = tarnv1.Status_STATUS_UNMANAGE_ERROR, report.GetError()
 		r.reportFailure(s, resourceOf(s, rep), actionUpdate, "The share could not be unmanaged. "+Sentence(report.GetError()))

@@ -39,6 +39,8 @@ func (r *round) prepare(s *shareFacts) {
 	case r.prepareForced(s, target):
 	case s.rolledBack(target):
 		r.cancel(s, p.GetOpId(), target.GetId(), RollbackAdvice(target.GetId()), "")
+	case s.guardsTree() && treeObstacle(s.survey()) != "":
+		r.cancel(s, p.GetOpId(), target.GetId(), treeObstacle(s.survey()), adviceOnTree)
 	case r.ready(s, target):
 		if r.mayStop(s) {
 			r.begin(s)
@@ -61,7 +63,9 @@ func (r *round) cancelLate(s *shareFacts, target *tarnv1.Replica) {
 // begin proposes the command that stops the owner for the prepared promotion.
 func (r *round) begin(s *shareFacts) {
 	owner, _ := r.view.Replica(s.owner())
-	r.countMoves().stopping[owner.GetHostId()]++
+	if !raftfsm.IsMember(s.Share) {
+		r.countMoves().stopping[owner.GetHostId()]++
+	}
 	r.propose(r.view.BeginPromotionCommand(s.Share, r.stopTime(s)))
 }
 
@@ -73,14 +77,14 @@ const adviceOnLag = " Promote again when `tarn replica show` says that the repli
 // StopTime if it has none.
 func (r *round) stopTime(s *shareFacts) *durationpb.Duration {
 	if s.fencing.GetPreparing().GetUntil() == nil {
-		return durationpb.New(r.policy.StopTime)
+		return durationpb.New(r.policy.StopTime + stopTimePerMember*time.Duration(len(r.view.MembersOf(s.Share))))
 	}
 	return durationpb.New(max(time.Second, r.timeLeft(s)))
 }
 
 // ready reports whether a prepared promotion would block writes only briefly if it began now.
 func (r *round) ready(s *shareFacts, target *tarnv1.Replica) bool {
-	return r.caughtUp(s, target) && r.noOpenFiles(s)
+	return r.caughtUp(s, target) && r.noOpenFiles(s) && !r.renaming(s, target)
 }
 
 // caughtUp reports whether the target of a prepared promotion is healthy and nearly up to date.

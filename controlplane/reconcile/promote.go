@@ -48,6 +48,7 @@ func (r *round) stepPlanned(s *shareFacts) {
 		switch differing := s.report(f.GetTargetReplicaId()).GetDifferingProperties(); {
 		case r.arrived(s) && f.GetConsent() == nil && r.revocable(s) && len(differing) > 0:
 			r.cancelStopped(s, "its target cannot be given the share's "+strings.Join(differing, ", "), adviceOnStill)
+		case r.arrived(s) && r.awaitSurvey(s):
 		case r.arrived(s):
 			r.activate(s, f.GetFinalGuid())
 		case r.ownerGone(s):
@@ -189,7 +190,11 @@ func (r *round) cancelStopped(s *shareFacts, why, next string) {
 
 func (r *round) cancelWithMessage(s *shareFacts, op, target, text string) {
 	r.proposeCancel(s, op)
-	m := r.message(s, resource{"SHARE_REPLICA", target}, actionPromote, detailDriver, "The promotion was cancelled: "+text, "")
+	about, text, first := r.onBehalf(s, resource{"SHARE_REPLICA", target}, "The promotion was cancelled: "+text)
+	if !first {
+		return
+	}
+	m := r.message(s, about, actionPromote, detailDriver, text, "")
 	m.MemberMessage = s.withoutNames(m.GetUserMessage())
 	r.batch.Messages = append(r.batch.Messages, m)
 }

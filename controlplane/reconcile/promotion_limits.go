@@ -1,6 +1,9 @@
 package reconcile
 
-import tarnv1 "tarn/proto/tarn/v1"
+import (
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
 
 const (
 	// stopsAtOnce limits how many shares of one host are stopped for planned promotions at a time. A
@@ -20,7 +23,7 @@ type moves struct{ preparing, stopping map[string]int }
 // apply once the preparation has timed out.
 func (r *round) mayStop(s *shareFacts) bool {
 	owner, _ := r.view.Replica(s.owner())
-	return r.countMoves().stopping[owner.GetHostId()] < stopsAtOnce || r.timeUp(s)
+	return r.countMoves().stopping[owner.GetHostId()] < stopsAtOnce || r.timeUp(s) || raftfsm.IsMember(s.Share)
 }
 
 // admitDrain reports whether a drain may begin the share's promotion now, and if so counts it.
@@ -49,7 +52,7 @@ func (r *round) countMoves() *moves {
 		} else if f.GetPhase() != tarnv1.FencingPhase_FENCING_PHASE_FENCING || f.GetMode() != tarnv1.PromotionMode_PROMOTION_MODE_PLANNED {
 			continue
 		}
-		if r.within(since, r.policy.StopTime) {
+		if r.within(since, r.policy.StopTime) && !raftfsm.IsMember(share) {
 			owner, _ := r.view.Replica(f.GetOwnerReplicaId())
 			count[owner.GetHostId()]++
 		}

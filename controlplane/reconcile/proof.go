@@ -183,7 +183,7 @@ func StonithDue(policy Policy, view *raftfsm.View, observed *observe.Snapshot) [
 	}
 	slices.SortFunc(out, func(a, b Shot) int { return compare(a.HostID, b.HostID) })
 	for i := range out {
-		slices.Sort(out[i].OpIDs)
+		out[i].OpIDs = slices.Compact(slices.Sorted(slices.Values(out[i].OpIDs)))
 	}
 	return out
 }

@@ -73,7 +73,7 @@ func deleting(rep *tarnv1.Replica) bool {
 
 func (r *round) trackDeletion(s *shareFacts, rep *tarnv1.Replica, report *tarnv1.ReplicaReport, t *raftv1.ReplicaTransition) {
 	switch {
-	case s.holdsBack(rep):
+	case s.holdsBack(rep), report.GetGone() && r.membersRemain(s, rep):
 	case report.GetGone():
 		// The share's record is removed with its active replica, so that one has to go last.
 		t.Gone = s.owner() != rep.GetId() || !slices.ContainsFunc(s.replicas, func(o *tarnv1.Replica) bool { return o != rep && deleting(o) })

@@ -64,6 +64,7 @@ func Step(policy Policy, view *raftfsm.View, observed *observe.Snapshot, now tim
 
 func (r *round) step() []*raftv1.Command {
 	r.batch, r.queued = &raftv1.Transitions{}, map[string][]string{}
+	r.groups, r.spoken = map[string]*ballot{}, map[string]bool{}
 	r.updateHostStates()
 	r.finishPurges()
 	r.finishRemovals()
@@ -73,6 +74,7 @@ func (r *round) step() []*raftv1.Command {
 	if r.news == nil {
 		r.flushCheckpoints()
 	}
+	r.stepGroups()
 	r.stepDrains()
 	return r.commands()
 }
@@ -103,6 +105,9 @@ type round struct {
 	queued map[string][]string
 	// fenced are the promotions that have stopped an owner whose pool is lost.
 	fenced []*tarnv1.Fencing
+	// groups has the share groups that the round has visited; spoken those that got a message about a promotion.
+	groups map[string]*ballot
+	spoken map[string]bool
 	// inv is built when a drain needs it.
 	inv *schedule.Inventory
 	// supposed replaces the stored record of its host in the preview of a drain.
@@ -123,7 +128,11 @@ func (r *round) command(c *raftv1.Command) *raftv1.Command {
 	return c
 }
 
-func (r *round) propose(c *raftv1.Command) { r.rest = append(r.rest, r.command(c)) }
+func (r *round) propose(c *raftv1.Command) {
+	if !r.vote(c) {
+		r.rest = append(r.rest, r.command(c))
+	}
+}
 
 // updateHostStates adds a transition for each host that has come up or gone down.
 func (r *round) updateHostStates() {
@@ -193,6 +202,7 @@ func (r *round) facts(share *tarnv1.Share) *shareFacts {
 
 func (r *round) share(share *tarnv1.Share) {
 	s := r.facts(share)
+	r.visitGroup(share)
 	for _, rep := range s.replicas {
 		r.replica(s, rep)
 		r.updateInstances(s, rep)

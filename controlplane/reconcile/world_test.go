@@ -131,7 +131,7 @@ func (w *world) addHost(name, zone string, class tarnv1.FenceClass) {
 	w.order = append(w.order, name)
 	w.must(&raftv1.Command{Verb: &raftv1.Command_RegisterHost{RegisterHost: &raftv1.RegisterHost{Host: &tarnv1.Host{
 		Id: name, Name: name, AvailabilityZone: zone, Backend: "sim", Address: name + ":1", SessionId: "1", FenceClass: class,
-		Capabilities: map[string]string{"revert_to_snapshot_support": "true"},
+		Capabilities: map[string]string{"revert_to_snapshot_support": "true", raftfsm.InPlaceCapability: "true"},
 		Pools: []*tarnv1.Pool{{
 			Name: "p", ReplicationDomain: "d", TotalCapacityGib: 1000, FreeCapacityGib: 1000, Health: "ONLINE",
 			ThinProvisioning: true, MaxOverSubscriptionRatio: 2,
@@ -274,6 +274,7 @@ func (w *world) check() {
 		if writers > 1 {
 			w.t.Fatalf("share %s can be written at %d places", s.GetId(), writers)
 		}
+		w.checkGroup(s)
 	}
 }
 

@@ -32,6 +32,8 @@ type replication struct {
 	// inPlace means that the dataset keeps its name, and path is then its mountpoint.
 	inPlace bool
 	path    string
+	// tree is set for a recursive request.
+	tree *tarnv1.Tree
 }
 
 // ReplicateDataset implements ShareService.ReplicateDataset.
@@ -41,7 +43,7 @@ func ReplicateDataset(ctx context.Context, api *client.Client, req *tarnv1.Repli
 	if req.GetInto() != "" && r.copyDataset() != "" {
 		return nil, refuse(connect.CodeInvalidArgument, "--into names a new copy, and --copy one that exists").next("give one of them")
 	}
-	if err := r.findHosts(ctx); err != nil {
+	if err := cmp.Or(r.chooseTree(), r.findHosts(ctx)); err != nil {
 		return nil, err
 	}
 	share, err := r.findShare(ctx)
@@ -52,7 +54,7 @@ func ReplicateDataset(ctx context.Context, api *client.Client, req *tarnv1.Repli
 		if out.Plan, err = r.plan(ctx); err == nil && !req.GetDryRun() {
 			out.Share, err = r.adopt(ctx, out.GetPlan())
 		}
-	case !req.GetDryRun() && status != tarnv1.Status_STATUS_MANAGE_STARTING && status != tarnv1.Status_STATUS_MANAGE_ERROR:
+	case !req.GetDryRun() && status != tarnv1.Status_STATUS_CREATING && status != tarnv1.Status_STATUS_MANAGE_STARTING && status != tarnv1.Status_STATUS_MANAGE_ERROR:
 		err = r.complete(ctx, out)
 	}
 	if err != nil {
@@ -60,6 +62,23 @@ func ReplicateDataset(ctx context.Context, api *client.Client, req *tarnv1.Repli
 	}
 	r.req.FromHost, r.req.ToHost = r.from.GetName(), strings.TrimSuffix(r.to.GetName()+"#"+r.pool, "#")
 	return out, nil
+}
+
+// chooseTree sets r.tree for a recursive request. Its patterns are relative to the root.
+func (r *replication) chooseTree() error {
+	if !r.req.GetRecursive() {
+		return nil
+	}
+	r.tree = &tarnv1.Tree{OwnPaths: r.req.GetOwnPaths()}
+	for _, pattern := range r.req.GetExclude() {
+		below, ok := strings.CutPrefix(strings.TrimSuffix(pattern, "/"), r.req.GetDataset()+"/")
+		if !ok {
+			return refuse(connect.CodeInvalidArgument, "--exclude %s names nothing below %s", pattern, r.req.GetDataset()).
+				next("give full names of datasets, as in '%s/*/cache'", r.req.GetDataset())
+		}
+		r.tree.Exclude = append(r.tree.Exclude, below)
+	}
+	return nil
 }
 
 func (r *replication) findHosts(ctx context.Context) (err error) {
@@ -85,11 +104,17 @@ func (r *replication) findHosts(ctx context.Context) (err error) {
 // findShare returns the share that was adopted from the dataset, or nil if there is none.
 func (r *replication) findShare(ctx context.Context) (*tarnv1.Share, error) {
 	replicas, err := ReplicasOn(ctx, r.api, r.from)
-	i := slices.IndexFunc(replicas, func(o *tarnv1.Replica) bool { return cmp.Or(o.GetDataset(), o.GetManagedFrom()) == r.req.GetDataset() })
+	i := slices.IndexFunc(replicas, func(o *tarnv1.Replica) bool {
+		return cmp.Or(o.GetContainer(), o.GetDataset(), o.GetManagedFrom()) == r.req.GetDataset()
+	})
 	if i < 0 {
 		return nil, err
 	}
 	s, err := r.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: replicas[i].GetShareId()})
+	if err == nil && r.req.GetRecursive() && s.GetTree() == nil {
+		return nil, refused("%s on %s is the share %s, without the datasets below it", r.req.GetDataset(), r.from.GetName(), s.GetId()).
+			next("unmanage its copies and then the share, and repeat the command: nothing is sent again")
+	}
 	if err == nil && !s.GetHasReplicas() && r.req.GetCopy() == "" && r.req.GetInto() == "" {
 		return nil, refuse(connect.CodeInvalidArgument, "%s on %s has become share %s already; it has no copy yet", r.req.GetDataset(), r.from.GetName(), s.GetId()).
 			next("add --copy with the dataset that %s has of it, or --copy none to send everything", r.to.GetName())
@@ -100,6 +125,7 @@ func (r *replication) findShare(ctx context.Context) (*tarnv1.Share, error) {
 func (r *replication) manageRequest(shareType string) *tarnv1.ManageShareRequest {
 	return &tarnv1.ManageShareRequest{
 		Dataset: r.req.GetDataset(), Host: r.from.GetName(), ShareType: shareType, Name: r.req.GetName(), ShareProto: "NFS", InPlace: r.inPlace, Path: r.path,
+		Tree: r.tree,
 	}
 }
 

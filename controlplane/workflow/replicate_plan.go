@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"math"
+	"path"
 	"slices"
 	"strings"
 
@@ -19,12 +20,18 @@ import (
 func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
 	r.inPlace = keepsInPlace(r.from) && keepsInPlace(r.to)
 	plan := &tarnv1.ReplicatePlan{ShareType: cmp.Or(r.req.GetShareType(), ReplicatedType)}
+	if r.tree != nil {
+		plan.ShareType = cmp.Or(r.req.GetShareType(), TreeType)
+	}
 	ask := &tarnv1.ManageSharePreviewRequest{Share: r.manageRequest(plan.GetShareType()), MaxWait: r.req.GetMaxWait()}
 	_, err := r.api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: plan.GetShareType()})
 	if r.req.GetShareType() == "" && connect.CodeOf(err) == connect.CodeNotFound {
-		ask.TypeSpecs = typeSpecs(ReplicatedType)
+		ask.TypeSpecs = typeSpecs(plan.GetShareType())
 	}
 	plan.Preview, err = r.preview(ctx, ask)
+	if r.tree != nil && (violates(err, "") || err == nil && plan.GetPreview().GetFinding().GetTree() == nil || !r.inPlace) {
+		return nil, refused("a host or a control-plane node cannot replicate a tree yet").next("upgrade tarn on both hosts and all control-plane nodes")
+	}
 	if r.inPlace && violates(err, "") { // an older node does not know in_place
 		r.inPlace, ask.Share.InPlace = false, false
 		plan.Preview, err = r.preview(ctx, ask)
@@ -40,7 +47,9 @@ func (r *replication) plan(ctx context.Context) (*tarnv1.ReplicatePlan, error) {
 	}
 	found := plan.GetPreview().GetFinding()
 	r.inPlace, r.path = found.GetInPlace(), found.GetPath()
-	if r.req.GetShareType() == "" && !found.GetHasQuota() {
+	if r.tree != nil {
+		r.tree.Container = found.GetContainer()
+	} else if r.req.GetShareType() == "" && !found.GetHasQuota() {
 		plan.ShareType = UnlimitedType
 	}
 	t, _ := r.api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: plan.GetShareType()}) // it may not exist yet
@@ -66,7 +75,7 @@ func (r *replication) placeCopy(ctx context.Context, ask *tarnv1.ManageSharePrev
 		return nil
 	}
 	_, below, _ := strings.Cut(r.req.GetDataset(), "/")
-	r.req.Into = cmp.Or(r.req.GetInto(), r.pool+"/"+below)
+	r.req.Into = cmp.Or(r.req.GetInto(), path.Join(r.pool, below))
 	ask.CopyHost, ask.NewCopy, ask.OwnPaths = r.to.GetName(), r.req.GetInto(), r.req.GetOwnPaths()
 	p, err := r.api.Shares.ManageSharePreview(ctx, ask)
 	if obstacle := p.GetCopy().GetObstacle(); obstacle != "" {

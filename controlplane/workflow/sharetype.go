@@ -43,13 +43,14 @@ func isObstacle(err error) bool {
 	return false
 }
 
-// These are the share types that ReplicateDataset creates. Both have a readable copy.
+// These are the share types that ReplicateDataset creates. The first two have a readable copy.
 const (
 	ReplicatedType = "replicated"
 	UnlimitedType  = "replicated-no-quota"
+	TreeType       = "replicated-tree"
 )
 
-// EnsureShareType returns ReplicatedType or UnlimitedType, and creates it if it does not exist.
+// EnsureShareType returns one of those types, and creates it if it does not exist.
 func EnsureShareType(ctx context.Context, api *client.Client, name string) (*tarnv1.ShareType, error) {
 	if t, err := api.ShareTypes.GetShareType(ctx, &tarnv1.GetRequest{Id: name}); connect.CodeOf(err) != connect.CodeNotFound {
 		return t, err
@@ -61,8 +62,11 @@ func typeSpecs(name string) map[string]string {
 	specs := map[string]string{
 		extraspec.ServersKey: "false", extraspec.SnapshotsKey: "true", extraspec.FromSnapshotKey: "true", extraspec.ReplicationTypeKey: "readable",
 	}
-	if name == UnlimitedType {
+	if name != ReplicatedType {
 		specs[extraspec.QuotaKey] = "none"
+	}
+	if name == TreeType {
+		specs[extraspec.ReplicationTypeKey] = "dr"
 	}
 	return specs
 }

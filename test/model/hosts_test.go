@@ -304,8 +304,8 @@ func (m *machine) snapshot(a agent, at placeKey) (o outcome) {
 	}
 	d := &b.disk.main
 	wanted := false
-	for _, name := range tracked.Wanted {
-		_, taken := zfs.History(b.versions(d)).Named(name)
+	for _, snapshot := range tracked.Wanted {
+		_, taken := zfs.History(b.versions(d)).Named(snapshot.Name)
 		wanted = wanted || !taken
 	}
 	switch {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"tarn/cmd/tarn/command"
 	"tarn/controlplane/client"
 	"tarn/internal/display"
 	tarnv1 "tarn/proto/tarn/v1"
@@ -208,6 +209,8 @@ func syncProgress(p progress, r *tarnv1.Replica) progress {
 	p.done = p.done && inPlace
 	if who := r.GetObserved().GetWaitingFor(); who != "" && !p.done {
 		p.text += ", waits for " + who
+	} else if member := r.GetObserved().GetWorstMember(); member != "" && !p.done {
+		p.text += ", waits for member " + command.Printable(member)
 	}
 	t := r.GetObserved().GetTransfer()
 	p.fraction = -1

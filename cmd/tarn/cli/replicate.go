@@ -23,6 +23,8 @@ import (
 type replicateCmd struct {
 	command.YesFlag
 	Dataset   string        `arg:"" help:"Full name of the dataset, such as pool/dataset."`
+	Recursive bool          `short:"r" help:"Replicate all datasets below it, too, as a share group that follows the tree."`
+	Exclude   []string      `sep:"none" help:"With -r: leave out the datasets that match, as in 'tank/home/*/cache', and those below them; repeatable." placeholder:"PATTERN"`
 	To        string        `required:"" help:"Host for the copy, as HOST or HOST#POOL. The pool defaults to the one with the source pool's name, else to the one with most free space." placeholder:"HOST"`
 	From      string        `help:"Host that has the dataset. Defaults to this machine, or to the only other host." placeholder:"HOST"`
 	Allow     []string      `help:"Address or prefix of NFS clients that may write; repeatable." placeholder:"PREFIX"`
@@ -58,6 +60,9 @@ func (c *replicateCmd) Run(ctx context.Context, a *app, api *client.Client) erro
 		return err
 	}
 	s, err := api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: id})
+	if err == nil && c.Recursive {
+		return a.printGroup(ctx, s)
+	}
 	return shareView.printAnswer(a, s, err)
 }
 
@@ -67,6 +72,9 @@ func (c *replicateCmd) check() error {
 	c.Dataset, c.Into = strings.TrimSuffix(c.Dataset, "/"), strings.TrimSuffix(c.Into, "/")
 	if strings.HasPrefix(c.Dataset, "/") {
 		return usage("%s is a path, not the name of a dataset", c.Dataset).next("`zfs list` has the names, as in tank/home")
+	}
+	if len(c.Exclude) > 0 && !c.Recursive {
+		return usage("--exclude needs -r")
 	}
 	for _, to := range c.Allow {
 		prefix, err := netip.ParsePrefix(to)
@@ -87,7 +95,7 @@ func (c *replicateCmd) adopt(ctx context.Context, a *app) (*tarnv1.ReplicateData
 	own, _ := agent.LoadConfig(install.AgentFile) // fails if this machine is not a storage host
 	answer, err := a.replicateDataset(ctx, &tarnv1.ReplicateDatasetRequest{
 		Dataset: c.Dataset, FromHost: cmp.Or(c.From, own.Name), ToHost: c.To, Allow: c.Allow, Copy: c.Copy, Into: c.Into, OwnPaths: c.OwnPaths, Name: c.Name, ShareType: c.Type,
-		Keep: c.Keep, KeepCopy: c.KeepCopy, NoHistory: c.NoHistory, DryRun: true, MaxWait: durationpb.New(20 * time.Second),
+		Keep: c.Keep, KeepCopy: c.KeepCopy, NoHistory: c.NoHistory, Recursive: c.Recursive, Exclude: c.Exclude, DryRun: true, MaxWait: durationpb.New(20 * time.Second),
 	})
 	if err != nil {
 		return nil, err
@@ -135,7 +143,9 @@ func (c *replicateCmd) printPlan(w io.Writer, req *tarnv1.ReplicateDatasetReques
 	fmt.Fprintf(w, "%s on %s (%s, %s) becomes the share %s, of type %s:\n",
 		c.Dataset, req.GetFromHost(), bytesText(found.GetUsedBytes()), command.Plural(int(found.GetSnapshots()), "snapshot"), req.GetName(), plan.GetShareType())
 	fmt.Fprintf(w, "  %s\n", adoptionText(found))
-	if plan.GetShareType() == workflow.UnlimitedType {
+	if c.Recursive {
+		printTreePlan(w, found.GetTree())
+	} else if plan.GetShareType() == workflow.UnlimitedType {
 		fmt.Fprintln(w, "  it gets no quota")
 	} else {
 		fmt.Fprintf(w, "  its size is %d GiB\n", found.GetSizeGib())
@@ -161,6 +171,8 @@ func (c *replicateCmd) printPlan(w io.Writer, req *tarnv1.ReplicateDatasetReques
 // adoptionText describes the dataset's name and mount after its adoption.
 func adoptionText(found *tarnv1.ManageFinding) string {
 	switch {
+	case found.GetContainer():
+		return "it is a container, whose own files are not copied"
 	case !found.GetInPlace():
 		return fmt.Sprintf("it is unmounted, renamed to %s/ID, and mounted at %s; NFS clients have to mount it again",
 			found.GetRenamedBelow(), cmp.Or(found.GetMountpoint(), "that name"))
@@ -180,6 +192,8 @@ func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatase
 		fmt.Fprintf(w, "  its copy keeps %s\n", policyText(copied))
 	}
 	switch {
+	case plan.GetPreview().GetFinding().GetContainer():
+		fmt.Fprintf(w, "  the members are sent to %s, or only their changes if a dataset there has a snapshot in common\n", to)
 	case req.GetCopy() != workflow.NoCopy:
 		host, _, _ := strings.Cut(to, "#")
 		fmt.Fprintf(w, "  %s on %s becomes its copy, and is sent only what it lacks\n", req.GetCopy(), host)
@@ -190,7 +204,9 @@ func (c *replicateCmd) printHistoryPlan(w io.Writer, req *tarnv1.ReplicateDatase
 	default:
 		fmt.Fprintf(w, "  all its files are sent to %s, with those of its snapshots that the policy keeps\n", to)
 	}
-	if at := plan.GetPreview().GetFinding().GetPath(); at != "" {
+	if c.Recursive {
+		fmt.Fprintf(w, "  the copies are below %s, and are mounted only by a promotion\n", cmp.Or(req.GetInto(), req.GetCopy()))
+	} else if at := plan.GetPreview().GetFinding().GetPath(); at != "" {
 		fmt.Fprintf(w, "  the copy is the dataset %s, and is mounted at %s, too\n", cmp.Or(req.GetInto(), req.GetCopy()), command.Printable(at))
 	} else if req.GetInto() != "" {
 		fmt.Fprintf(w, "  the copy is the dataset %s\n", req.GetInto())

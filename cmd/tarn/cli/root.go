@@ -27,6 +27,7 @@ type root struct {
 
 	ShareType shareTypeCmd `cmd:"" help:"Named sets of extra specs that control placement and replication."`
 	Share     shareCmd     `cmd:"" help:"File shares."`
+	Group     groupCmd     `cmd:"" help:"Trees of datasets that are replicated and moved as one."`
 	Replica   replicaCmd   `cmd:"" help:"Copies of a share on other pools or hosts."`
 	Snapshot  snapshotCmd  `cmd:"" help:"Snapshots of a share, on all its replicas."`
 	Access    accessCmd    `cmd:"" help:"Rules for which clients may access a share."`

@@ -486,7 +486,13 @@ type Assignment struct {
 	Dataset string `protobuf:"bytes,320,opt,name=dataset,proto3" json:"dataset,omitempty"`
 	Path    string `protobuf:"bytes,321,opt,name=path,proto3" json:"path,omitempty"`
 	// NAME of the share's systemd unit tarn-share@NAME.target, not escaped yet.
-	TargetName    string `protobuf:"bytes,322,opt,name=target_name,json=targetName,proto3" json:"target_name,omitempty"`
+	TargetName string `protobuf:"bytes,322,opt,name=target_name,json=targetName,proto3" json:"target_name,omitempty"`
+	// Share.group_id, member_name and tree, and Replica.container and wanted_dataset.
+	GroupId       string `protobuf:"bytes,330,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	MemberName    string `protobuf:"bytes,331,opt,name=member_name,json=memberName,proto3" json:"member_name,omitempty"`
+	Tree          *Tree  `protobuf:"bytes,332,opt,name=tree,proto3" json:"tree,omitempty"`
+	Container     string `protobuf:"bytes,333,opt,name=container,proto3" json:"container,omitempty"`
+	WantedDataset string `protobuf:"bytes,334,opt,name=wanted_dataset,json=wantedDataset,proto3" json:"wanted_dataset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -783,6 +789,41 @@ func (x *Assignment) GetPath() string {
 func (x *Assignment) GetTargetName() string {
 	if x != nil {
 		return x.TargetName
+	}
+	return ""
+}
+
+func (x *Assignment) GetGroupId() string {
+	if x != nil {
+		return x.GroupId
+	}
+	return ""
+}
+
+func (x *Assignment) GetMemberName() string {
+	if x != nil {
+		return x.MemberName
+	}
+	return ""
+}
+
+func (x *Assignment) GetTree() *Tree {
+	if x != nil {
+		return x.Tree
+	}
+	return nil
+}
+
+func (x *Assignment) GetContainer() string {
+	if x != nil {
+		return x.Container
+	}
+	return ""
+}
+
+func (x *Assignment) GetWantedDataset() string {
+	if x != nil {
+		return x.WantedDataset
 	}
 	return ""
 }
@@ -1091,9 +1132,12 @@ type WantedSnapshot struct {
 	// name to restore.
 	ManagedFrom string `protobuf:"bytes,3,opt,name=managed_from,json=managedFrom,proto3" json:"managed_from,omitempty"`
 	// In removed_snapshots: restore the snapshot's former name instead of destroying it.
-	Release       bool `protobuf:"varint,4,opt,name=release,proto3" json:"release,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Release bool `protobuf:"varint,4,opt,name=release,proto3" json:"release,omitempty"`
+	// See Snapshot.group_snapshot_id: all these snapshots are taken in one call, or none is.
+	GroupSnapshotId string `protobuf:"bytes,330,opt,name=group_snapshot_id,json=groupSnapshotId,proto3" json:"group_snapshot_id,omitempty"`
+	GroupSize       int32  `protobuf:"varint,331,opt,name=group_size,json=groupSize,proto3" json:"group_size,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *WantedSnapshot) Reset() {
@@ -1152,6 +1196,20 @@ func (x *WantedSnapshot) GetRelease() bool {
 		return x.Release
 	}
 	return false
+}
+
+func (x *WantedSnapshot) GetGroupSnapshotId() string {
+	if x != nil {
+		return x.GroupSnapshotId
+	}
+	return ""
+}
+
+func (x *WantedSnapshot) GetGroupSize() int32 {
+	if x != nil {
+		return x.GroupSize
+	}
+	return 0
 }
 
 type Exports struct {
@@ -2211,7 +2269,9 @@ type ManageQuestion struct {
 	InPlace bool   `protobuf:"varint,320,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"`
 	Path    string `protobuf:"bytes,321,opt,name=path,proto3" json:"path,omitempty"`
 	// The dataset is to be created, as a copy in place: the answer has only an obstacle, or none.
-	Create        bool `protobuf:"varint,322,opt,name=create,proto3" json:"create,omitempty"`
+	Create bool `protobuf:"varint,322,opt,name=create,proto3" json:"create,omitempty"`
+	// The dataset is the root of a tree.
+	Tree          *Tree `protobuf:"bytes,330,opt,name=tree,proto3" json:"tree,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2307,6 +2367,13 @@ func (x *ManageQuestion) GetCreate() bool {
 		return x.Create
 	}
 	return false
+}
+
+func (x *ManageQuestion) GetTree() *Tree {
+	if x != nil {
+		return x.Tree
+	}
+	return nil
 }
 
 // BaseQuestion asks from which incremental base this replica could update a copy that has the given
@@ -2555,7 +2622,9 @@ type ReplicaReport struct {
 	// Set for a replica in a slot of a writable share.
 	Mirror *MirrorReport `protobuf:"bytes,300,opt,name=mirror,proto3" json:"mirror,omitempty"`
 	// Set if the dataset of a replica in place was renamed, or the active one was given another mountpoint.
-	MovedTo       *Place `protobuf:"bytes,320,opt,name=moved_to,json=movedTo,proto3" json:"moved_to,omitempty"`
+	MovedTo *Place `protobuf:"bytes,320,opt,name=moved_to,json=movedTo,proto3" json:"moved_to,omitempty"`
+	// For the owner of a group's share.
+	Tree          *TreeSurvey `protobuf:"bytes,330,opt,name=tree,proto3" json:"tree,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2852,6 +2921,13 @@ func (x *ReplicaReport) GetMirror() *MirrorReport {
 func (x *ReplicaReport) GetMovedTo() *Place {
 	if x != nil {
 		return x.MovedTo
+	}
+	return nil
+}
+
+func (x *ReplicaReport) GetTree() *TreeSurvey {
+	if x != nil {
+		return x.Tree
 	}
 	return nil
 }
@@ -3916,7 +3992,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\vassignments\x18\x03 \x03(\v2\x13.tarn.v1.AssignmentR\vassignments\x12+\n" +
 	"\x06purges\x18\x14 \x03(\v2\x13.tarn.v1.PurgeOrderR\x06purges\x12$\n" +
 	"\rchanges_since\x18\xe6\x01 \x01(\x04R\fchangesSince\x12&\n" +
-	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\"\xa7\v\n" +
+	"\x0echanged_shares\x18\xe7\x01 \x03(\tR\rchangedShares\"\xd0\f\n" +
 	"\n" +
 	"Assignment\x12\x1d\n" +
 	"\n" +
@@ -3962,7 +4038,13 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\adataset\x18\xc0\x02 \x01(\tR\adataset\x12\x13\n" +
 	"\x04path\x18\xc1\x02 \x01(\tR\x04path\x12 \n" +
 	"\vtarget_name\x18\xc2\x02 \x01(\tR\n" +
-	"targetName\"c\n" +
+	"targetName\x12\x1a\n" +
+	"\bgroup_id\x18\xca\x02 \x01(\tR\agroupId\x12 \n" +
+	"\vmember_name\x18\xcb\x02 \x01(\tR\n" +
+	"memberName\x12\"\n" +
+	"\x04tree\x18\xcc\x02 \x01(\v2\r.tarn.v1.TreeR\x04tree\x12\x1d\n" +
+	"\tcontainer\x18\xcd\x02 \x01(\tR\tcontainer\x12&\n" +
+	"\x0ewanted_dataset\x18\xce\x02 \x01(\tR\rwantedDataset\"c\n" +
 	"\rRootDirectory\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12\x10\n" +
 	"\x03uid\x18\x02 \x01(\rR\x03uid\x12\x10\n" +
@@ -3985,13 +4067,16 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12'\n" +
 	"\x06source\x18\x02 \x01(\v2\x0f.tarn.v1.SourceR\x06source\x12\x12\n" +
 	"\x04guid\x18\x03 \x01(\x06R\x04guid\x12\x1b\n" +
-	"\tsame_pool\x18\x04 \x01(\bR\bsamePool\"\x82\x01\n" +
+	"\tsame_pool\x18\x04 \x01(\bR\bsamePool\"\xcf\x01\n" +
 	"\x0eWantedSnapshot\x12\x1f\n" +
 	"\vsnapshot_id\x18\x01 \x01(\tR\n" +
 	"snapshotId\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\x06R\x04guid\x12!\n" +
 	"\fmanaged_from\x18\x03 \x01(\tR\vmanagedFrom\x12\x18\n" +
-	"\arelease\x18\x04 \x01(\bR\arelease\"\xf6\x02\n" +
+	"\arelease\x18\x04 \x01(\bR\arelease\x12+\n" +
+	"\x11group_snapshot_id\x18\xca\x02 \x01(\tR\x0fgroupSnapshotId\x12\x1e\n" +
+	"\n" +
+	"group_size\x18\xcb\x02 \x01(\x05R\tgroupSize\"\xf6\x02\n" +
 	"\aExports\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12)\n" +
 	"\x05rules\x18\x02 \x03(\v2\x13.tarn.v1.ExportRuleR\x05rules\x12\x12\n" +
@@ -4073,7 +4158,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x06states\x18\x01 \x03(\v2\x15.tarn.v1.HistoryStateR\x06states\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\x05R\x05total\"'\n" +
 	"\x11DivergentQuestion\x12\x12\n" +
-	"\x04guid\x18\x01 \x01(\x06R\x04guid\"\x89\x02\n" +
+	"\x04guid\x18\x01 \x01(\x06R\x04guid\"\xad\x02\n" +
 	"\x0eManageQuestion\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x19\n" +
 	"\bsize_gib\x18\x02 \x01(\x03R\asizeGib\x12\x1c\n" +
@@ -4083,7 +4168,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\ftakes_orphan\x18\xf1\x01 \x01(\bR\vtakesOrphan\x12\x1a\n" +
 	"\bin_place\x18\xc0\x02 \x01(\bR\ainPlace\x12\x13\n" +
 	"\x04path\x18\xc1\x02 \x01(\tR\x04path\x12\x17\n" +
-	"\x06create\x18\xc2\x02 \x01(\bR\x06create\"A\n" +
+	"\x06create\x18\xc2\x02 \x01(\bR\x06create\x12\"\n" +
+	"\x04tree\x18\xca\x02 \x01(\v2\r.tarn.v1.TreeR\x04tree\"A\n" +
 	"\fBaseQuestion\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x12\n" +
@@ -4097,7 +4183,7 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12,\n" +
 	"\x12total_capacity_gib\x18\x02 \x01(\x01R\x10totalCapacityGib\x12*\n" +
 	"\x11free_capacity_gib\x18\x03 \x01(\x01R\x0ffreeCapacityGib\x12\x16\n" +
-	"\x06health\x18\x04 \x01(\tR\x06health\"\xde\f\n" +
+	"\x06health\x18\x04 \x01(\tR\x06health\"\x88\r\n" +
 	"\rReplicaReport\x12\x1d\n" +
 	"\n" +
 	"replica_id\x18\x01 \x01(\tR\treplicaId\x12\x19\n" +
@@ -4144,7 +4230,8 @@ const file_tarn_v1_agent_proto_rawDesc = "" +
 	"\x14differing_properties\x18\x85\x02 \x03(\tR\x13differingProperties\x12;\n" +
 	"\rearly_pruning\x18\x86\x02 \x01(\v2\x15.tarn.v1.EarlyPruningR\fearlyPruning\x12.\n" +
 	"\x06mirror\x18\xac\x02 \x01(\v2\x15.tarn.v1.MirrorReportR\x06mirror\x12*\n" +
-	"\bmoved_to\x18\xc0\x02 \x01(\v2\x0e.tarn.v1.PlaceR\amovedTo\"\xe4\x01\n" +
+	"\bmoved_to\x18\xc0\x02 \x01(\v2\x0e.tarn.v1.PlaceR\amovedTo\x12(\n" +
+	"\x04tree\x18\xca\x02 \x01(\v2\x13.tarn.v1.TreeSurveyR\x04tree\"\xe4\x01\n" +
 	"\fMirrorReport\x12\x1a\n" +
 	"\brevision\x18\x01 \x01(\x04R\brevision\x12#\n" +
 	"\rbrick_running\x18\x02 \x01(\bR\fbrickRunning\x12\x1d\n" +
@@ -4307,23 +4394,25 @@ var file_tarn_v1_agent_proto_goTypes = []any{
 	(ReplicationType)(0),          // 46: tarn.v1.ReplicationType
 	(*KeepPolicy)(nil),            // 47: tarn.v1.KeepPolicy
 	(*Mirror)(nil),                // 48: tarn.v1.Mirror
-	(*timestamppb.Timestamp)(nil), // 49: google.protobuf.Timestamp
-	(AccessLevel)(0),              // 50: tarn.v1.AccessLevel
-	(FenceClass)(0),               // 51: tarn.v1.FenceClass
-	(*DivergentCopy)(nil),         // 52: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),        // 53: tarn.v1.UnknownReplica
-	(*GossipState)(nil),           // 54: tarn.v1.GossipState
-	(*GossipOrders)(nil),          // 55: tarn.v1.GossipOrders
-	(*RetentionPreview)(nil),      // 56: tarn.v1.RetentionPreview
-	(*DivergentDetail)(nil),       // 57: tarn.v1.DivergentDetail
-	(*ManageFinding)(nil),         // 58: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),           // 59: tarn.v1.BaseFinding
-	(*HistoryState)(nil),          // 60: tarn.v1.HistoryState
-	(*TransferProgress)(nil),      // 61: tarn.v1.TransferProgress
-	(*RuleError)(nil),             // 62: tarn.v1.RuleError
-	(*ReplicaError)(nil),          // 63: tarn.v1.ReplicaError
-	(KeyState)(0),                 // 64: tarn.v1.KeyState
-	(*HistoryExtent)(nil),         // 65: tarn.v1.HistoryExtent
+	(*Tree)(nil),                  // 49: tarn.v1.Tree
+	(*timestamppb.Timestamp)(nil), // 50: google.protobuf.Timestamp
+	(AccessLevel)(0),              // 51: tarn.v1.AccessLevel
+	(FenceClass)(0),               // 52: tarn.v1.FenceClass
+	(*DivergentCopy)(nil),         // 53: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),        // 54: tarn.v1.UnknownReplica
+	(*GossipState)(nil),           // 55: tarn.v1.GossipState
+	(*GossipOrders)(nil),          // 56: tarn.v1.GossipOrders
+	(*RetentionPreview)(nil),      // 57: tarn.v1.RetentionPreview
+	(*DivergentDetail)(nil),       // 58: tarn.v1.DivergentDetail
+	(*ManageFinding)(nil),         // 59: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),           // 60: tarn.v1.BaseFinding
+	(*HistoryState)(nil),          // 61: tarn.v1.HistoryState
+	(*TransferProgress)(nil),      // 62: tarn.v1.TransferProgress
+	(*RuleError)(nil),             // 63: tarn.v1.RuleError
+	(*ReplicaError)(nil),          // 64: tarn.v1.ReplicaError
+	(KeyState)(0),                 // 65: tarn.v1.KeyState
+	(*HistoryExtent)(nil),         // 66: tarn.v1.HistoryExtent
+	(*TreeSurvey)(nil),            // 67: tarn.v1.TreeSurvey
 }
 var file_tarn_v1_agent_proto_depIdxs = []int32{
 	41, // 0: tarn.v1.RegisterRequest.host:type_name -> tarn.v1.Host
@@ -4347,85 +4436,88 @@ var file_tarn_v1_agent_proto_depIdxs = []int32{
 	47, // 18: tarn.v1.Assignment.keep:type_name -> tarn.v1.KeepPolicy
 	7,  // 19: tarn.v1.Assignment.root:type_name -> tarn.v1.RootDirectory
 	48, // 20: tarn.v1.Assignment.mirror:type_name -> tarn.v1.Mirror
-	47, // 21: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
-	49, // 22: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
-	8,  // 23: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
-	13, // 24: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
-	0,  // 25: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
-	38, // 26: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
-	38, // 27: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
-	50, // 28: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
-	27, // 29: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
-	26, // 30: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
-	51, // 31: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
-	18, // 32: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
-	52, // 33: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
-	53, // 34: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	25, // 35: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
-	54, // 36: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
-	49, // 37: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
-	49, // 38: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
-	39, // 39: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
-	17, // 40: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
-	55, // 41: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
-	3,  // 42: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
-	39, // 43: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
-	19, // 44: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
-	22, // 45: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
-	23, // 46: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
-	24, // 47: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
-	20, // 48: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
-	56, // 49: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
-	57, // 50: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
-	58, // 51: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
-	59, // 52: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
-	21, // 53: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
-	47, // 54: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
-	49, // 55: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
-	60, // 56: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
-	44, // 57: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
-	49, // 58: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
-	42, // 59: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
-	61, // 60: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
-	32, // 61: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
-	62, // 62: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
-	33, // 63: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
-	63, // 64: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
-	34, // 65: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
-	34, // 66: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
-	52, // 67: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	64, // 68: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
-	31, // 69: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
-	65, // 70: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
-	30, // 71: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
-	28, // 72: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
-	40, // 73: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
-	29, // 74: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
-	42, // 75: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
-	49, // 76: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
-	49, // 77: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
-	49, // 78: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
-	49, // 79: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
-	49, // 80: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
-	36, // 81: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
-	36, // 82: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
-	36, // 83: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
-	42, // 84: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
-	42, // 85: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
-	42, // 86: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
-	1,  // 87: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
-	4,  // 88: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
-	15, // 89: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
-	35, // 90: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
-	2,  // 91: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
-	5,  // 92: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
-	16, // 93: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
-	37, // 94: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
-	91, // [91:95] is the sub-list for method output_type
-	87, // [87:91] is the sub-list for method input_type
-	87, // [87:87] is the sub-list for extension type_name
-	87, // [87:87] is the sub-list for extension extendee
-	0,  // [0:87] is the sub-list for field type_name
+	49, // 21: tarn.v1.Assignment.tree:type_name -> tarn.v1.Tree
+	47, // 22: tarn.v1.Peer.keep:type_name -> tarn.v1.KeepPolicy
+	50, // 23: tarn.v1.Peer.history_since:type_name -> google.protobuf.Timestamp
+	8,  // 24: tarn.v1.CloneSource.source:type_name -> tarn.v1.Source
+	13, // 25: tarn.v1.Exports.rules:type_name -> tarn.v1.ExportRule
+	0,  // 26: tarn.v1.Exports.squash:type_name -> tarn.v1.Squash
+	38, // 27: tarn.v1.Exports.service:type_name -> tarn.v1.Endpoint
+	38, // 28: tarn.v1.Exports.share_server:type_name -> tarn.v1.Endpoint
+	51, // 29: tarn.v1.ExportRule.access_level:type_name -> tarn.v1.AccessLevel
+	27, // 30: tarn.v1.ReportRequest.replicas:type_name -> tarn.v1.ReplicaReport
+	26, // 31: tarn.v1.ReportRequest.pools:type_name -> tarn.v1.PoolReport
+	52, // 32: tarn.v1.ReportRequest.fence_class:type_name -> tarn.v1.FenceClass
+	18, // 33: tarn.v1.ReportRequest.answers:type_name -> tarn.v1.InquiryAnswer
+	53, // 34: tarn.v1.ReportRequest.orphaned_copies:type_name -> tarn.v1.DivergentCopy
+	54, // 35: tarn.v1.ReportRequest.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	25, // 36: tarn.v1.ReportRequest.purges:type_name -> tarn.v1.PurgeReport
+	55, // 37: tarn.v1.ReportRequest.gossip:type_name -> tarn.v1.GossipState
+	50, // 38: tarn.v1.ReportRequest.sent_at:type_name -> google.protobuf.Timestamp
+	50, // 39: tarn.v1.ReportRequest.certificate_ends_at:type_name -> google.protobuf.Timestamp
+	39, // 40: tarn.v1.ReportRequest.connections:type_name -> tarn.v1.Connections
+	17, // 41: tarn.v1.ReportResponse.inquiries:type_name -> tarn.v1.Inquiry
+	56, // 42: tarn.v1.ReportResponse.gossip:type_name -> tarn.v1.GossipOrders
+	3,  // 43: tarn.v1.ReportResponse.revocations:type_name -> tarn.v1.Revocations
+	39, // 44: tarn.v1.ReportResponse.connections:type_name -> tarn.v1.Connections
+	19, // 45: tarn.v1.Inquiry.retention:type_name -> tarn.v1.RetentionQuestion
+	22, // 46: tarn.v1.Inquiry.divergent:type_name -> tarn.v1.DivergentQuestion
+	23, // 47: tarn.v1.Inquiry.manage:type_name -> tarn.v1.ManageQuestion
+	24, // 48: tarn.v1.Inquiry.base:type_name -> tarn.v1.BaseQuestion
+	20, // 49: tarn.v1.Inquiry.history:type_name -> tarn.v1.HistoryQuestion
+	57, // 50: tarn.v1.InquiryAnswer.retention:type_name -> tarn.v1.RetentionPreview
+	58, // 51: tarn.v1.InquiryAnswer.divergent:type_name -> tarn.v1.DivergentDetail
+	59, // 52: tarn.v1.InquiryAnswer.manage:type_name -> tarn.v1.ManageFinding
+	60, // 53: tarn.v1.InquiryAnswer.base:type_name -> tarn.v1.BaseFinding
+	21, // 54: tarn.v1.InquiryAnswer.history:type_name -> tarn.v1.HistoryAnswer
+	47, // 55: tarn.v1.RetentionQuestion.keep:type_name -> tarn.v1.KeepPolicy
+	50, // 56: tarn.v1.HistoryQuestion.at:type_name -> google.protobuf.Timestamp
+	61, // 57: tarn.v1.HistoryAnswer.states:type_name -> tarn.v1.HistoryState
+	49, // 58: tarn.v1.ManageQuestion.tree:type_name -> tarn.v1.Tree
+	44, // 59: tarn.v1.ReplicaReport.observed_role:type_name -> tarn.v1.Role
+	50, // 60: tarn.v1.ReplicaReport.head_created_at:type_name -> google.protobuf.Timestamp
+	42, // 61: tarn.v1.ReplicaReport.lag:type_name -> google.protobuf.Duration
+	62, // 62: tarn.v1.ReplicaReport.transfer:type_name -> tarn.v1.TransferProgress
+	32, // 63: tarn.v1.ReplicaReport.exports:type_name -> tarn.v1.ReportedExport
+	63, // 64: tarn.v1.ReplicaReport.rule_errors:type_name -> tarn.v1.RuleError
+	33, // 65: tarn.v1.ReplicaReport.snapshots:type_name -> tarn.v1.SnapshotReport
+	64, // 66: tarn.v1.ReplicaReport.error:type_name -> tarn.v1.ReplicaError
+	34, // 67: tarn.v1.ReplicaReport.demote_ack:type_name -> tarn.v1.DemoteAck
+	34, // 68: tarn.v1.ReplicaReport.seal_ack:type_name -> tarn.v1.DemoteAck
+	53, // 69: tarn.v1.ReplicaReport.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	65, // 70: tarn.v1.ReplicaReport.key_state:type_name -> tarn.v1.KeyState
+	31, // 71: tarn.v1.ReplicaReport.in_use:type_name -> tarn.v1.InUse
+	66, // 72: tarn.v1.ReplicaReport.history:type_name -> tarn.v1.HistoryExtent
+	30, // 73: tarn.v1.ReplicaReport.early_pruning:type_name -> tarn.v1.EarlyPruning
+	28, // 74: tarn.v1.ReplicaReport.mirror:type_name -> tarn.v1.MirrorReport
+	40, // 75: tarn.v1.ReplicaReport.moved_to:type_name -> tarn.v1.Place
+	67, // 76: tarn.v1.ReplicaReport.tree:type_name -> tarn.v1.TreeSurvey
+	29, // 77: tarn.v1.MirrorReport.backlogs:type_name -> tarn.v1.Backlog
+	42, // 78: tarn.v1.Backlog.age:type_name -> google.protobuf.Duration
+	50, // 79: tarn.v1.EarlyPruning.at:type_name -> google.protobuf.Timestamp
+	50, // 80: tarn.v1.EarlyPruning.oldest:type_name -> google.protobuf.Timestamp
+	50, // 81: tarn.v1.EarlyPruning.newest:type_name -> google.protobuf.Timestamp
+	50, // 82: tarn.v1.SnapshotReport.taken_at:type_name -> google.protobuf.Timestamp
+	50, // 83: tarn.v1.DemoteAck.head_created_at:type_name -> google.protobuf.Timestamp
+	36, // 84: tarn.v1.RenewLeaseRequest.shares:type_name -> tarn.v1.LeaseShare
+	36, // 85: tarn.v1.RenewLeaseResponse.granted:type_name -> tarn.v1.LeaseShare
+	36, // 86: tarn.v1.RenewLeaseResponse.revoked:type_name -> tarn.v1.LeaseShare
+	42, // 87: tarn.v1.RenewLeaseResponse.duration:type_name -> google.protobuf.Duration
+	42, // 88: tarn.v1.RenewLeaseResponse.grace:type_name -> google.protobuf.Duration
+	42, // 89: tarn.v1.Endpoint.lock_grace:type_name -> google.protobuf.Duration
+	1,  // 90: tarn.v1.AgentService.Register:input_type -> tarn.v1.RegisterRequest
+	4,  // 91: tarn.v1.AgentService.Assignments:input_type -> tarn.v1.AssignmentsRequest
+	15, // 92: tarn.v1.AgentService.Report:input_type -> tarn.v1.ReportRequest
+	35, // 93: tarn.v1.AgentService.RenewLease:input_type -> tarn.v1.RenewLeaseRequest
+	2,  // 94: tarn.v1.AgentService.Register:output_type -> tarn.v1.RegisterResponse
+	5,  // 95: tarn.v1.AgentService.Assignments:output_type -> tarn.v1.AssignmentsResponse
+	16, // 96: tarn.v1.AgentService.Report:output_type -> tarn.v1.ReportResponse
+	37, // 97: tarn.v1.AgentService.RenewLease:output_type -> tarn.v1.RenewLeaseResponse
+	94, // [94:98] is the sub-list for method output_type
+	90, // [90:94] is the sub-list for method input_type
+	90, // [90:90] is the sub-list for extension type_name
+	90, // [90:90] is the sub-list for extension extendee
+	0,  // [0:90] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_agent_proto_init() }

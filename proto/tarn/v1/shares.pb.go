@@ -783,8 +783,10 @@ type ManageShareRequest struct {
 	Metadata   map[string]string `protobuf:"bytes,9,rep,name=metadata,proto3" json:"metadata,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	IsPublic   bool              `protobuf:"varint,10,opt,name=is_public,json=isPublic,proto3" json:"is_public,omitempty"`
 	// Leave the dataset under its name and mounted. path is then ManageFinding.path of a preview.
-	InPlace       bool   `protobuf:"varint,320,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"`
-	Path          string `protobuf:"bytes,321,opt,name=path,proto3" json:"path,omitempty"`
+	InPlace bool   `protobuf:"varint,320,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"`
+	Path    string `protobuf:"bytes,321,opt,name=path,proto3" json:"path,omitempty"`
+	// With in_place: the datasets below become members of a group. The type must have replication_type dr.
+	Tree          *Tree `protobuf:"bytes,330,opt,name=tree,proto3" json:"tree,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -901,6 +903,13 @@ func (x *ManageShareRequest) GetPath() string {
 		return x.Path
 	}
 	return ""
+}
+
+func (x *ManageShareRequest) GetTree() *Tree {
+	if x != nil {
+		return x.Tree
+	}
+	return nil
 }
 
 type ManageSharePreviewRequest struct {
@@ -1178,7 +1187,11 @@ type ReplicateDatasetRequest struct {
 	// Full name for a new copy. By default it has the dataset's name, below the copy's pool.
 	Into string `protobuf:"bytes,13,opt,name=into,proto3" json:"into,omitempty"`
 	// Mount each replica at its dataset's own mountpoint, instead of all at the same path.
-	OwnPaths      bool `protobuf:"varint,14,opt,name=own_paths,json=ownPaths,proto3" json:"own_paths,omitempty"`
+	OwnPaths bool `protobuf:"varint,14,opt,name=own_paths,json=ownPaths,proto3" json:"own_paths,omitempty"`
+	// Make a share group of the dataset and all datasets below it.
+	Recursive bool `protobuf:"varint,15,opt,name=recursive,proto3" json:"recursive,omitempty"`
+	// With recursive: patterns for the full names of datasets to leave out, such as tank/home/*/cache.
+	Exclude       []string `protobuf:"bytes,16,rep,name=exclude,proto3" json:"exclude,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1309,6 +1322,20 @@ func (x *ReplicateDatasetRequest) GetOwnPaths() bool {
 		return x.OwnPaths
 	}
 	return false
+}
+
+func (x *ReplicateDatasetRequest) GetRecursive() bool {
+	if x != nil {
+		return x.Recursive
+	}
+	return false
+}
+
+func (x *ReplicateDatasetRequest) GetExclude() []string {
+	if x != nil {
+		return x.Exclude
+	}
+	return nil
 }
 
 type ReplicateDatasetResponse struct {
@@ -1529,7 +1556,9 @@ type ListSharesRequest struct {
 	// Only softly deleted shares, which other lists leave out.
 	IsSoftDeleted bool `protobuf:"varint,14,opt,name=is_soft_deleted,json=isSoftDeleted,proto3" json:"is_soft_deleted,omitempty"`
 	// Also the public shares of other projects.
-	WithPublic    bool `protobuf:"varint,15,opt,name=with_public,json=withPublic,proto3" json:"with_public,omitempty"`
+	WithPublic bool `protobuf:"varint,15,opt,name=with_public,json=withPublic,proto3" json:"with_public,omitempty"`
+	// List the members of this group, with its share. Without this or name, members are left out.
+	GroupId       string `protobuf:"bytes,330,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1667,6 +1696,13 @@ func (x *ListSharesRequest) GetWithPublic() bool {
 		return x.WithPublic
 	}
 	return false
+}
+
+func (x *ListSharesRequest) GetGroupId() string {
+	if x != nil {
+		return x.GroupId
+	}
+	return ""
 }
 
 type ListSharesResponse struct {
@@ -6499,7 +6535,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb5\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd9\x03\n" +
 	"\x12ManageShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\adataset\x18\x02 \x01(\tR\adataset\x12\x12\n" +
@@ -6515,7 +6551,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\tis_public\x18\n" +
 	" \x01(\bR\bisPublic\x12\x1a\n" +
 	"\bin_place\x18\xc0\x02 \x01(\bR\ainPlace\x12\x13\n" +
-	"\x04path\x18\xc1\x02 \x01(\tR\x04path\x1a;\n" +
+	"\x04path\x18\xc1\x02 \x01(\tR\x04path\x12\"\n" +
+	"\x04tree\x18\xca\x02 \x01(\v2\r.tarn.v1.TreeR\x04tree\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x8d\x03\n" +
@@ -6542,7 +6579,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\adataset\x18\x02 \x01(\tR\adataset\x120\n" +
 	"\afinding\x18\x03 \x01(\v2\x16.tarn.v1.ManageFindingR\afinding\x12(\n" +
 	"\x04base\x18\x04 \x01(\v2\x14.tarn.v1.BaseFindingR\x04base\x12+\n" +
-	"\x04copy\x18\xf0\x01 \x01(\v2\x16.tarn.v1.ManageFindingR\x04copy\"\x96\x03\n" +
+	"\x04copy\x18\xf0\x01 \x01(\v2\x16.tarn.v1.ManageFindingR\x04copy\"\xce\x03\n" +
 	"\x17ReplicateDatasetRequest\x12\x18\n" +
 	"\adataset\x18\x01 \x01(\tR\adataset\x12\x1b\n" +
 	"\tfrom_host\x18\x02 \x01(\tR\bfromHost\x12\x17\n" +
@@ -6560,7 +6597,9 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\adry_run\x18\v \x01(\bR\x06dryRun\x124\n" +
 	"\bmax_wait\x18\f \x01(\v2\x19.google.protobuf.DurationR\amaxWait\x12\x12\n" +
 	"\x04into\x18\r \x01(\tR\x04into\x12\x1b\n" +
-	"\town_paths\x18\x0e \x01(\bR\bownPaths\"\x8c\x02\n" +
+	"\town_paths\x18\x0e \x01(\bR\bownPaths\x12\x1c\n" +
+	"\trecursive\x18\x0f \x01(\bR\trecursive\x12\x18\n" +
+	"\aexclude\x18\x10 \x03(\tR\aexclude\"\x8c\x02\n" +
 	"\x18ReplicateDatasetResponse\x12:\n" +
 	"\arequest\x18\x01 \x01(\v2 .tarn.v1.ReplicateDatasetRequestR\arequest\x12*\n" +
 	"\x04plan\x18\x02 \x01(\v2\x16.tarn.v1.ReplicatePlanR\x04plan\x12$\n" +
@@ -6574,7 +6613,7 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\apreview\x18\x03 \x01(\v2\x16.tarn.v1.ManagePreviewR\apreview\"B\n" +
 	"\x14UnmanageShareRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"\xeb\x04\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\x87\x05\n" +
 	"\x11ListSharesRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\x05R\x05limit\x12\x1d\n" +
 	"\n" +
@@ -6594,7 +6633,8 @@ const file_tarn_v1_shares_proto_rawDesc = "" +
 	"\x04sort\x18\r \x01(\tR\x04sort\x12&\n" +
 	"\x0fis_soft_deleted\x18\x0e \x01(\bR\risSoftDeleted\x12\x1f\n" +
 	"\vwith_public\x18\x0f \x01(\bR\n" +
-	"withPublic\x1a;\n" +
+	"withPublic\x12\x1a\n" +
+	"\bgroup_id\x18\xca\x02 \x01(\tR\agroupId\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"z\n" +
@@ -7219,34 +7259,35 @@ var file_tarn_v1_shares_proto_goTypes = []any{
 	nil,                                   // 103: tarn.v1.QuotaSet.QuotasEntry
 	(*ShareType)(nil),                     // 104: tarn.v1.ShareType
 	(*timestamppb.Timestamp)(nil),         // 105: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),           // 106: google.protobuf.Duration
-	(*ManageFinding)(nil),                 // 107: tarn.v1.ManageFinding
-	(*BaseFinding)(nil),                   // 108: tarn.v1.BaseFinding
-	(*Share)(nil),                         // 109: tarn.v1.Share
-	(*AccessRule)(nil),                    // 110: tarn.v1.AccessRule
-	(*Replica)(nil),                       // 111: tarn.v1.Replica
-	(Status)(0),                           // 112: tarn.v1.Status
-	(*FieldViolation)(nil),                // 113: tarn.v1.FieldViolation
-	(ReplicaState)(0),                     // 114: tarn.v1.ReplicaState
-	(*ExportLocation)(nil),                // 115: tarn.v1.ExportLocation
-	(*Consent)(nil),                       // 116: tarn.v1.Consent
-	(*OwnerSilent)(nil),                   // 117: tarn.v1.OwnerSilent
-	(*Promotion)(nil),                     // 118: tarn.v1.Promotion
-	(*Snapshot)(nil),                      // 119: tarn.v1.Snapshot
-	(*MetadataChange)(nil),                // 120: tarn.v1.MetadataChange
-	(*SnapshotInstance)(nil),              // 121: tarn.v1.SnapshotInstance
-	(AccessLevel)(0),                      // 122: tarn.v1.AccessLevel
-	(LockAction)(0),                       // 123: tarn.v1.LockAction
-	(*Lock)(nil),                          // 124: tarn.v1.Lock
-	(*UserMessage)(nil),                   // 125: tarn.v1.UserMessage
-	(*Host)(nil),                          // 126: tarn.v1.Host
-	(*RetentionPreview)(nil),              // 127: tarn.v1.RetentionPreview
-	(*HistoryState)(nil),                  // 128: tarn.v1.HistoryState
-	(*DivergentCopy)(nil),                 // 129: tarn.v1.DivergentCopy
-	(*UnknownReplica)(nil),                // 130: tarn.v1.UnknownReplica
-	(*QuotaUsage)(nil),                    // 131: tarn.v1.QuotaUsage
-	(*QuotaLimits)(nil),                   // 132: tarn.v1.QuotaLimits
-	(*DivergentDetail)(nil),               // 133: tarn.v1.DivergentDetail
+	(*Tree)(nil),                          // 106: tarn.v1.Tree
+	(*durationpb.Duration)(nil),           // 107: google.protobuf.Duration
+	(*ManageFinding)(nil),                 // 108: tarn.v1.ManageFinding
+	(*BaseFinding)(nil),                   // 109: tarn.v1.BaseFinding
+	(*Share)(nil),                         // 110: tarn.v1.Share
+	(*AccessRule)(nil),                    // 111: tarn.v1.AccessRule
+	(*Replica)(nil),                       // 112: tarn.v1.Replica
+	(Status)(0),                           // 113: tarn.v1.Status
+	(*FieldViolation)(nil),                // 114: tarn.v1.FieldViolation
+	(ReplicaState)(0),                     // 115: tarn.v1.ReplicaState
+	(*ExportLocation)(nil),                // 116: tarn.v1.ExportLocation
+	(*Consent)(nil),                       // 117: tarn.v1.Consent
+	(*OwnerSilent)(nil),                   // 118: tarn.v1.OwnerSilent
+	(*Promotion)(nil),                     // 119: tarn.v1.Promotion
+	(*Snapshot)(nil),                      // 120: tarn.v1.Snapshot
+	(*MetadataChange)(nil),                // 121: tarn.v1.MetadataChange
+	(*SnapshotInstance)(nil),              // 122: tarn.v1.SnapshotInstance
+	(AccessLevel)(0),                      // 123: tarn.v1.AccessLevel
+	(LockAction)(0),                       // 124: tarn.v1.LockAction
+	(*Lock)(nil),                          // 125: tarn.v1.Lock
+	(*UserMessage)(nil),                   // 126: tarn.v1.UserMessage
+	(*Host)(nil),                          // 127: tarn.v1.Host
+	(*RetentionPreview)(nil),              // 128: tarn.v1.RetentionPreview
+	(*HistoryState)(nil),                  // 129: tarn.v1.HistoryState
+	(*DivergentCopy)(nil),                 // 130: tarn.v1.DivergentCopy
+	(*UnknownReplica)(nil),                // 131: tarn.v1.UnknownReplica
+	(*QuotaUsage)(nil),                    // 132: tarn.v1.QuotaUsage
+	(*QuotaLimits)(nil),                   // 133: tarn.v1.QuotaLimits
+	(*DivergentDetail)(nil),               // 134: tarn.v1.DivergentDetail
 }
 var file_tarn_v1_shares_proto_depIdxs = []int32{
 	0,   // 0: tarn.v1.GetRequest.consistency:type_name -> tarn.v1.Consistency
@@ -7258,270 +7299,271 @@ var file_tarn_v1_shares_proto_depIdxs = []int32{
 	93,  // 6: tarn.v1.CreateShareRequest.extra_specs:type_name -> tarn.v1.CreateShareRequest.ExtraSpecsEntry
 	105, // 7: tarn.v1.CreateShareRequest.at:type_name -> google.protobuf.Timestamp
 	94,  // 8: tarn.v1.ManageShareRequest.metadata:type_name -> tarn.v1.ManageShareRequest.MetadataEntry
-	11,  // 9: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
-	106, // 10: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	95,  // 11: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
-	106, // 12: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
-	107, // 13: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
-	108, // 14: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
-	107, // 15: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
-	106, // 16: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
-	15,  // 17: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
-	17,  // 18: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
-	109, // 19: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
-	110, // 20: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
-	111, // 21: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
-	14,  // 22: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
-	0,   // 23: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
-	112, // 24: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
-	96,  // 25: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
-	109, // 26: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
-	97,  // 27: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
-	109, // 28: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
-	24,  // 29: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
-	25,  // 30: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
-	113, // 31: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
-	26,  // 32: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
-	0,   // 33: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
-	24,  // 34: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
-	105, // 35: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
-	98,  // 36: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
-	112, // 37: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
-	114, // 38: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	115, // 39: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
-	99,  // 40: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
-	0,   // 41: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	114, // 42: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
-	112, // 43: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
-	111, // 44: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
-	116, // 45: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
-	106, // 46: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
-	111, // 47: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
-	117, // 48: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
-	116, // 49: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
-	0,   // 50: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
-	0,   // 51: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
-	118, // 52: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
-	100, // 53: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
-	105, // 54: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
-	101, // 55: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
-	0,   // 56: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
-	112, // 57: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
-	119, // 58: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
-	120, // 59: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
-	0,   // 60: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
-	121, // 61: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
-	122, // 62: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
-	102, // 63: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
-	123, // 64: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
-	123, // 65: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 66: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
-	124, // 67: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
-	123, // 68: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
-	0,   // 69: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
-	110, // 70: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
-	122, // 71: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
-	120, // 72: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
-	103, // 73: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
-	0,   // 74: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
-	125, // 75: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
-	106, // 76: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
-	75,  // 77: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
-	105, // 78: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
-	109, // 79: tarn.v1.Event.share:type_name -> tarn.v1.Share
-	111, // 80: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
-	119, // 81: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
-	125, // 82: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
-	126, // 83: tarn.v1.Event.host:type_name -> tarn.v1.Host
-	106, // 84: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
-	78,  // 85: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
-	114, // 86: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
-	127, // 87: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
-	105, // 88: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
-	106, // 89: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
-	128, // 90: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
-	81,  // 91: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
-	0,   // 92: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
-	129, // 93: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	0,   // 94: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
-	130, // 95: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	106, // 96: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
-	131, // 97: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
-	3,   // 98: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
-	2,   // 99: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
-	4,   // 100: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
-	6,   // 101: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
-	2,   // 102: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
-	7,   // 103: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
-	8,   // 104: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
-	9,   // 105: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	9,   // 106: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
-	27,  // 107: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	27,  // 108: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
-	10,  // 109: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
-	2,   // 110: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
-	19,  // 111: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
-	21,  // 112: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
-	22,  // 113: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
-	29,  // 114: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
-	30,  // 115: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
-	2,   // 116: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
-	31,  // 117: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
-	32,  // 118: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
-	32,  // 119: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
-	34,  // 120: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
-	35,  // 121: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	11,  // 122: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
-	12,  // 123: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
-	15,  // 124: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
-	18,  // 125: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
-	36,  // 126: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
-	33,  // 127: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
-	2,   // 128: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
-	76,  // 129: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
-	79,  // 130: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
-	39,  // 131: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
-	2,   // 132: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
-	41,  // 133: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
-	43,  // 134: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
-	2,   // 135: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
-	46,  // 136: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
-	47,  // 137: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
-	49,  // 138: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
-	2,   // 139: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
-	36,  // 140: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
-	37,  // 141: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
-	50,  // 142: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
-	13,  // 143: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
-	51,  // 144: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
-	34,  // 145: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
-	35,  // 146: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
-	40,  // 147: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
-	2,   // 148: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
-	82,  // 149: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
-	88,  // 150: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
-	89,  // 151: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
-	84,  // 152: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
-	86,  // 153: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	86,  // 154: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
-	87,  // 155: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
-	52,  // 156: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
-	2,   // 157: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
-	55,  // 158: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
-	57,  // 159: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
-	58,  // 160: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
-	53,  // 161: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
-	54,  // 162: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
-	36,  // 163: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
-	2,   // 164: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
-	59,  // 165: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
-	61,  // 166: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
-	2,   // 167: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
-	66,  // 168: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
-	68,  // 169: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
-	2,   // 170: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
-	62,  // 171: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
-	2,   // 172: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
-	63,  // 173: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
-	65,  // 174: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
-	2,   // 175: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
-	69,  // 176: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
-	132, // 177: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
-	69,  // 178: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
-	2,   // 179: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
-	71,  // 180: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
-	2,   // 181: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
-	73,  // 182: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
-	104, // 183: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
-	104, // 184: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
-	5,   // 185: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
-	104, // 186: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
-	1,   // 187: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
-	104, // 188: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
-	104, // 189: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
-	104, // 190: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
-	104, // 191: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
-	28,  // 192: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	28,  // 193: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
-	109, // 194: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
-	109, // 195: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
-	20,  // 196: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
-	109, // 197: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
-	23,  // 198: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
-	1,   // 199: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
-	109, // 200: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
-	109, // 201: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
-	109, // 202: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
-	109, // 203: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
-	109, // 204: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
-	109, // 205: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
-	109, // 206: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
-	109, // 207: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
-	14,  // 208: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
-	16,  // 209: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
-	109, // 210: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
-	109, // 211: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
-	109, // 212: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
-	38,  // 213: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	77,  // 214: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
-	80,  // 215: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
-	111, // 216: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
-	111, // 217: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
-	42,  // 218: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
-	44,  // 219: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
-	45,  // 220: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
-	118, // 221: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
-	48,  // 222: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
-	111, // 223: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
-	111, // 224: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
-	111, // 225: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
-	111, // 226: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
-	1,   // 227: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
-	14,  // 228: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
-	111, // 229: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
-	111, // 230: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
-	111, // 231: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
-	111, // 232: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
-	38,  // 233: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
-	83,  // 234: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
-	133, // 235: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
-	129, // 236: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
-	85,  // 237: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
-	111, // 238: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
-	109, // 239: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
-	130, // 240: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
-	119, // 241: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
-	119, // 242: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
-	56,  // 243: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
-	119, // 244: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
-	1,   // 245: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
-	119, // 246: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
-	119, // 247: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
-	119, // 248: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
-	121, // 249: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
-	60,  // 250: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
-	110, // 251: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
-	110, // 252: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
-	67,  // 253: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
-	110, // 254: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
-	1,   // 255: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
-	124, // 256: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
-	124, // 257: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
-	64,  // 258: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
-	124, // 259: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
-	1,   // 260: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
-	70,  // 261: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
-	70,  // 262: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
-	1,   // 263: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
-	125, // 264: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
-	72,  // 265: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
-	1,   // 266: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
-	74,  // 267: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
-	183, // [183:268] is the sub-list for method output_type
-	98,  // [98:183] is the sub-list for method input_type
-	98,  // [98:98] is the sub-list for extension type_name
-	98,  // [98:98] is the sub-list for extension extendee
-	0,   // [0:98] is the sub-list for field type_name
+	106, // 9: tarn.v1.ManageShareRequest.tree:type_name -> tarn.v1.Tree
+	11,  // 10: tarn.v1.ManageSharePreviewRequest.share:type_name -> tarn.v1.ManageShareRequest
+	107, // 11: tarn.v1.ManageSharePreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	95,  // 12: tarn.v1.ManageSharePreviewRequest.type_specs:type_name -> tarn.v1.ManageSharePreviewRequest.TypeSpecsEntry
+	107, // 13: tarn.v1.ManageReplicaPreviewRequest.max_wait:type_name -> google.protobuf.Duration
+	108, // 14: tarn.v1.ManagePreview.finding:type_name -> tarn.v1.ManageFinding
+	109, // 15: tarn.v1.ManagePreview.base:type_name -> tarn.v1.BaseFinding
+	108, // 16: tarn.v1.ManagePreview.copy:type_name -> tarn.v1.ManageFinding
+	107, // 17: tarn.v1.ReplicateDatasetRequest.max_wait:type_name -> google.protobuf.Duration
+	15,  // 18: tarn.v1.ReplicateDatasetResponse.request:type_name -> tarn.v1.ReplicateDatasetRequest
+	17,  // 19: tarn.v1.ReplicateDatasetResponse.plan:type_name -> tarn.v1.ReplicatePlan
+	110, // 20: tarn.v1.ReplicateDatasetResponse.share:type_name -> tarn.v1.Share
+	111, // 21: tarn.v1.ReplicateDatasetResponse.access_rules:type_name -> tarn.v1.AccessRule
+	112, // 22: tarn.v1.ReplicateDatasetResponse.replica:type_name -> tarn.v1.Replica
+	14,  // 23: tarn.v1.ReplicatePlan.preview:type_name -> tarn.v1.ManagePreview
+	0,   // 24: tarn.v1.ListSharesRequest.consistency:type_name -> tarn.v1.Consistency
+	113, // 25: tarn.v1.ListSharesRequest.status:type_name -> tarn.v1.Status
+	96,  // 26: tarn.v1.ListSharesRequest.metadata:type_name -> tarn.v1.ListSharesRequest.MetadataEntry
+	110, // 27: tarn.v1.ListSharesResponse.shares:type_name -> tarn.v1.Share
+	97,  // 28: tarn.v1.SetShareSpecsRequest.extra_specs:type_name -> tarn.v1.SetShareSpecsRequest.ExtraSpecsEntry
+	110, // 29: tarn.v1.SetShareSpecsResponse.share:type_name -> tarn.v1.Share
+	24,  // 30: tarn.v1.SetShareSpecsResponse.change:type_name -> tarn.v1.ShareSpecsChange
+	25,  // 31: tarn.v1.ShareSpecsChange.changes:type_name -> tarn.v1.SpecChange
+	114, // 32: tarn.v1.ShareSpecsChange.obstacles:type_name -> tarn.v1.FieldViolation
+	26,  // 33: tarn.v1.ShareSpecsChange.unmet:type_name -> tarn.v1.UnmetPromise
+	0,   // 34: tarn.v1.ApplyShareTypePreviewRequest.consistency:type_name -> tarn.v1.Consistency
+	24,  // 35: tarn.v1.ApplyShareTypePreviewResponse.changes:type_name -> tarn.v1.ShareSpecsChange
+	105, // 36: tarn.v1.RevertShareRequest.at:type_name -> google.protobuf.Timestamp
+	98,  // 37: tarn.v1.SetMetadataRequest.metadata:type_name -> tarn.v1.SetMetadataRequest.MetadataEntry
+	113, // 38: tarn.v1.ResetStatusRequest.status:type_name -> tarn.v1.Status
+	115, // 39: tarn.v1.ResetReplicaStateRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	116, // 40: tarn.v1.ListExportLocationsResponse.export_locations:type_name -> tarn.v1.ExportLocation
+	99,  // 41: tarn.v1.CreateReplicaRequest.metadata:type_name -> tarn.v1.CreateReplicaRequest.MetadataEntry
+	0,   // 42: tarn.v1.ListReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	115, // 43: tarn.v1.ListReplicasRequest.replica_state:type_name -> tarn.v1.ReplicaState
+	113, // 44: tarn.v1.ListReplicasRequest.status:type_name -> tarn.v1.Status
+	112, // 45: tarn.v1.ListReplicasResponse.replicas:type_name -> tarn.v1.Replica
+	117, // 46: tarn.v1.PromoteReplicaRequest.consent:type_name -> tarn.v1.Consent
+	107, // 47: tarn.v1.PromoteReplicaRequest.quiesce_wait_time:type_name -> google.protobuf.Duration
+	112, // 48: tarn.v1.PromoteReplicaResponse.replica:type_name -> tarn.v1.Replica
+	118, // 49: tarn.v1.PromotionPreview.owner_silent:type_name -> tarn.v1.OwnerSilent
+	117, // 50: tarn.v1.PromotionPreview.consent:type_name -> tarn.v1.Consent
+	0,   // 51: tarn.v1.GetPromotionRequest.consistency:type_name -> tarn.v1.Consistency
+	0,   // 52: tarn.v1.ListPromotionsRequest.consistency:type_name -> tarn.v1.Consistency
+	119, // 53: tarn.v1.ListPromotionsResponse.promotions:type_name -> tarn.v1.Promotion
+	100, // 54: tarn.v1.CreateSnapshotRequest.metadata:type_name -> tarn.v1.CreateSnapshotRequest.MetadataEntry
+	105, // 55: tarn.v1.CreateSnapshotRequest.at:type_name -> google.protobuf.Timestamp
+	101, // 56: tarn.v1.ManageSnapshotRequest.metadata:type_name -> tarn.v1.ManageSnapshotRequest.MetadataEntry
+	0,   // 57: tarn.v1.ListSnapshotsRequest.consistency:type_name -> tarn.v1.Consistency
+	113, // 58: tarn.v1.ListSnapshotsRequest.status:type_name -> tarn.v1.Status
+	120, // 59: tarn.v1.ListSnapshotsResponse.snapshots:type_name -> tarn.v1.Snapshot
+	121, // 60: tarn.v1.UpdateSnapshotRequest.metadata:type_name -> tarn.v1.MetadataChange
+	0,   // 61: tarn.v1.ListSnapshotInstancesRequest.consistency:type_name -> tarn.v1.Consistency
+	122, // 62: tarn.v1.ListSnapshotInstancesResponse.snapshot_instances:type_name -> tarn.v1.SnapshotInstance
+	123, // 63: tarn.v1.AllowAccessRequest.access_level:type_name -> tarn.v1.AccessLevel
+	102, // 64: tarn.v1.AllowAccessRequest.metadata:type_name -> tarn.v1.AllowAccessRequest.MetadataEntry
+	124, // 65: tarn.v1.AllowAccessRequest.locks:type_name -> tarn.v1.LockAction
+	124, // 66: tarn.v1.CreateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 67: tarn.v1.ListLocksRequest.consistency:type_name -> tarn.v1.Consistency
+	125, // 68: tarn.v1.ListLocksResponse.locks:type_name -> tarn.v1.Lock
+	124, // 69: tarn.v1.UpdateLockRequest.action:type_name -> tarn.v1.LockAction
+	0,   // 70: tarn.v1.ListAccessRulesRequest.consistency:type_name -> tarn.v1.Consistency
+	111, // 71: tarn.v1.ListAccessRulesResponse.access_rules:type_name -> tarn.v1.AccessRule
+	123, // 72: tarn.v1.UpdateAccessRuleRequest.access_level:type_name -> tarn.v1.AccessLevel
+	121, // 73: tarn.v1.UpdateAccessRuleRequest.metadata:type_name -> tarn.v1.MetadataChange
+	103, // 74: tarn.v1.QuotaSet.quotas:type_name -> tarn.v1.QuotaSet.QuotasEntry
+	0,   // 75: tarn.v1.ListMessagesRequest.consistency:type_name -> tarn.v1.Consistency
+	126, // 76: tarn.v1.ListMessagesResponse.messages:type_name -> tarn.v1.UserMessage
+	107, // 77: tarn.v1.ListEventsRequest.max_wait:type_name -> google.protobuf.Duration
+	75,  // 78: tarn.v1.ListEventsResponse.events:type_name -> tarn.v1.Event
+	105, // 79: tarn.v1.Event.at:type_name -> google.protobuf.Timestamp
+	110, // 80: tarn.v1.Event.share:type_name -> tarn.v1.Share
+	112, // 81: tarn.v1.Event.replica:type_name -> tarn.v1.Replica
+	120, // 82: tarn.v1.Event.snapshot:type_name -> tarn.v1.Snapshot
+	126, // 83: tarn.v1.Event.message:type_name -> tarn.v1.UserMessage
+	127, // 84: tarn.v1.Event.host:type_name -> tarn.v1.Host
+	107, // 85: tarn.v1.GetShareRetentionRequest.max_wait:type_name -> google.protobuf.Duration
+	78,  // 86: tarn.v1.ShareRetention.replicas:type_name -> tarn.v1.ReplicaRetention
+	115, // 87: tarn.v1.ReplicaRetention.replica_state:type_name -> tarn.v1.ReplicaState
+	128, // 88: tarn.v1.ReplicaRetention.preview:type_name -> tarn.v1.RetentionPreview
+	105, // 89: tarn.v1.GetShareHistoryRequest.at:type_name -> google.protobuf.Timestamp
+	107, // 90: tarn.v1.GetShareHistoryRequest.max_wait:type_name -> google.protobuf.Duration
+	129, // 91: tarn.v1.ShareHistory.states:type_name -> tarn.v1.HistoryState
+	81,  // 92: tarn.v1.ShareHistory.replicas:type_name -> tarn.v1.HistorySource
+	0,   // 93: tarn.v1.ListDivergentCopiesRequest.consistency:type_name -> tarn.v1.Consistency
+	130, // 94: tarn.v1.ListDivergentCopiesResponse.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	0,   // 95: tarn.v1.ListUnknownReplicasRequest.consistency:type_name -> tarn.v1.Consistency
+	131, // 96: tarn.v1.ListUnknownReplicasResponse.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	107, // 97: tarn.v1.GetDivergentCopyRequest.max_wait:type_name -> google.protobuf.Duration
+	132, // 98: tarn.v1.QuotaSet.QuotasEntry.value:type_name -> tarn.v1.QuotaUsage
+	3,   // 99: tarn.v1.ShareTypeService.CreateShareType:input_type -> tarn.v1.CreateShareTypeRequest
+	2,   // 100: tarn.v1.ShareTypeService.GetShareType:input_type -> tarn.v1.GetRequest
+	4,   // 101: tarn.v1.ShareTypeService.ListShareTypes:input_type -> tarn.v1.ListShareTypesRequest
+	6,   // 102: tarn.v1.ShareTypeService.UpdateShareType:input_type -> tarn.v1.UpdateShareTypeRequest
+	2,   // 103: tarn.v1.ShareTypeService.DeleteShareType:input_type -> tarn.v1.GetRequest
+	7,   // 104: tarn.v1.ShareTypeService.SetExtraSpecs:input_type -> tarn.v1.SetExtraSpecsRequest
+	8,   // 105: tarn.v1.ShareTypeService.UnsetExtraSpecs:input_type -> tarn.v1.UnsetExtraSpecsRequest
+	9,   // 106: tarn.v1.ShareTypeService.AddProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	9,   // 107: tarn.v1.ShareTypeService.RemoveProjectAccess:input_type -> tarn.v1.ProjectAccessRequest
+	27,  // 108: tarn.v1.ShareTypeService.ApplyShareTypePreview:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	27,  // 109: tarn.v1.ShareTypeService.ApplyShareType:input_type -> tarn.v1.ApplyShareTypePreviewRequest
+	10,  // 110: tarn.v1.ShareService.CreateShare:input_type -> tarn.v1.CreateShareRequest
+	2,   // 111: tarn.v1.ShareService.GetShare:input_type -> tarn.v1.GetRequest
+	19,  // 112: tarn.v1.ShareService.ListShares:input_type -> tarn.v1.ListSharesRequest
+	21,  // 113: tarn.v1.ShareService.UpdateShare:input_type -> tarn.v1.UpdateShareRequest
+	22,  // 114: tarn.v1.ShareService.SetShareSpecs:input_type -> tarn.v1.SetShareSpecsRequest
+	29,  // 115: tarn.v1.ShareService.DeleteShare:input_type -> tarn.v1.DeleteShareRequest
+	30,  // 116: tarn.v1.ShareService.SoftDeleteShare:input_type -> tarn.v1.SoftDeleteShareRequest
+	2,   // 117: tarn.v1.ShareService.RestoreShare:input_type -> tarn.v1.GetRequest
+	31,  // 118: tarn.v1.ShareService.RevertShare:input_type -> tarn.v1.RevertShareRequest
+	32,  // 119: tarn.v1.ShareService.ExtendShare:input_type -> tarn.v1.ResizeShareRequest
+	32,  // 120: tarn.v1.ShareService.ShrinkShare:input_type -> tarn.v1.ResizeShareRequest
+	34,  // 121: tarn.v1.ShareService.SetShareMetadata:input_type -> tarn.v1.SetMetadataRequest
+	35,  // 122: tarn.v1.ShareService.UnsetShareMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	11,  // 123: tarn.v1.ShareService.ManageShare:input_type -> tarn.v1.ManageShareRequest
+	12,  // 124: tarn.v1.ShareService.ManageSharePreview:input_type -> tarn.v1.ManageSharePreviewRequest
+	15,  // 125: tarn.v1.ShareService.ReplicateDataset:input_type -> tarn.v1.ReplicateDatasetRequest
+	18,  // 126: tarn.v1.ShareService.UnmanageShare:input_type -> tarn.v1.UnmanageShareRequest
+	36,  // 127: tarn.v1.ShareService.ResetShareStatus:input_type -> tarn.v1.ResetStatusRequest
+	33,  // 128: tarn.v1.ShareService.AcknowledgeLoss:input_type -> tarn.v1.AcknowledgeLossRequest
+	2,   // 129: tarn.v1.ShareService.ListShareExportLocations:input_type -> tarn.v1.GetRequest
+	76,  // 130: tarn.v1.ShareService.GetShareRetention:input_type -> tarn.v1.GetShareRetentionRequest
+	79,  // 131: tarn.v1.ShareService.GetShareHistory:input_type -> tarn.v1.GetShareHistoryRequest
+	39,  // 132: tarn.v1.ReplicaService.CreateReplica:input_type -> tarn.v1.CreateReplicaRequest
+	2,   // 133: tarn.v1.ReplicaService.GetReplica:input_type -> tarn.v1.GetRequest
+	41,  // 134: tarn.v1.ReplicaService.ListReplicas:input_type -> tarn.v1.ListReplicasRequest
+	43,  // 135: tarn.v1.ReplicaService.PromoteReplica:input_type -> tarn.v1.PromoteReplicaRequest
+	2,   // 136: tarn.v1.ReplicaService.PreviewPromotion:input_type -> tarn.v1.GetRequest
+	46,  // 137: tarn.v1.ReplicaService.GetPromotion:input_type -> tarn.v1.GetPromotionRequest
+	47,  // 138: tarn.v1.ReplicaService.ListPromotions:input_type -> tarn.v1.ListPromotionsRequest
+	49,  // 139: tarn.v1.ReplicaService.CancelPromotion:input_type -> tarn.v1.CancelPromotionRequest
+	2,   // 140: tarn.v1.ReplicaService.ResyncReplica:input_type -> tarn.v1.GetRequest
+	36,  // 141: tarn.v1.ReplicaService.ResetReplicaStatus:input_type -> tarn.v1.ResetStatusRequest
+	37,  // 142: tarn.v1.ReplicaService.ResetReplicaState:input_type -> tarn.v1.ResetReplicaStateRequest
+	50,  // 143: tarn.v1.ReplicaService.DeleteReplica:input_type -> tarn.v1.DeleteReplicaRequest
+	13,  // 144: tarn.v1.ReplicaService.ManageReplicaPreview:input_type -> tarn.v1.ManageReplicaPreviewRequest
+	51,  // 145: tarn.v1.ReplicaService.UnmanageReplica:input_type -> tarn.v1.UnmanageReplicaRequest
+	34,  // 146: tarn.v1.ReplicaService.SetReplicaMetadata:input_type -> tarn.v1.SetMetadataRequest
+	35,  // 147: tarn.v1.ReplicaService.UnsetReplicaMetadata:input_type -> tarn.v1.UnsetMetadataRequest
+	40,  // 148: tarn.v1.ReplicaService.SetReplicaKeep:input_type -> tarn.v1.SetReplicaKeepRequest
+	2,   // 149: tarn.v1.ReplicaService.ListReplicaExportLocations:input_type -> tarn.v1.GetRequest
+	82,  // 150: tarn.v1.ReplicaService.ListDivergentCopies:input_type -> tarn.v1.ListDivergentCopiesRequest
+	88,  // 151: tarn.v1.ReplicaService.GetDivergentCopy:input_type -> tarn.v1.GetDivergentCopyRequest
+	89,  // 152: tarn.v1.ReplicaService.PurgeDivergentCopy:input_type -> tarn.v1.PurgeDivergentCopyRequest
+	84,  // 153: tarn.v1.ReplicaService.ListUnknownReplicas:input_type -> tarn.v1.ListUnknownReplicasRequest
+	86,  // 154: tarn.v1.ReplicaService.AdoptUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	86,  // 155: tarn.v1.ReplicaService.DismissUnknownReplica:input_type -> tarn.v1.UnknownReplicaRequest
+	87,  // 156: tarn.v1.ReplicaService.PurgeUnknownReplica:input_type -> tarn.v1.PurgeUnknownReplicaRequest
+	52,  // 157: tarn.v1.SnapshotService.CreateSnapshot:input_type -> tarn.v1.CreateSnapshotRequest
+	2,   // 158: tarn.v1.SnapshotService.GetSnapshot:input_type -> tarn.v1.GetRequest
+	55,  // 159: tarn.v1.SnapshotService.ListSnapshots:input_type -> tarn.v1.ListSnapshotsRequest
+	57,  // 160: tarn.v1.SnapshotService.UpdateSnapshot:input_type -> tarn.v1.UpdateSnapshotRequest
+	58,  // 161: tarn.v1.SnapshotService.DeleteSnapshot:input_type -> tarn.v1.DeleteSnapshotRequest
+	53,  // 162: tarn.v1.SnapshotService.ManageSnapshot:input_type -> tarn.v1.ManageSnapshotRequest
+	54,  // 163: tarn.v1.SnapshotService.UnmanageSnapshot:input_type -> tarn.v1.UnmanageSnapshotRequest
+	36,  // 164: tarn.v1.SnapshotService.ResetSnapshotStatus:input_type -> tarn.v1.ResetStatusRequest
+	2,   // 165: tarn.v1.SnapshotService.GetSnapshotInstance:input_type -> tarn.v1.GetRequest
+	59,  // 166: tarn.v1.SnapshotService.ListSnapshotInstances:input_type -> tarn.v1.ListSnapshotInstancesRequest
+	61,  // 167: tarn.v1.AccessRuleService.AllowAccess:input_type -> tarn.v1.AllowAccessRequest
+	2,   // 168: tarn.v1.AccessRuleService.GetAccessRule:input_type -> tarn.v1.GetRequest
+	66,  // 169: tarn.v1.AccessRuleService.ListAccessRules:input_type -> tarn.v1.ListAccessRulesRequest
+	68,  // 170: tarn.v1.AccessRuleService.UpdateAccessRule:input_type -> tarn.v1.UpdateAccessRuleRequest
+	2,   // 171: tarn.v1.AccessRuleService.DenyAccess:input_type -> tarn.v1.GetRequest
+	62,  // 172: tarn.v1.LockService.CreateLock:input_type -> tarn.v1.CreateLockRequest
+	2,   // 173: tarn.v1.LockService.GetLock:input_type -> tarn.v1.GetRequest
+	63,  // 174: tarn.v1.LockService.ListLocks:input_type -> tarn.v1.ListLocksRequest
+	65,  // 175: tarn.v1.LockService.UpdateLock:input_type -> tarn.v1.UpdateLockRequest
+	2,   // 176: tarn.v1.LockService.DeleteLock:input_type -> tarn.v1.GetRequest
+	69,  // 177: tarn.v1.QuotaService.GetQuota:input_type -> tarn.v1.GetQuotaRequest
+	133, // 178: tarn.v1.QuotaService.UpdateQuota:input_type -> tarn.v1.QuotaLimits
+	69,  // 179: tarn.v1.QuotaService.ResetQuota:input_type -> tarn.v1.GetQuotaRequest
+	2,   // 180: tarn.v1.MessageService.GetMessage:input_type -> tarn.v1.GetRequest
+	71,  // 181: tarn.v1.MessageService.ListMessages:input_type -> tarn.v1.ListMessagesRequest
+	2,   // 182: tarn.v1.MessageService.DeleteMessage:input_type -> tarn.v1.GetRequest
+	73,  // 183: tarn.v1.MessageService.ListEvents:input_type -> tarn.v1.ListEventsRequest
+	104, // 184: tarn.v1.ShareTypeService.CreateShareType:output_type -> tarn.v1.ShareType
+	104, // 185: tarn.v1.ShareTypeService.GetShareType:output_type -> tarn.v1.ShareType
+	5,   // 186: tarn.v1.ShareTypeService.ListShareTypes:output_type -> tarn.v1.ListShareTypesResponse
+	104, // 187: tarn.v1.ShareTypeService.UpdateShareType:output_type -> tarn.v1.ShareType
+	1,   // 188: tarn.v1.ShareTypeService.DeleteShareType:output_type -> tarn.v1.Empty
+	104, // 189: tarn.v1.ShareTypeService.SetExtraSpecs:output_type -> tarn.v1.ShareType
+	104, // 190: tarn.v1.ShareTypeService.UnsetExtraSpecs:output_type -> tarn.v1.ShareType
+	104, // 191: tarn.v1.ShareTypeService.AddProjectAccess:output_type -> tarn.v1.ShareType
+	104, // 192: tarn.v1.ShareTypeService.RemoveProjectAccess:output_type -> tarn.v1.ShareType
+	28,  // 193: tarn.v1.ShareTypeService.ApplyShareTypePreview:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	28,  // 194: tarn.v1.ShareTypeService.ApplyShareType:output_type -> tarn.v1.ApplyShareTypePreviewResponse
+	110, // 195: tarn.v1.ShareService.CreateShare:output_type -> tarn.v1.Share
+	110, // 196: tarn.v1.ShareService.GetShare:output_type -> tarn.v1.Share
+	20,  // 197: tarn.v1.ShareService.ListShares:output_type -> tarn.v1.ListSharesResponse
+	110, // 198: tarn.v1.ShareService.UpdateShare:output_type -> tarn.v1.Share
+	23,  // 199: tarn.v1.ShareService.SetShareSpecs:output_type -> tarn.v1.SetShareSpecsResponse
+	1,   // 200: tarn.v1.ShareService.DeleteShare:output_type -> tarn.v1.Empty
+	110, // 201: tarn.v1.ShareService.SoftDeleteShare:output_type -> tarn.v1.Share
+	110, // 202: tarn.v1.ShareService.RestoreShare:output_type -> tarn.v1.Share
+	110, // 203: tarn.v1.ShareService.RevertShare:output_type -> tarn.v1.Share
+	110, // 204: tarn.v1.ShareService.ExtendShare:output_type -> tarn.v1.Share
+	110, // 205: tarn.v1.ShareService.ShrinkShare:output_type -> tarn.v1.Share
+	110, // 206: tarn.v1.ShareService.SetShareMetadata:output_type -> tarn.v1.Share
+	110, // 207: tarn.v1.ShareService.UnsetShareMetadata:output_type -> tarn.v1.Share
+	110, // 208: tarn.v1.ShareService.ManageShare:output_type -> tarn.v1.Share
+	14,  // 209: tarn.v1.ShareService.ManageSharePreview:output_type -> tarn.v1.ManagePreview
+	16,  // 210: tarn.v1.ShareService.ReplicateDataset:output_type -> tarn.v1.ReplicateDatasetResponse
+	110, // 211: tarn.v1.ShareService.UnmanageShare:output_type -> tarn.v1.Share
+	110, // 212: tarn.v1.ShareService.ResetShareStatus:output_type -> tarn.v1.Share
+	110, // 213: tarn.v1.ShareService.AcknowledgeLoss:output_type -> tarn.v1.Share
+	38,  // 214: tarn.v1.ShareService.ListShareExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	77,  // 215: tarn.v1.ShareService.GetShareRetention:output_type -> tarn.v1.ShareRetention
+	80,  // 216: tarn.v1.ShareService.GetShareHistory:output_type -> tarn.v1.ShareHistory
+	112, // 217: tarn.v1.ReplicaService.CreateReplica:output_type -> tarn.v1.Replica
+	112, // 218: tarn.v1.ReplicaService.GetReplica:output_type -> tarn.v1.Replica
+	42,  // 219: tarn.v1.ReplicaService.ListReplicas:output_type -> tarn.v1.ListReplicasResponse
+	44,  // 220: tarn.v1.ReplicaService.PromoteReplica:output_type -> tarn.v1.PromoteReplicaResponse
+	45,  // 221: tarn.v1.ReplicaService.PreviewPromotion:output_type -> tarn.v1.PromotionPreview
+	119, // 222: tarn.v1.ReplicaService.GetPromotion:output_type -> tarn.v1.Promotion
+	48,  // 223: tarn.v1.ReplicaService.ListPromotions:output_type -> tarn.v1.ListPromotionsResponse
+	112, // 224: tarn.v1.ReplicaService.CancelPromotion:output_type -> tarn.v1.Replica
+	112, // 225: tarn.v1.ReplicaService.ResyncReplica:output_type -> tarn.v1.Replica
+	112, // 226: tarn.v1.ReplicaService.ResetReplicaStatus:output_type -> tarn.v1.Replica
+	112, // 227: tarn.v1.ReplicaService.ResetReplicaState:output_type -> tarn.v1.Replica
+	1,   // 228: tarn.v1.ReplicaService.DeleteReplica:output_type -> tarn.v1.Empty
+	14,  // 229: tarn.v1.ReplicaService.ManageReplicaPreview:output_type -> tarn.v1.ManagePreview
+	112, // 230: tarn.v1.ReplicaService.UnmanageReplica:output_type -> tarn.v1.Replica
+	112, // 231: tarn.v1.ReplicaService.SetReplicaMetadata:output_type -> tarn.v1.Replica
+	112, // 232: tarn.v1.ReplicaService.UnsetReplicaMetadata:output_type -> tarn.v1.Replica
+	112, // 233: tarn.v1.ReplicaService.SetReplicaKeep:output_type -> tarn.v1.Replica
+	38,  // 234: tarn.v1.ReplicaService.ListReplicaExportLocations:output_type -> tarn.v1.ListExportLocationsResponse
+	83,  // 235: tarn.v1.ReplicaService.ListDivergentCopies:output_type -> tarn.v1.ListDivergentCopiesResponse
+	134, // 236: tarn.v1.ReplicaService.GetDivergentCopy:output_type -> tarn.v1.DivergentDetail
+	130, // 237: tarn.v1.ReplicaService.PurgeDivergentCopy:output_type -> tarn.v1.DivergentCopy
+	85,  // 238: tarn.v1.ReplicaService.ListUnknownReplicas:output_type -> tarn.v1.ListUnknownReplicasResponse
+	112, // 239: tarn.v1.ReplicaService.AdoptUnknownReplica:output_type -> tarn.v1.Replica
+	110, // 240: tarn.v1.ReplicaService.DismissUnknownReplica:output_type -> tarn.v1.Share
+	131, // 241: tarn.v1.ReplicaService.PurgeUnknownReplica:output_type -> tarn.v1.UnknownReplica
+	120, // 242: tarn.v1.SnapshotService.CreateSnapshot:output_type -> tarn.v1.Snapshot
+	120, // 243: tarn.v1.SnapshotService.GetSnapshot:output_type -> tarn.v1.Snapshot
+	56,  // 244: tarn.v1.SnapshotService.ListSnapshots:output_type -> tarn.v1.ListSnapshotsResponse
+	120, // 245: tarn.v1.SnapshotService.UpdateSnapshot:output_type -> tarn.v1.Snapshot
+	1,   // 246: tarn.v1.SnapshotService.DeleteSnapshot:output_type -> tarn.v1.Empty
+	120, // 247: tarn.v1.SnapshotService.ManageSnapshot:output_type -> tarn.v1.Snapshot
+	120, // 248: tarn.v1.SnapshotService.UnmanageSnapshot:output_type -> tarn.v1.Snapshot
+	120, // 249: tarn.v1.SnapshotService.ResetSnapshotStatus:output_type -> tarn.v1.Snapshot
+	122, // 250: tarn.v1.SnapshotService.GetSnapshotInstance:output_type -> tarn.v1.SnapshotInstance
+	60,  // 251: tarn.v1.SnapshotService.ListSnapshotInstances:output_type -> tarn.v1.ListSnapshotInstancesResponse
+	111, // 252: tarn.v1.AccessRuleService.AllowAccess:output_type -> tarn.v1.AccessRule
+	111, // 253: tarn.v1.AccessRuleService.GetAccessRule:output_type -> tarn.v1.AccessRule
+	67,  // 254: tarn.v1.AccessRuleService.ListAccessRules:output_type -> tarn.v1.ListAccessRulesResponse
+	111, // 255: tarn.v1.AccessRuleService.UpdateAccessRule:output_type -> tarn.v1.AccessRule
+	1,   // 256: tarn.v1.AccessRuleService.DenyAccess:output_type -> tarn.v1.Empty
+	125, // 257: tarn.v1.LockService.CreateLock:output_type -> tarn.v1.Lock
+	125, // 258: tarn.v1.LockService.GetLock:output_type -> tarn.v1.Lock
+	64,  // 259: tarn.v1.LockService.ListLocks:output_type -> tarn.v1.ListLocksResponse
+	125, // 260: tarn.v1.LockService.UpdateLock:output_type -> tarn.v1.Lock
+	1,   // 261: tarn.v1.LockService.DeleteLock:output_type -> tarn.v1.Empty
+	70,  // 262: tarn.v1.QuotaService.GetQuota:output_type -> tarn.v1.QuotaSet
+	70,  // 263: tarn.v1.QuotaService.UpdateQuota:output_type -> tarn.v1.QuotaSet
+	1,   // 264: tarn.v1.QuotaService.ResetQuota:output_type -> tarn.v1.Empty
+	126, // 265: tarn.v1.MessageService.GetMessage:output_type -> tarn.v1.UserMessage
+	72,  // 266: tarn.v1.MessageService.ListMessages:output_type -> tarn.v1.ListMessagesResponse
+	1,   // 267: tarn.v1.MessageService.DeleteMessage:output_type -> tarn.v1.Empty
+	74,  // 268: tarn.v1.MessageService.ListEvents:output_type -> tarn.v1.ListEventsResponse
+	184, // [184:269] is the sub-list for method output_type
+	99,  // [99:184] is the sub-list for method input_type
+	99,  // [99:99] is the sub-list for extension type_name
+	99,  // [99:99] is the sub-list for extension extendee
+	0,   // [0:99] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_shares_proto_init() }

@@ -1962,7 +1962,15 @@ type Share struct {
 	// The share's replicas keep readable dataset names outside of the agents' base.
 	InPlace bool `protobuf:"varint,320,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"`
 	// Where every replica in place is mounted. Empty if each has its own mountpoint. Operators only.
-	Path          string `protobuf:"bytes,321,opt,name=path,proto3" json:"path,omitempty"`
+	Path string `protobuf:"bytes,321,opt,name=path,proto3" json:"path,omitempty"`
+	// In a share group: the id of the group's share, which has its own id here.
+	GroupId string `protobuf:"bytes,330,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	// The name of a member's dataset, relative to the root of the tree. Empty for the group's share.
+	MemberName string `protobuf:"bytes,331,opt,name=member_name,json=memberName,proto3" json:"member_name,omitempty"`
+	// Set for the group's share.
+	Tree *Tree `protobuf:"bytes,332,opt,name=tree,proto3" json:"tree,omitempty"`
+	// Output only, for the group's share: the number of its members, without itself.
+	Members       int32 `protobuf:"varint,333,opt,name=members,proto3" json:"members,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2338,6 +2346,34 @@ func (x *Share) GetPath() string {
 		return x.Path
 	}
 	return ""
+}
+
+func (x *Share) GetGroupId() string {
+	if x != nil {
+		return x.GroupId
+	}
+	return ""
+}
+
+func (x *Share) GetMemberName() string {
+	if x != nil {
+		return x.MemberName
+	}
+	return ""
+}
+
+func (x *Share) GetTree() *Tree {
+	if x != nil {
+		return x.Tree
+	}
+	return nil
+}
+
+func (x *Share) GetMembers() int32 {
+	if x != nil {
+		return x.Members
+	}
+	return 0
 }
 
 // Mirror is the membership of a writable share, whose replicas mirror each write synchronously. A
@@ -4117,7 +4153,11 @@ type Replica struct {
 	// The replica of a writable share was replaced. Its host keeps the data as a divergent copy.
 	Replaced bool `protobuf:"varint,301,opt,name=replaced,proto3" json:"replaced,omitempty"`
 	// Full name of the dataset of a replica in place. Empty for POOL/BASE/ID. Operators only.
-	Dataset       string `protobuf:"bytes,320,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	Dataset string `protobuf:"bytes,320,opt,name=dataset,proto3" json:"dataset,omitempty"`
+	// For a group whose root is a container: that dataset's name on this replica's host. Operators only.
+	Container string `protobuf:"bytes,330,opt,name=container,proto3" json:"container,omitempty"`
+	// The name to which the copy of a member is being renamed. Operators only.
+	WantedDataset string `protobuf:"bytes,331,opt,name=wanted_dataset,json=wantedDataset,proto3" json:"wanted_dataset,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4397,6 +4437,20 @@ func (x *Replica) GetDataset() string {
 	return ""
 }
 
+func (x *Replica) GetContainer() string {
+	if x != nil {
+		return x.Container
+	}
+	return ""
+}
+
+func (x *Replica) GetWantedDataset() string {
+	if x != nil {
+		return x.WantedDataset
+	}
+	return ""
+}
+
 // ManualReset holds values that replace the measured ones in responses and in the precondition checks
 // of requests. Hosts never act on them.
 type ManualReset struct {
@@ -4496,7 +4550,10 @@ type ReplicaObservation struct {
 	// While there are any, the replica is neither exported nor in sync.
 	DifferingProperties []string `protobuf:"bytes,261,rep,name=differing_properties,json=differingProperties,proto3" json:"differing_properties,omitempty"`
 	// The replica's own host sends no reports, so the other fields may be out of date.
-	HostSilent    bool `protobuf:"varint,262,opt,name=host_silent,json=hostSilent,proto3" json:"host_silent,omitempty"`
+	HostSilent bool `protobuf:"varint,262,opt,name=host_silent,json=hostSilent,proto3" json:"host_silent,omitempty"`
+	// For a copy of a group: the name of the member that is furthest behind. The lag and replica_state
+	// are then that member's.
+	WorstMember   string `protobuf:"bytes,330,opt,name=worst_member,json=worstMember,proto3" json:"worst_member,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4669,6 +4726,13 @@ func (x *ReplicaObservation) GetHostSilent() bool {
 		return x.HostSilent
 	}
 	return false
+}
+
+func (x *ReplicaObservation) GetWorstMember() string {
+	if x != nil {
+		return x.WorstMember
+	}
+	return ""
 }
 
 // TransferProgress describes one running stream.
@@ -5653,8 +5717,11 @@ type ManageFinding struct {
 	// adopted until they close them.
 	OpenBy []string `protobuf:"bytes,270,rep,name=open_by,json=openBy,proto3" json:"open_by,omitempty"`
 	// The dataset would keep its name, and be mounted at path.
-	InPlace       bool   `protobuf:"varint,320,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"`
-	Path          string `protobuf:"bytes,321,opt,name=path,proto3" json:"path,omitempty"`
+	InPlace bool   `protobuf:"varint,320,opt,name=in_place,json=inPlace,proto3" json:"in_place,omitempty"`
+	Path    string `protobuf:"bytes,321,opt,name=path,proto3" json:"path,omitempty"`
+	// Set if a tree was asked about. container means that its root holds no files, and becomes no member.
+	Tree          *TreeSurvey `protobuf:"bytes,330,opt,name=tree,proto3" json:"tree,omitempty"`
+	Container     bool        `protobuf:"varint,331,opt,name=container,proto3" json:"container,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5813,6 +5880,20 @@ func (x *ManageFinding) GetPath() string {
 		return x.Path
 	}
 	return ""
+}
+
+func (x *ManageFinding) GetTree() *TreeSurvey {
+	if x != nil {
+		return x.Tree
+	}
+	return nil
+}
+
+func (x *ManageFinding) GetContainer() bool {
+	if x != nil {
+		return x.Container
+	}
+	return false
 }
 
 // BaseFinding describes how replication from a source to an existing copy would continue.
@@ -6060,9 +6141,13 @@ type Snapshot struct {
 	// replicated.
 	ProviderLocation string `protobuf:"bytes,271,opt,name=provider_location,json=providerLocation,proto3" json:"provider_location,omitempty"`
 	// Output only: aggregate over instances on active and in_sync replicas.
-	Status        Status `protobuf:"varint,40,opt,name=status,proto3,enum=tarn.v1.Status" json:"status,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Status Status `protobuf:"varint,40,opt,name=status,proto3,enum=tarn.v1.Status" json:"status,omitempty"`
+	// For the snapshots of a group's members that are of one instant: the id of the group's snapshot,
+	// and the number of these snapshots, including that one.
+	GroupSnapshotId string `protobuf:"bytes,330,opt,name=group_snapshot_id,json=groupSnapshotId,proto3" json:"group_snapshot_id,omitempty"`
+	GroupSize       int32  `protobuf:"varint,331,opt,name=group_size,json=groupSize,proto3" json:"group_size,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Snapshot) Reset() {
@@ -6240,6 +6325,20 @@ func (x *Snapshot) GetStatus() Status {
 		return x.Status
 	}
 	return Status_STATUS_UNSPECIFIED
+}
+
+func (x *Snapshot) GetGroupSnapshotId() string {
+	if x != nil {
+		return x.GroupSnapshotId
+	}
+	return ""
+}
+
+func (x *Snapshot) GetGroupSize() int32 {
+	if x != nil {
+		return x.GroupSize
+	}
+	return 0
 }
 
 // SnapshotInstance is a snapshot on one replica.
@@ -8999,6 +9098,257 @@ func (x *NextStep) GetText() string {
 	return ""
 }
 
+// Tree makes a share stand for a share group: a tree of datasets with one member share for each. The
+// members have that share's extra specs, access rules, hosts and owner.
+type Tree struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Patterns for the names of datasets, relative to the root, that do not become members.
+	Exclude []string `protobuf:"bytes,1,rep,name=exclude,proto3" json:"exclude,omitempty"`
+	// The root of the tree holds no files. The group's share is then an empty dataset of tarn's.
+	Container bool `protobuf:"varint,2,opt,name=container,proto3" json:"container,omitempty"`
+	// Each replica of a member is mounted at its own mountpoint.
+	OwnPaths      bool `protobuf:"varint,3,opt,name=own_paths,json=ownPaths,proto3" json:"own_paths,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Tree) Reset() {
+	*x = Tree{}
+	mi := &file_tarn_v1_types_proto_msgTypes[66]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Tree) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Tree) ProtoMessage() {}
+
+func (x *Tree) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[66]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Tree.ProtoReflect.Descriptor instead.
+func (*Tree) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{66}
+}
+
+func (x *Tree) GetExclude() []string {
+	if x != nil {
+		return x.Exclude
+	}
+	return nil
+}
+
+func (x *Tree) GetContainer() bool {
+	if x != nil {
+		return x.Container
+	}
+	return false
+}
+
+func (x *Tree) GetOwnPaths() bool {
+	if x != nil {
+		return x.OwnPaths
+	}
+	return false
+}
+
+// TreeSurvey compares the datasets of a tree with the members of its group, from one listing.
+type TreeSurvey struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Datasets that are to become members, parents first; at most 200.
+	Found []*TreeDataset `protobuf:"bytes,1,rep,name=found,proto3" json:"found,omitempty"`
+	// New relative names of members, by the ids of their shares.
+	Renamed map[string]string `protobuf:"bytes,2,rep,name=renamed,proto3" json:"renamed,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The shares of members whose datasets were destroyed, or have tarn:exclude=on.
+	Departed []string `protobuf:"bytes,3,rep,name=departed,proto3" json:"departed,omitempty"`
+	// A sentence for each dataset that is neither copied nor excluded, with the remedy; at most 50.
+	Obstacles []string `protobuf:"bytes,4,rep,name=obstacles,proto3" json:"obstacles,omitempty"`
+	// Numbers of datasets: those that are to become members, the excluded ones, and the containers.
+	FoundCount     int32 `protobuf:"varint,5,opt,name=found_count,json=foundCount,proto3" json:"found_count,omitempty"`
+	ExcludedCount  int32 `protobuf:"varint,6,opt,name=excluded_count,json=excludedCount,proto3" json:"excluded_count,omitempty"`
+	ContainerCount int32 `protobuf:"varint,7,opt,name=container_count,json=containerCount,proto3" json:"container_count,omitempty"`
+	// The number of clones among the found datasets, and the bytes that their copies need.
+	CloneCount int32 `protobuf:"varint,8,opt,name=clone_count,json=cloneCount,proto3" json:"clone_count,omitempty"`
+	CloneBytes int64 `protobuf:"varint,9,opt,name=clone_bytes,json=cloneBytes,proto3" json:"clone_bytes,omitempty"`
+	// The promotion whose demotion was complete before the listing.
+	OpId          string `protobuf:"bytes,10,opt,name=op_id,json=opId,proto3" json:"op_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeSurvey) Reset() {
+	*x = TreeSurvey{}
+	mi := &file_tarn_v1_types_proto_msgTypes[67]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeSurvey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeSurvey) ProtoMessage() {}
+
+func (x *TreeSurvey) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[67]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeSurvey.ProtoReflect.Descriptor instead.
+func (*TreeSurvey) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{67}
+}
+
+func (x *TreeSurvey) GetFound() []*TreeDataset {
+	if x != nil {
+		return x.Found
+	}
+	return nil
+}
+
+func (x *TreeSurvey) GetRenamed() map[string]string {
+	if x != nil {
+		return x.Renamed
+	}
+	return nil
+}
+
+func (x *TreeSurvey) GetDeparted() []string {
+	if x != nil {
+		return x.Departed
+	}
+	return nil
+}
+
+func (x *TreeSurvey) GetObstacles() []string {
+	if x != nil {
+		return x.Obstacles
+	}
+	return nil
+}
+
+func (x *TreeSurvey) GetFoundCount() int32 {
+	if x != nil {
+		return x.FoundCount
+	}
+	return 0
+}
+
+func (x *TreeSurvey) GetExcludedCount() int32 {
+	if x != nil {
+		return x.ExcludedCount
+	}
+	return 0
+}
+
+func (x *TreeSurvey) GetContainerCount() int32 {
+	if x != nil {
+		return x.ContainerCount
+	}
+	return 0
+}
+
+func (x *TreeSurvey) GetCloneCount() int32 {
+	if x != nil {
+		return x.CloneCount
+	}
+	return 0
+}
+
+func (x *TreeSurvey) GetCloneBytes() int64 {
+	if x != nil {
+		return x.CloneBytes
+	}
+	return 0
+}
+
+func (x *TreeSurvey) GetOpId() string {
+	if x != nil {
+		return x.OpId
+	}
+	return ""
+}
+
+// TreeDataset is a dataset below the root of a tree.
+type TreeDataset struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Relative to the root.
+	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Path          string `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	Encrypted     bool   `protobuf:"varint,3,opt,name=encrypted,proto3" json:"encrypted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TreeDataset) Reset() {
+	*x = TreeDataset{}
+	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TreeDataset) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TreeDataset) ProtoMessage() {}
+
+func (x *TreeDataset) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_v1_types_proto_msgTypes[68]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TreeDataset.ProtoReflect.Descriptor instead.
+func (*TreeDataset) Descriptor() ([]byte, []int) {
+	return file_tarn_v1_types_proto_rawDescGZIP(), []int{68}
+}
+
+func (x *TreeDataset) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *TreeDataset) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *TreeDataset) GetEncrypted() bool {
+	if x != nil {
+		return x.Encrypted
+	}
+	return false
+}
+
 var File_tarn_v1_types_proto protoreflect.FileDescriptor
 
 const file_tarn_v1_types_proto_rawDesc = "" +
@@ -9022,7 +9372,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	" \x01(\x04R\brevision\x1a=\n" +
 	"\x0fExtraSpecsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xe1\x11\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xde\x12\n" +
 	"\x05Share\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1d\n" +
 	"\n" +
@@ -9081,7 +9431,12 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"promotions\x18\xb6\x02 \x03(\v2\x12.tarn.v1.PromotionR\n" +
 	"promotions\x12\x1a\n" +
 	"\bin_place\x18\xc0\x02 \x01(\bR\ainPlace\x12\x13\n" +
-	"\x04path\x18\xc1\x02 \x01(\tR\x04path\x1a;\n" +
+	"\x04path\x18\xc1\x02 \x01(\tR\x04path\x12\x1a\n" +
+	"\bgroup_id\x18\xca\x02 \x01(\tR\agroupId\x12 \n" +
+	"\vmember_name\x18\xcb\x02 \x01(\tR\n" +
+	"memberName\x12\"\n" +
+	"\x04tree\x18\xcc\x02 \x01(\v2\r.tarn.v1.TreeR\x04tree\x12\x19\n" +
+	"\amembers\x18\xcd\x02 \x01(\x05R\amembers\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a=\n" +
@@ -9256,7 +9611,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x04guid\x18\x03 \x01(\x06R\x04guid\x12\x1e\n" +
 	"\n" +
 	"replicated\x18\x04 \x01(\bR\n" +
-	"replicated\"\xbd\f\n" +
+	"replicated\"\x84\r\n" +
 	"\aReplica\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
@@ -9299,14 +9654,16 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\fmanual_reset\x18\x8f\x02 \x01(\v2\x14.tarn.v1.ManualResetR\vmanualReset\x12\x1d\n" +
 	"\tcompanion\x18\xac\x02 \x01(\bR\tcompanion\x12\x1b\n" +
 	"\breplaced\x18\xad\x02 \x01(\bR\breplaced\x12\x19\n" +
-	"\adataset\x18\xc0\x02 \x01(\tR\adataset\x1a;\n" +
+	"\adataset\x18\xc0\x02 \x01(\tR\adataset\x12\x1d\n" +
+	"\tcontainer\x18\xca\x02 \x01(\tR\tcontainer\x12&\n" +
+	"\x0ewanted_dataset\x18\xcb\x02 \x01(\tR\rwantedDataset\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xbe\x01\n" +
 	"\vManualReset\x12'\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\x12:\n" +
 	"\rreplica_state\x18\x02 \x01(\x0e2\x15.tarn.v1.ReplicaStateR\freplicaState\x12J\n" +
-	"\x13replica_state_until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11replicaStateUntil\"\xd8\x06\n" +
+	"\x13replica_state_until\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x11replicaStateUntil\"\xfc\x06\n" +
 	"\x12ReplicaObservation\x12;\n" +
 	"\vreported_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"reportedAt\x12+\n" +
@@ -9334,7 +9691,8 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\ahistory\x18\x84\x02 \x01(\v2\x16.tarn.v1.HistoryExtentR\ahistory\x122\n" +
 	"\x14differing_properties\x18\x85\x02 \x03(\tR\x13differingProperties\x12 \n" +
 	"\vhost_silent\x18\x86\x02 \x01(\bR\n" +
-	"hostSilent\"\xae\x02\n" +
+	"hostSilent\x12\"\n" +
+	"\fworst_member\x18\xca\x02 \x01(\tR\vworstMember\"\xae\x02\n" +
 	"\x10TransferProgress\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1b\n" +
 	"\tfrom_guid\x18\x02 \x01(\x06R\bfromGuid\x12\x17\n" +
@@ -9420,7 +9778,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"created_at\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\tcreatedAt\x12\x14\n" +
 	"\x05holds\x18\x04 \x03(\tR\x05holds\x12\x16\n" +
-	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xe0\x04\n" +
+	"\x06clones\x18\x05 \x03(\tR\x06clones\"\xa9\x05\n" +
 	"\rManageFinding\x12\x1a\n" +
 	"\bobstacle\x18\x01 \x01(\tR\bobstacle\x12\x1d\n" +
 	"\n" +
@@ -9443,7 +9801,9 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x14suspended_properties\x18\x84\x02 \x03(\tR\x13suspendedProperties\x12\x18\n" +
 	"\aopen_by\x18\x8e\x02 \x03(\tR\x06openBy\x12\x1a\n" +
 	"\bin_place\x18\xc0\x02 \x01(\bR\ainPlace\x12\x13\n" +
-	"\x04path\x18\xc1\x02 \x01(\tR\x04path\"\xb6\x01\n" +
+	"\x04path\x18\xc1\x02 \x01(\tR\x04path\x12(\n" +
+	"\x04tree\x18\xca\x02 \x01(\v2\x13.tarn.v1.TreeSurveyR\x04tree\x12\x1d\n" +
+	"\tcontainer\x18\xcb\x02 \x01(\bR\tcontainer\"\xb6\x01\n" +
 	"\vBaseFinding\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x12\n" +
 	"\x04base\x18\x02 \x01(\tR\x04base\x12B\n" +
@@ -9466,7 +9826,7 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\x11availability_zone\x18\n" +
 	" \x01(\tR\x10availabilityZone\x12)\n" +
 	"\rmount_options\x18\x82\x01 \x01(\tH\x00R\fmountOptions\x88\x01\x01B\x10\n" +
-	"\x0e_mount_options\"\xc7\x06\n" +
+	"\x0e_mount_options\"\x94\a\n" +
 	"\bSnapshot\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x19\n" +
 	"\bshare_id\x18\x02 \x01(\tR\ashareId\x12\x1d\n" +
@@ -9495,7 +9855,10 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\ffrom_history\x18\x84\x02 \x01(\bR\vfromHistory\x125\n" +
 	"\rmanual_status\x18\x8e\x02 \x01(\x0e2\x0f.tarn.v1.StatusR\fmanualStatus\x12,\n" +
 	"\x11provider_location\x18\x8f\x02 \x01(\tR\x10providerLocation\x12'\n" +
-	"\x06status\x18( \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\x1a;\n" +
+	"\x06status\x18( \x01(\x0e2\x0f.tarn.v1.StatusR\x06status\x12+\n" +
+	"\x11group_snapshot_id\x18\xca\x02 \x01(\tR\x0fgroupSnapshotId\x12\x1e\n" +
+	"\n" +
+	"group_size\x18\xcb\x02 \x01(\x05R\tgroupSize\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xfa\x02\n" +
@@ -9796,7 +10159,34 @@ const file_tarn_v1_types_proto_rawDesc = "" +
 	"\n" +
 	"started_at\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\tstartedAt\"\x1e\n" +
 	"\bNextStep\x12\x12\n" +
-	"\x04text\x18\x01 \x01(\tR\x04text*\xf9\x04\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text\"[\n" +
+	"\x04Tree\x12\x18\n" +
+	"\aexclude\x18\x01 \x03(\tR\aexclude\x12\x1c\n" +
+	"\tcontainer\x18\x02 \x01(\bR\tcontainer\x12\x1b\n" +
+	"\town_paths\x18\x03 \x01(\bR\bownPaths\"\xb2\x03\n" +
+	"\n" +
+	"TreeSurvey\x12*\n" +
+	"\x05found\x18\x01 \x03(\v2\x14.tarn.v1.TreeDatasetR\x05found\x12:\n" +
+	"\arenamed\x18\x02 \x03(\v2 .tarn.v1.TreeSurvey.RenamedEntryR\arenamed\x12\x1a\n" +
+	"\bdeparted\x18\x03 \x03(\tR\bdeparted\x12\x1c\n" +
+	"\tobstacles\x18\x04 \x03(\tR\tobstacles\x12\x1f\n" +
+	"\vfound_count\x18\x05 \x01(\x05R\n" +
+	"foundCount\x12%\n" +
+	"\x0eexcluded_count\x18\x06 \x01(\x05R\rexcludedCount\x12'\n" +
+	"\x0fcontainer_count\x18\a \x01(\x05R\x0econtainerCount\x12\x1f\n" +
+	"\vclone_count\x18\b \x01(\x05R\n" +
+	"cloneCount\x12\x1f\n" +
+	"\vclone_bytes\x18\t \x01(\x03R\n" +
+	"cloneBytes\x12\x13\n" +
+	"\x05op_id\x18\n" +
+	" \x01(\tR\x04opId\x1a:\n" +
+	"\fRenamedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"S\n" +
+	"\vTreeDataset\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\x12\x1c\n" +
+	"\tencrypted\x18\x03 \x01(\bR\tencrypted*\xf9\x04\n" +
 	"\x06Status\x12\x16\n" +
 	"\x12STATUS_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fSTATUS_CREATING\x10\x01\x12!\n" +
@@ -10025,7 +10415,7 @@ func file_tarn_v1_types_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_v1_types_proto_enumTypes = make([]protoimpl.EnumInfo, 27)
-var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 77)
+var file_tarn_v1_types_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
 var file_tarn_v1_types_proto_goTypes = []any{
 	(Status)(0),                   // 0: tarn.v1.Status
 	(ReplicaState)(0),             // 1: tarn.v1.ReplicaState
@@ -10120,34 +10510,38 @@ var file_tarn_v1_types_proto_goTypes = []any{
 	(*Promotion)(nil),             // 90: tarn.v1.Promotion
 	(*PromotionStep)(nil),         // 91: tarn.v1.PromotionStep
 	(*NextStep)(nil),              // 92: tarn.v1.NextStep
-	nil,                           // 93: tarn.v1.ShareType.ExtraSpecsEntry
-	nil,                           // 94: tarn.v1.Share.MetadataEntry
-	nil,                           // 95: tarn.v1.Share.ExtraSpecsEntry
-	nil,                           // 96: tarn.v1.Replica.MetadataEntry
-	nil,                           // 97: tarn.v1.Snapshot.MetadataEntry
-	nil,                           // 98: tarn.v1.AccessRule.MetadataEntry
-	nil,                           // 99: tarn.v1.MetadataChange.SetEntry
-	nil,                           // 100: tarn.v1.Host.CapabilitiesEntry
-	nil,                           // 101: tarn.v1.Pool.CapabilitiesEntry
-	nil,                           // 102: tarn.v1.QuotaLimits.LimitsEntry
-	nil,                           // 103: tarn.v1.PlacementFailure.RefusedByEntry
-	(*timestamppb.Timestamp)(nil), // 104: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),   // 105: google.protobuf.Duration
+	(*Tree)(nil),                  // 93: tarn.v1.Tree
+	(*TreeSurvey)(nil),            // 94: tarn.v1.TreeSurvey
+	(*TreeDataset)(nil),           // 95: tarn.v1.TreeDataset
+	nil,                           // 96: tarn.v1.ShareType.ExtraSpecsEntry
+	nil,                           // 97: tarn.v1.Share.MetadataEntry
+	nil,                           // 98: tarn.v1.Share.ExtraSpecsEntry
+	nil,                           // 99: tarn.v1.Replica.MetadataEntry
+	nil,                           // 100: tarn.v1.Snapshot.MetadataEntry
+	nil,                           // 101: tarn.v1.AccessRule.MetadataEntry
+	nil,                           // 102: tarn.v1.MetadataChange.SetEntry
+	nil,                           // 103: tarn.v1.Host.CapabilitiesEntry
+	nil,                           // 104: tarn.v1.Pool.CapabilitiesEntry
+	nil,                           // 105: tarn.v1.QuotaLimits.LimitsEntry
+	nil,                           // 106: tarn.v1.PlacementFailure.RefusedByEntry
+	nil,                           // 107: tarn.v1.TreeSurvey.RenamedEntry
+	(*timestamppb.Timestamp)(nil), // 108: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),   // 109: google.protobuf.Duration
 }
 var file_tarn_v1_types_proto_depIdxs = []int32{
-	93,  // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
-	104, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
-	104, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
+	96,  // 0: tarn.v1.ShareType.extra_specs:type_name -> tarn.v1.ShareType.ExtraSpecsEntry
+	108, // 1: tarn.v1.ShareType.created_at:type_name -> google.protobuf.Timestamp
+	108, // 2: tarn.v1.ShareType.updated_at:type_name -> google.protobuf.Timestamp
 	2,   // 3: tarn.v1.Share.replication_type:type_name -> tarn.v1.ReplicationType
-	94,  // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
-	105, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
-	104, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
-	104, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
+	97,  // 4: tarn.v1.Share.metadata:type_name -> tarn.v1.Share.MetadataEntry
+	109, // 5: tarn.v1.Share.rpo:type_name -> google.protobuf.Duration
+	108, // 6: tarn.v1.Share.created_at:type_name -> google.protobuf.Timestamp
+	108, // 7: tarn.v1.Share.updated_at:type_name -> google.protobuf.Timestamp
 	36,  // 8: tarn.v1.Share.fencing:type_name -> tarn.v1.Fencing
 	0,   // 9: tarn.v1.Share.resize_status:type_name -> tarn.v1.Status
-	95,  // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
+	98,  // 10: tarn.v1.Share.extra_specs:type_name -> tarn.v1.Share.ExtraSpecsEntry
 	44,  // 11: tarn.v1.Share.losses:type_name -> tarn.v1.Loss
-	104, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
+	108, // 12: tarn.v1.Share.scheduled_to_be_deleted_at:type_name -> google.protobuf.Timestamp
 	0,   // 13: tarn.v1.Share.status:type_name -> tarn.v1.Status
 	17,  // 14: tarn.v1.Share.access_rules_status:type_name -> tarn.v1.AccessRulesStatus
 	62,  // 15: tarn.v1.Share.export_locations:type_name -> tarn.v1.ExportLocation
@@ -10157,167 +10551,171 @@ var file_tarn_v1_types_proto_depIdxs = []int32{
 	32,  // 19: tarn.v1.Share.histories:type_name -> tarn.v1.ReplicaHistory
 	29,  // 20: tarn.v1.Share.mirror:type_name -> tarn.v1.Mirror
 	90,  // 21: tarn.v1.Share.promotions:type_name -> tarn.v1.Promotion
-	30,  // 22: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
-	3,   // 23: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
-	104, // 24: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
-	33,  // 25: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
-	104, // 26: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
-	104, // 27: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
-	4,   // 28: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
-	5,   // 29: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
-	6,   // 30: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
-	104, // 31: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
-	7,   // 32: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
-	8,   // 33: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
-	9,   // 34: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
-	42,  // 35: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
-	43,  // 36: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
-	104, // 37: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
-	41,  // 38: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
-	39,  // 39: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
-	38,  // 40: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
-	104, // 41: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
-	37,  // 42: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
-	40,  // 43: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
-	24,  // 44: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
-	104, // 45: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
-	57,  // 46: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
-	104, // 47: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
-	104, // 48: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
-	104, // 49: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
-	42,  // 50: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
-	38,  // 51: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
-	9,   // 52: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
-	104, // 53: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
-	11,  // 54: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
-	10,  // 55: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
-	21,  // 56: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
-	104, // 57: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
-	104, // 58: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
-	105, // 59: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
-	104, // 60: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
-	105, // 61: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
-	45,  // 62: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
-	104, // 63: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
-	104, // 64: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
-	43,  // 65: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
-	56,  // 66: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
-	0,   // 67: tarn.v1.Replica.status:type_name -> tarn.v1.Status
-	1,   // 68: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
-	104, // 69: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
-	104, // 70: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
-	104, // 71: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
-	96,  // 72: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
-	62,  // 73: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
-	67,  // 74: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
-	104, // 75: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
-	50,  // 76: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
-	56,  // 77: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	48,  // 78: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
-	89,  // 79: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
-	104, // 80: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
-	47,  // 81: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
-	0,   // 82: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
-	1,   // 83: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
-	104, // 84: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
-	104, // 85: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
-	105, // 86: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
-	49,  // 87: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
-	18,  // 88: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
-	104, // 89: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
-	50,  // 90: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
-	12,  // 91: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
-	33,  // 92: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
-	105, // 93: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
-	105, // 94: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
-	13,  // 95: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
-	104, // 96: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
-	52,  // 97: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
-	105, // 98: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
-	105, // 99: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
-	14,  // 100: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
-	104, // 101: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
-	53,  // 102: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
-	104, // 103: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
-	54,  // 104: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
-	104, // 105: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
-	104, // 106: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
-	57,  // 107: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
-	104, // 108: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
-	56,  // 109: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
-	59,  // 110: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
-	104, // 111: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
-	104, // 112: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
-	104, // 113: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
-	104, // 114: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
-	104, // 115: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
-	1,   // 116: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
-	97,  // 117: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
-	104, // 118: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
-	104, // 119: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
-	104, // 120: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
-	0,   // 121: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
-	0,   // 122: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
-	0,   // 123: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
-	104, // 124: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
-	104, // 125: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
-	15,  // 126: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
-	98,  // 127: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
-	104, // 128: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
-	104, // 129: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
-	16,  // 130: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
-	99,  // 131: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
-	104, // 132: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
-	72,  // 133: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
-	21,  // 134: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
-	19,  // 135: tarn.v1.Host.state:type_name -> tarn.v1.HostState
-	20,  // 136: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
-	104, // 137: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
-	104, // 138: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
-	100, // 139: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
-	57,  // 140: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
-	104, // 141: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
-	21,  // 142: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
-	104, // 143: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
-	68,  // 144: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
-	104, // 145: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
-	71,  // 146: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
-	70,  // 147: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
-	2,   // 148: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
-	101, // 149: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
-	104, // 150: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
-	102, // 151: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
-	104, // 152: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
-	104, // 153: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
-	105, // 154: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
-	105, // 155: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
-	22,  // 156: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
-	105, // 157: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
-	43,  // 158: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
-	82,  // 159: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
-	103, // 160: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
-	104, // 161: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
-	104, // 162: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
-	104, // 163: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
-	104, // 164: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
-	23,  // 165: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
-	104, // 166: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
-	104, // 167: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
-	104, // 168: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
-	8,   // 169: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
-	91,  // 170: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
-	26,  // 171: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
-	104, // 172: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
-	9,   // 173: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
-	43,  // 174: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
-	10,  // 175: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
-	25,  // 176: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
-	104, // 177: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
-	178, // [178:178] is the sub-list for method output_type
-	178, // [178:178] is the sub-list for method input_type
-	178, // [178:178] is the sub-list for extension type_name
-	178, // [178:178] is the sub-list for extension extendee
-	0,   // [0:178] is the sub-list for field type_name
+	93,  // 22: tarn.v1.Share.tree:type_name -> tarn.v1.Tree
+	30,  // 23: tarn.v1.Mirror.slots:type_name -> tarn.v1.MirrorSlot
+	3,   // 24: tarn.v1.MirrorSlot.state:type_name -> tarn.v1.SlotState
+	108, // 25: tarn.v1.ShareOrigin.taken_at:type_name -> google.protobuf.Timestamp
+	33,  // 26: tarn.v1.ReplicaHistory.extent:type_name -> tarn.v1.HistoryExtent
+	108, // 27: tarn.v1.HistoryExtent.since:type_name -> google.protobuf.Timestamp
+	108, // 28: tarn.v1.HistoryState.taken_at:type_name -> google.protobuf.Timestamp
+	4,   // 29: tarn.v1.HistoryState.maker:type_name -> tarn.v1.StateMaker
+	5,   // 30: tarn.v1.Serving.state:type_name -> tarn.v1.ServingState
+	6,   // 31: tarn.v1.Serving.cause:type_name -> tarn.v1.ServingCause
+	108, // 32: tarn.v1.Serving.since:type_name -> google.protobuf.Timestamp
+	7,   // 33: tarn.v1.Fencing.phase:type_name -> tarn.v1.FencingPhase
+	8,   // 34: tarn.v1.Fencing.mode:type_name -> tarn.v1.PromotionMode
+	9,   // 35: tarn.v1.Fencing.proof:type_name -> tarn.v1.FencingProof
+	42,  // 36: tarn.v1.Fencing.consent:type_name -> tarn.v1.Consent
+	43,  // 37: tarn.v1.Fencing.loss:type_name -> tarn.v1.LossReport
+	108, // 38: tarn.v1.Fencing.started_at:type_name -> google.protobuf.Timestamp
+	41,  // 39: tarn.v1.Fencing.lineage:type_name -> tarn.v1.LineageEntry
+	39,  // 40: tarn.v1.Fencing.preparing:type_name -> tarn.v1.Preparation
+	38,  // 41: tarn.v1.Fencing.second:type_name -> tarn.v1.SecondConsent
+	108, // 42: tarn.v1.Fencing.quiesce_until:type_name -> google.protobuf.Timestamp
+	37,  // 43: tarn.v1.Fencing.unknown_replicas:type_name -> tarn.v1.UnknownReplica
+	40,  // 44: tarn.v1.Fencing.right:type_name -> tarn.v1.WriteRight
+	24,  // 45: tarn.v1.Fencing.on_isolation:type_name -> tarn.v1.OnIsolation
+	108, // 46: tarn.v1.UnknownReplica.found_at:type_name -> google.protobuf.Timestamp
+	57,  // 47: tarn.v1.UnknownReplica.purge:type_name -> tarn.v1.PurgeOrder
+	108, // 48: tarn.v1.SecondConsent.given_at:type_name -> google.protobuf.Timestamp
+	108, // 49: tarn.v1.Preparation.since:type_name -> google.protobuf.Timestamp
+	108, // 50: tarn.v1.Preparation.until:type_name -> google.protobuf.Timestamp
+	42,  // 51: tarn.v1.Preparation.consent:type_name -> tarn.v1.Consent
+	38,  // 52: tarn.v1.Preparation.second:type_name -> tarn.v1.SecondConsent
+	9,   // 53: tarn.v1.WriteRight.proof:type_name -> tarn.v1.FencingProof
+	108, // 54: tarn.v1.WriteRight.since:type_name -> google.protobuf.Timestamp
+	11,  // 55: tarn.v1.WriteRight.state:type_name -> tarn.v1.WriteState
+	10,  // 56: tarn.v1.WriteRight.wait_reason:type_name -> tarn.v1.WaitReason
+	21,  // 57: tarn.v1.WriteRight.fence_class:type_name -> tarn.v1.FenceClass
+	108, // 58: tarn.v1.LineageEntry.at:type_name -> google.protobuf.Timestamp
+	108, // 59: tarn.v1.LineageEntry.base_taken_at:type_name -> google.protobuf.Timestamp
+	109, // 60: tarn.v1.Consent.max_loss:type_name -> google.protobuf.Duration
+	108, // 61: tarn.v1.LossReport.kept_created_at:type_name -> google.protobuf.Timestamp
+	109, // 62: tarn.v1.LossReport.kept_age:type_name -> google.protobuf.Duration
+	45,  // 63: tarn.v1.LossReport.lost_snapshots:type_name -> tarn.v1.LostSnapshot
+	108, // 64: tarn.v1.LossReport.last_contact:type_name -> google.protobuf.Timestamp
+	108, // 65: tarn.v1.Loss.at:type_name -> google.protobuf.Timestamp
+	43,  // 66: tarn.v1.Loss.report:type_name -> tarn.v1.LossReport
+	56,  // 67: tarn.v1.Loss.divergent_copy:type_name -> tarn.v1.DivergentCopy
+	0,   // 68: tarn.v1.Replica.status:type_name -> tarn.v1.Status
+	1,   // 69: tarn.v1.Replica.replica_state:type_name -> tarn.v1.ReplicaState
+	108, // 70: tarn.v1.Replica.created_at:type_name -> google.protobuf.Timestamp
+	108, // 71: tarn.v1.Replica.updated_at:type_name -> google.protobuf.Timestamp
+	108, // 72: tarn.v1.Replica.launched_at:type_name -> google.protobuf.Timestamp
+	99,  // 73: tarn.v1.Replica.metadata:type_name -> tarn.v1.Replica.MetadataEntry
+	62,  // 74: tarn.v1.Replica.export_locations:type_name -> tarn.v1.ExportLocation
+	67,  // 75: tarn.v1.Replica.rule_errors:type_name -> tarn.v1.RuleError
+	108, // 76: tarn.v1.Replica.head_created_at:type_name -> google.protobuf.Timestamp
+	50,  // 77: tarn.v1.Replica.error:type_name -> tarn.v1.ReplicaError
+	56,  // 78: tarn.v1.Replica.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	48,  // 79: tarn.v1.Replica.observed:type_name -> tarn.v1.ReplicaObservation
+	89,  // 80: tarn.v1.Replica.share_server:type_name -> tarn.v1.ReplicaServer
+	108, // 81: tarn.v1.Replica.behind_since:type_name -> google.protobuf.Timestamp
+	47,  // 82: tarn.v1.Replica.manual_reset:type_name -> tarn.v1.ManualReset
+	0,   // 83: tarn.v1.ManualReset.status:type_name -> tarn.v1.Status
+	1,   // 84: tarn.v1.ManualReset.replica_state:type_name -> tarn.v1.ReplicaState
+	108, // 85: tarn.v1.ManualReset.replica_state_until:type_name -> google.protobuf.Timestamp
+	108, // 86: tarn.v1.ReplicaObservation.reported_at:type_name -> google.protobuf.Timestamp
+	109, // 87: tarn.v1.ReplicaObservation.lag:type_name -> google.protobuf.Duration
+	49,  // 88: tarn.v1.ReplicaObservation.transfer:type_name -> tarn.v1.TransferProgress
+	18,  // 89: tarn.v1.ReplicaObservation.observed_role:type_name -> tarn.v1.Role
+	108, // 90: tarn.v1.ReplicaObservation.head_created_at:type_name -> google.protobuf.Timestamp
+	50,  // 91: tarn.v1.ReplicaObservation.error:type_name -> tarn.v1.ReplicaError
+	12,  // 92: tarn.v1.ReplicaObservation.key_state:type_name -> tarn.v1.KeyState
+	33,  // 93: tarn.v1.ReplicaObservation.history:type_name -> tarn.v1.HistoryExtent
+	109, // 94: tarn.v1.TransferProgress.eta:type_name -> google.protobuf.Duration
+	109, // 95: tarn.v1.TransferProgress.elapsed:type_name -> google.protobuf.Duration
+	13,  // 96: tarn.v1.ReplicaError.code:type_name -> tarn.v1.ReplicaErrorCode
+	108, // 97: tarn.v1.ReplicaError.since:type_name -> google.protobuf.Timestamp
+	52,  // 98: tarn.v1.KeepPolicy.rules:type_name -> tarn.v1.KeepRule
+	109, // 99: tarn.v1.KeepRule.up_to:type_name -> google.protobuf.Duration
+	109, // 100: tarn.v1.KeepRule.every:type_name -> google.protobuf.Duration
+	14,  // 101: tarn.v1.RetentionCause.reason:type_name -> tarn.v1.RetentionReason
+	108, // 102: tarn.v1.RetentionVerdict.created_at:type_name -> google.protobuf.Timestamp
+	53,  // 103: tarn.v1.RetentionVerdict.causes:type_name -> tarn.v1.RetentionCause
+	108, // 104: tarn.v1.RetentionPreview.as_of:type_name -> google.protobuf.Timestamp
+	54,  // 105: tarn.v1.RetentionPreview.snapshots:type_name -> tarn.v1.RetentionVerdict
+	108, // 106: tarn.v1.RetentionPreview.last_run_at:type_name -> google.protobuf.Timestamp
+	108, // 107: tarn.v1.DivergentCopy.created_at:type_name -> google.protobuf.Timestamp
+	57,  // 108: tarn.v1.DivergentCopy.purge:type_name -> tarn.v1.PurgeOrder
+	108, // 109: tarn.v1.PurgeOrder.requested_at:type_name -> google.protobuf.Timestamp
+	56,  // 110: tarn.v1.DivergentDetail.copy:type_name -> tarn.v1.DivergentCopy
+	59,  // 111: tarn.v1.DivergentDetail.snapshots:type_name -> tarn.v1.DivergentSnapshot
+	108, // 112: tarn.v1.DivergentSnapshot.created_at:type_name -> google.protobuf.Timestamp
+	108, // 113: tarn.v1.ManageFinding.newest_created_at:type_name -> google.protobuf.Timestamp
+	94,  // 114: tarn.v1.ManageFinding.tree:type_name -> tarn.v1.TreeSurvey
+	108, // 115: tarn.v1.BaseFinding.base_created_at:type_name -> google.protobuf.Timestamp
+	108, // 116: tarn.v1.ExportLocation.created_at:type_name -> google.protobuf.Timestamp
+	108, // 117: tarn.v1.ExportLocation.updated_at:type_name -> google.protobuf.Timestamp
+	1,   // 118: tarn.v1.ExportLocation.replica_state:type_name -> tarn.v1.ReplicaState
+	100, // 119: tarn.v1.Snapshot.metadata:type_name -> tarn.v1.Snapshot.MetadataEntry
+	108, // 120: tarn.v1.Snapshot.created_at:type_name -> google.protobuf.Timestamp
+	108, // 121: tarn.v1.Snapshot.updated_at:type_name -> google.protobuf.Timestamp
+	108, // 122: tarn.v1.Snapshot.taken_at:type_name -> google.protobuf.Timestamp
+	0,   // 123: tarn.v1.Snapshot.manual_status:type_name -> tarn.v1.Status
+	0,   // 124: tarn.v1.Snapshot.status:type_name -> tarn.v1.Status
+	0,   // 125: tarn.v1.SnapshotInstance.status:type_name -> tarn.v1.Status
+	108, // 126: tarn.v1.SnapshotInstance.created_at:type_name -> google.protobuf.Timestamp
+	108, // 127: tarn.v1.SnapshotInstance.updated_at:type_name -> google.protobuf.Timestamp
+	15,  // 128: tarn.v1.AccessRule.access_level:type_name -> tarn.v1.AccessLevel
+	101, // 129: tarn.v1.AccessRule.metadata:type_name -> tarn.v1.AccessRule.MetadataEntry
+	108, // 130: tarn.v1.AccessRule.created_at:type_name -> google.protobuf.Timestamp
+	108, // 131: tarn.v1.AccessRule.updated_at:type_name -> google.protobuf.Timestamp
+	16,  // 132: tarn.v1.AccessRule.state:type_name -> tarn.v1.AccessRuleState
+	102, // 133: tarn.v1.MetadataChange.set:type_name -> tarn.v1.MetadataChange.SetEntry
+	108, // 134: tarn.v1.RefusedRegistration.at:type_name -> google.protobuf.Timestamp
+	72,  // 135: tarn.v1.Host.pools:type_name -> tarn.v1.Pool
+	21,  // 136: tarn.v1.Host.fence_class:type_name -> tarn.v1.FenceClass
+	19,  // 137: tarn.v1.Host.state:type_name -> tarn.v1.HostState
+	20,  // 138: tarn.v1.Host.admin_state:type_name -> tarn.v1.HostAdminState
+	108, // 139: tarn.v1.Host.created_at:type_name -> google.protobuf.Timestamp
+	108, // 140: tarn.v1.Host.updated_at:type_name -> google.protobuf.Timestamp
+	103, // 141: tarn.v1.Host.capabilities:type_name -> tarn.v1.Host.CapabilitiesEntry
+	57,  // 142: tarn.v1.Host.purges:type_name -> tarn.v1.PurgeOrder
+	108, // 143: tarn.v1.Host.last_report_at:type_name -> google.protobuf.Timestamp
+	21,  // 144: tarn.v1.Host.fence_class_now:type_name -> tarn.v1.FenceClass
+	108, // 145: tarn.v1.Host.another_life_at:type_name -> google.protobuf.Timestamp
+	68,  // 146: tarn.v1.Host.refused:type_name -> tarn.v1.RefusedRegistration
+	108, // 147: tarn.v1.Host.unreachable_at:type_name -> google.protobuf.Timestamp
+	71,  // 148: tarn.v1.Host.held_settings:type_name -> tarn.v1.HeldSetting
+	70,  // 149: tarn.v1.Host.drain_target:type_name -> tarn.v1.DrainTarget
+	2,   // 150: tarn.v1.Pool.replication_types:type_name -> tarn.v1.ReplicationType
+	104, // 151: tarn.v1.Pool.capabilities:type_name -> tarn.v1.Pool.CapabilitiesEntry
+	108, // 152: tarn.v1.AvailabilityZone.created_at:type_name -> google.protobuf.Timestamp
+	105, // 153: tarn.v1.QuotaLimits.limits:type_name -> tarn.v1.QuotaLimits.LimitsEntry
+	108, // 154: tarn.v1.UserMessage.created_at:type_name -> google.protobuf.Timestamp
+	108, // 155: tarn.v1.UserMessage.expires_at:type_name -> google.protobuf.Timestamp
+	109, // 156: tarn.v1.OwnerSilent.silent_for:type_name -> google.protobuf.Duration
+	109, // 157: tarn.v1.OwnerSilent.takeover_in:type_name -> google.protobuf.Duration
+	22,  // 158: tarn.v1.OwnerSilent.missing_proof:type_name -> tarn.v1.MissingProof
+	109, // 159: tarn.v1.OwnerSilent.behind:type_name -> google.protobuf.Duration
+	43,  // 160: tarn.v1.OwnerSilent.loss:type_name -> tarn.v1.LossReport
+	82,  // 161: tarn.v1.PlacementFailure.refusals:type_name -> tarn.v1.PoolRefusal
+	106, // 162: tarn.v1.PlacementFailure.refused_by:type_name -> tarn.v1.PlacementFailure.RefusedByEntry
+	108, // 163: tarn.v1.AuditRecord.at:type_name -> google.protobuf.Timestamp
+	108, // 164: tarn.v1.User.created_at:type_name -> google.protobuf.Timestamp
+	108, // 165: tarn.v1.User.expires_at:type_name -> google.protobuf.Timestamp
+	108, // 166: tarn.v1.User.revoked_at:type_name -> google.protobuf.Timestamp
+	23,  // 167: tarn.v1.Lock.action:type_name -> tarn.v1.LockAction
+	108, // 168: tarn.v1.Lock.created_at:type_name -> google.protobuf.Timestamp
+	108, // 169: tarn.v1.Lock.updated_at:type_name -> google.protobuf.Timestamp
+	108, // 170: tarn.v1.ReplicaServer.created_at:type_name -> google.protobuf.Timestamp
+	8,   // 171: tarn.v1.Promotion.mode:type_name -> tarn.v1.PromotionMode
+	91,  // 172: tarn.v1.Promotion.steps:type_name -> tarn.v1.PromotionStep
+	26,  // 173: tarn.v1.Promotion.outcome:type_name -> tarn.v1.PromotionOutcome
+	108, // 174: tarn.v1.Promotion.ended_at:type_name -> google.protobuf.Timestamp
+	9,   // 175: tarn.v1.Promotion.proof:type_name -> tarn.v1.FencingProof
+	43,  // 176: tarn.v1.Promotion.loss:type_name -> tarn.v1.LossReport
+	10,  // 177: tarn.v1.Promotion.wait_reason:type_name -> tarn.v1.WaitReason
+	25,  // 178: tarn.v1.PromotionStep.kind:type_name -> tarn.v1.PromotionStepKind
+	108, // 179: tarn.v1.PromotionStep.started_at:type_name -> google.protobuf.Timestamp
+	95,  // 180: tarn.v1.TreeSurvey.found:type_name -> tarn.v1.TreeDataset
+	107, // 181: tarn.v1.TreeSurvey.renamed:type_name -> tarn.v1.TreeSurvey.RenamedEntry
+	182, // [182:182] is the sub-list for method output_type
+	182, // [182:182] is the sub-list for method input_type
+	182, // [182:182] is the sub-list for extension type_name
+	182, // [182:182] is the sub-list for extension extendee
+	0,   // [0:182] is the sub-list for field type_name
 }
 
 func init() { file_tarn_v1_types_proto_init() }
@@ -10332,7 +10730,7 @@ func file_tarn_v1_types_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_v1_types_proto_rawDesc), len(file_tarn_v1_types_proto_rawDesc)),
 			NumEnums:      27,
-			NumMessages:   77,
+			NumMessages:   81,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -188,6 +188,7 @@ type Command struct {
 	//	*Command_DeleteReceiver
 	//	*Command_PutOutbox
 	//	*Command_SetReplicaKeep
+	//	*Command_ChangeGroup
 	Verb          isCommand_Verb `protobuf_oneof:"verb"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -871,6 +872,15 @@ func (x *Command) GetSetReplicaKeep() *SetReplicaKeep {
 	return nil
 }
 
+func (x *Command) GetChangeGroup() *ChangeGroup {
+	if x != nil {
+		if x, ok := x.Verb.(*Command_ChangeGroup); ok {
+			return x.ChangeGroup
+		}
+	}
+	return nil
+}
+
 type isCommand_Verb interface {
 	isCommand_Verb()
 }
@@ -1138,6 +1148,10 @@ type Command_SetReplicaKeep struct {
 	SetReplicaKeep *SetReplicaKeep `protobuf:"bytes,260,opt,name=set_replica_keep,json=setReplicaKeep,proto3,oneof"`
 }
 
+type Command_ChangeGroup struct {
+	ChangeGroup *ChangeGroup `protobuf:"bytes,330,opt,name=change_group,json=changeGroup,proto3,oneof"`
+}
+
 func (*Command_PutShareType) isCommand_Verb() {}
 
 func (*Command_DeleteShareType) isCommand_Verb() {}
@@ -1267,6 +1281,8 @@ func (*Command_DeleteReceiver) isCommand_Verb() {}
 func (*Command_PutOutbox) isCommand_Verb() {}
 
 func (*Command_SetReplicaKeep) isCommand_Verb() {}
+
+func (*Command_ChangeGroup) isCommand_Verb() {}
 
 // RequestKey identifies one change that a caller requested, across all retries of the request.
 type RequestKey struct {
@@ -5835,7 +5851,9 @@ type Activate struct {
 	// GUID of the target's newest snapshot, which it reported as verified and held.
 	HeadGuid uint64 `protobuf:"fixed64,4,opt,name=head_guid,json=headGuid,proto3" json:"head_guid,omitempty"`
 	// A message for the share's users if data are lost. From command version 7 on.
-	Notice        *v1.UserMessage `protobuf:"bytes,120,opt,name=notice,proto3" json:"notice,omitempty"`
+	Notice *v1.UserMessage `protobuf:"bytes,120,opt,name=notice,proto3" json:"notice,omitempty"`
+	// For the share of a group, from command version 8 on: the activation of each member that moves.
+	Members       []*Activate `protobuf:"bytes,330,rep,name=members,proto3" json:"members,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5901,6 +5919,13 @@ func (x *Activate) GetHeadGuid() uint64 {
 func (x *Activate) GetNotice() *v1.UserMessage {
 	if x != nil {
 		return x.Notice
+	}
+	return nil
+}
+
+func (x *Activate) GetMembers() []*Activate {
+	if x != nil {
+		return x.Members
 	}
 	return nil
 }
@@ -6827,11 +6852,161 @@ func (x *DeleteNetwork) GetId() string {
 	return ""
 }
 
+// ChangeGroup makes a share group follow its tree. An item that no longer applies is skipped.
+type ChangeGroup struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	GroupId string                 `protobuf:"bytes,1,opt,name=group_id,json=groupId,proto3" json:"group_id,omitempty"`
+	// The epoch of the group's share, in which its owner has surveyed the tree.
+	Epoch uint64 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	// As in TreeSurvey.
+	Found    []*v1.TreeDataset `protobuf:"bytes,3,rep,name=found,proto3" json:"found,omitempty"`
+	Renamed  map[string]string `protobuf:"bytes,4,rep,name=renamed,proto3" json:"renamed,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Departed []string          `protobuf:"bytes,5,rep,name=departed,proto3" json:"departed,omitempty"`
+	// New copies of members.
+	Copies []*MemberCopy `protobuf:"bytes,6,rep,name=copies,proto3" json:"copies,omitempty"`
+	// New values of Replica.wanted_dataset, by replica.
+	WantedDatasets map[string]string `protobuf:"bytes,7,rep,name=wanted_datasets,json=wantedDatasets,proto3" json:"wanted_datasets,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *ChangeGroup) Reset() {
+	*x = ChangeGroup{}
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[78]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChangeGroup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChangeGroup) ProtoMessage() {}
+
+func (x *ChangeGroup) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[78]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChangeGroup.ProtoReflect.Descriptor instead.
+func (*ChangeGroup) Descriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{78}
+}
+
+func (x *ChangeGroup) GetGroupId() string {
+	if x != nil {
+		return x.GroupId
+	}
+	return ""
+}
+
+func (x *ChangeGroup) GetEpoch() uint64 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *ChangeGroup) GetFound() []*v1.TreeDataset {
+	if x != nil {
+		return x.Found
+	}
+	return nil
+}
+
+func (x *ChangeGroup) GetRenamed() map[string]string {
+	if x != nil {
+		return x.Renamed
+	}
+	return nil
+}
+
+func (x *ChangeGroup) GetDeparted() []string {
+	if x != nil {
+		return x.Departed
+	}
+	return nil
+}
+
+func (x *ChangeGroup) GetCopies() []*MemberCopy {
+	if x != nil {
+		return x.Copies
+	}
+	return nil
+}
+
+func (x *ChangeGroup) GetWantedDatasets() map[string]string {
+	if x != nil {
+		return x.WantedDatasets
+	}
+	return nil
+}
+
+// MemberCopy asks for a copy of a member on the pool of a replica of the group's share.
+type MemberCopy struct {
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	ShareId         string                 `protobuf:"bytes,1,opt,name=share_id,json=shareId,proto3" json:"share_id,omitempty"`
+	BesideReplicaId string                 `protobuf:"bytes,2,opt,name=beside_replica_id,json=besideReplicaId,proto3" json:"beside_replica_id,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *MemberCopy) Reset() {
+	*x = MemberCopy{}
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[79]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MemberCopy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MemberCopy) ProtoMessage() {}
+
+func (x *MemberCopy) ProtoReflect() protoreflect.Message {
+	mi := &file_tarn_raft_v1_command_proto_msgTypes[79]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MemberCopy.ProtoReflect.Descriptor instead.
+func (*MemberCopy) Descriptor() ([]byte, []int) {
+	return file_tarn_raft_v1_command_proto_rawDescGZIP(), []int{79}
+}
+
+func (x *MemberCopy) GetShareId() string {
+	if x != nil {
+		return x.ShareId
+	}
+	return ""
+}
+
+func (x *MemberCopy) GetBesideReplicaId() string {
+	if x != nil {
+		return x.BesideReplicaId
+	}
+	return ""
+}
+
 var File_tarn_raft_v1_command_proto protoreflect.FileDescriptor
 
 const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\n" +
-	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tarn/raft/v1/notifications.proto\x1a\x16tarn/v1/networks.proto\x1a\x1btarn/v1/notifications.proto\x1a\x15tarn/v1/options.proto\x1a\x13tarn/v1/types.proto\"\xb9&\n" +
+	"\x1atarn/raft/v1/command.proto\x12\ftarn.raft.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a tarn/raft/v1/notifications.proto\x1a\x16tarn/v1/networks.proto\x1a\x1btarn/v1/notifications.proto\x1a\x15tarn/v1/options.proto\x1a\x13tarn/v1/types.proto\"\xfa&\n" +
 	"\aCommand\x12;\n" +
 	"\vproposed_at\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\n" +
 	"proposedAt\x12\x14\n" +
@@ -6919,7 +7094,8 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x0fdelete_receiver\x18\xb7\x02 \x01(\v2\x1c.tarn.raft.v1.DeleteReceiverH\x00R\x0edeleteReceiver\x126\n" +
 	"\n" +
 	"put_outbox\x18\xb8\x02 \x01(\v2\x14.tarn.raft.v1.OutboxH\x00R\tputOutbox\x12I\n" +
-	"\x10set_replica_keep\x18\x84\x02 \x01(\v2\x1c.tarn.raft.v1.SetReplicaKeepH\x00R\x0esetReplicaKeepB\x06\n" +
+	"\x10set_replica_keep\x18\x84\x02 \x01(\v2\x1c.tarn.raft.v1.SetReplicaKeepH\x00R\x0esetReplicaKeep\x12?\n" +
+	"\fchange_group\x18\xca\x02 \x01(\v2\x19.tarn.raft.v1.ChangeGroupH\x00R\vchangeGroupB\x06\n" +
 	"\x04verb\"J\n" +
 	"\n" +
 	"RequestKey\x12\x10\n" +
@@ -7298,13 +7474,14 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12+\n" +
 	"\x05proof\x18\x04 \x01(\x0e2\x15.tarn.v1.FencingProofR\x05proof\x12\x16\n" +
 	"\x06detail\x18\x05 \x01(\tR\x06detail\x12'\n" +
-	"\x04loss\x18\x06 \x01(\v2\x13.tarn.v1.LossReportR\x04loss\"\x9b\x01\n" +
+	"\x04loss\x18\x06 \x01(\v2\x13.tarn.v1.LossReportR\x04loss\"\xce\x01\n" +
 	"\bActivate\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x13\n" +
 	"\x05op_id\x18\x02 \x01(\tR\x04opId\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x1b\n" +
 	"\thead_guid\x18\x04 \x01(\x06R\bheadGuid\x12,\n" +
-	"\x06notice\x18x \x01(\v2\x14.tarn.v1.UserMessageR\x06notice\"B\n" +
+	"\x06notice\x18x \x01(\v2\x14.tarn.v1.UserMessageR\x06notice\x121\n" +
+	"\amembers\x18\xca\x02 \x03(\v2\x16.tarn.raft.v1.ActivateR\amembers\"B\n" +
 	"\x0fAcknowledgeLoss\x12\x19\n" +
 	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\"5\n" +
@@ -7366,7 +7543,25 @@ const file_tarn_raft_v1_command_proto_rawDesc = "" +
 	"\x10expected_changes\x18\x02 \x01(\x04R\x0fexpectedChanges\x12%\n" +
 	"\x0eexpected_epoch\x18\x03 \x01(\x04R\rexpectedEpoch\"\x1f\n" +
 	"\rDeleteNetwork\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id*\xa7\x02\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xd1\x03\n" +
+	"\vChangeGroup\x12\x19\n" +
+	"\bgroup_id\x18\x01 \x01(\tR\agroupId\x12\x14\n" +
+	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12*\n" +
+	"\x05found\x18\x03 \x03(\v2\x14.tarn.v1.TreeDatasetR\x05found\x12@\n" +
+	"\arenamed\x18\x04 \x03(\v2&.tarn.raft.v1.ChangeGroup.RenamedEntryR\arenamed\x12\x1a\n" +
+	"\bdeparted\x18\x05 \x03(\tR\bdeparted\x120\n" +
+	"\x06copies\x18\x06 \x03(\v2\x18.tarn.raft.v1.MemberCopyR\x06copies\x12V\n" +
+	"\x0fwanted_datasets\x18\a \x03(\v2-.tarn.raft.v1.ChangeGroup.WantedDatasetsEntryR\x0ewantedDatasets\x1a:\n" +
+	"\fRenamedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1aA\n" +
+	"\x13WantedDatasetsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"S\n" +
+	"\n" +
+	"MemberCopy\x12\x19\n" +
+	"\bshare_id\x18\x01 \x01(\tR\ashareId\x12*\n" +
+	"\x11beside_replica_id\x18\x02 \x01(\tR\x0fbesideReplicaId*\xa7\x02\n" +
 	"\n" +
 	"MirrorStep\x12\x1b\n" +
 	"\x17MIRROR_STEP_UNSPECIFIED\x10\x00\x12\x14\n" +
@@ -7393,7 +7588,7 @@ func file_tarn_raft_v1_command_proto_rawDescGZIP() []byte {
 }
 
 var file_tarn_raft_v1_command_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 82)
+var file_tarn_raft_v1_command_proto_msgTypes = make([]protoimpl.MessageInfo, 86)
 var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(MirrorStep)(0),               // 0: tarn.raft.v1.MirrorStep
 	(*Command)(nil),               // 1: tarn.raft.v1.Command
@@ -7474,54 +7669,59 @@ var file_tarn_raft_v1_command_proto_goTypes = []any{
 	(*PurgeUnknownReplica)(nil),   // 76: tarn.raft.v1.PurgeUnknownReplica
 	(*IsolationChange)(nil),       // 77: tarn.raft.v1.IsolationChange
 	(*DeleteNetwork)(nil),         // 78: tarn.raft.v1.DeleteNetwork
-	nil,                           // 79: tarn.raft.v1.UpdateShare.SetMetadataEntry
-	nil,                           // 80: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	nil,                           // 81: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	nil,                           // 82: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	(*timestamppb.Timestamp)(nil), // 83: google.protobuf.Timestamp
-	(*v1.AddressPool)(nil),        // 84: tarn.v1.AddressPool
-	(*v1.ShareNetwork)(nil),       // 85: tarn.v1.ShareNetwork
-	(*ReceiverRecord)(nil),        // 86: tarn.raft.v1.ReceiverRecord
-	(*DeleteReceiver)(nil),        // 87: tarn.raft.v1.DeleteReceiver
-	(*Outbox)(nil),                // 88: tarn.raft.v1.Outbox
-	(*v1.ShareType)(nil),          // 89: tarn.v1.ShareType
-	(*v1.Share)(nil),              // 90: tarn.v1.Share
-	(*v1.Replica)(nil),            // 91: tarn.v1.Replica
-	(*v1.Snapshot)(nil),           // 92: tarn.v1.Snapshot
-	(*v1.AccessRule)(nil),         // 93: tarn.v1.AccessRule
-	(*v1.QuotaLimits)(nil),        // 94: tarn.v1.QuotaLimits
-	(*v1.Host)(nil),               // 95: tarn.v1.Host
-	(*v1.PurgeOrder)(nil),         // 96: tarn.v1.PurgeOrder
-	(*v1.User)(nil),               // 97: tarn.v1.User
-	(*v1.Lock)(nil),               // 98: tarn.v1.Lock
-	(*v1.Receiver)(nil),           // 99: tarn.v1.Receiver
-	(*v1.QuotaExceeded)(nil),      // 100: tarn.v1.QuotaExceeded
-	(*durationpb.Duration)(nil),   // 101: google.protobuf.Duration
-	(v1.Status)(0),                // 102: tarn.v1.Status
-	(v1.PromotionMode)(0),         // 103: tarn.v1.PromotionMode
-	(*v1.Consent)(nil),            // 104: tarn.v1.Consent
-	(v1.ReplicaState)(0),          // 105: tarn.v1.ReplicaState
-	(*v1.MetadataChange)(nil),     // 106: tarn.v1.MetadataChange
-	(v1.AccessLevel)(0),           // 107: tarn.v1.AccessLevel
-	(v1.LockAction)(0),            // 108: tarn.v1.LockAction
-	(v1.HostAdminState)(0),        // 109: tarn.v1.HostAdminState
-	(*v1.DrainTarget)(nil),        // 110: tarn.v1.DrainTarget
-	(*v1.UserMessage)(nil),        // 111: tarn.v1.UserMessage
-	(*v1.ExportLocation)(nil),     // 112: tarn.v1.ExportLocation
-	(*v1.RuleError)(nil),          // 113: tarn.v1.RuleError
-	(*v1.ReplicaError)(nil),       // 114: tarn.v1.ReplicaError
-	(*v1.DivergentCopy)(nil),      // 115: tarn.v1.DivergentCopy
-	(v1.HostState)(0),             // 116: tarn.v1.HostState
-	(*v1.UnknownReplica)(nil),     // 117: tarn.v1.UnknownReplica
-	(v1.FencingProof)(0),          // 118: tarn.v1.FencingProof
-	(*v1.LossReport)(nil),         // 119: tarn.v1.LossReport
-	(*v1.SnapshotInstance)(nil),   // 120: tarn.v1.SnapshotInstance
-	(*v1.AuditRecord)(nil),        // 121: tarn.v1.AuditRecord
-	(*v1.AuditLink)(nil),          // 122: tarn.v1.AuditLink
-	(v1.OnIsolation)(0),           // 123: tarn.v1.OnIsolation
+	(*ChangeGroup)(nil),           // 79: tarn.raft.v1.ChangeGroup
+	(*MemberCopy)(nil),            // 80: tarn.raft.v1.MemberCopy
+	nil,                           // 81: tarn.raft.v1.UpdateShare.SetMetadataEntry
+	nil,                           // 82: tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	nil,                           // 83: tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	nil,                           // 84: tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	nil,                           // 85: tarn.raft.v1.ChangeGroup.RenamedEntry
+	nil,                           // 86: tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	(*timestamppb.Timestamp)(nil), // 87: google.protobuf.Timestamp
+	(*v1.AddressPool)(nil),        // 88: tarn.v1.AddressPool
+	(*v1.ShareNetwork)(nil),       // 89: tarn.v1.ShareNetwork
+	(*ReceiverRecord)(nil),        // 90: tarn.raft.v1.ReceiverRecord
+	(*DeleteReceiver)(nil),        // 91: tarn.raft.v1.DeleteReceiver
+	(*Outbox)(nil),                // 92: tarn.raft.v1.Outbox
+	(*v1.ShareType)(nil),          // 93: tarn.v1.ShareType
+	(*v1.Share)(nil),              // 94: tarn.v1.Share
+	(*v1.Replica)(nil),            // 95: tarn.v1.Replica
+	(*v1.Snapshot)(nil),           // 96: tarn.v1.Snapshot
+	(*v1.AccessRule)(nil),         // 97: tarn.v1.AccessRule
+	(*v1.QuotaLimits)(nil),        // 98: tarn.v1.QuotaLimits
+	(*v1.Host)(nil),               // 99: tarn.v1.Host
+	(*v1.PurgeOrder)(nil),         // 100: tarn.v1.PurgeOrder
+	(*v1.User)(nil),               // 101: tarn.v1.User
+	(*v1.Lock)(nil),               // 102: tarn.v1.Lock
+	(*v1.Receiver)(nil),           // 103: tarn.v1.Receiver
+	(*v1.QuotaExceeded)(nil),      // 104: tarn.v1.QuotaExceeded
+	(*durationpb.Duration)(nil),   // 105: google.protobuf.Duration
+	(v1.Status)(0),                // 106: tarn.v1.Status
+	(v1.PromotionMode)(0),         // 107: tarn.v1.PromotionMode
+	(*v1.Consent)(nil),            // 108: tarn.v1.Consent
+	(v1.ReplicaState)(0),          // 109: tarn.v1.ReplicaState
+	(*v1.MetadataChange)(nil),     // 110: tarn.v1.MetadataChange
+	(v1.AccessLevel)(0),           // 111: tarn.v1.AccessLevel
+	(v1.LockAction)(0),            // 112: tarn.v1.LockAction
+	(v1.HostAdminState)(0),        // 113: tarn.v1.HostAdminState
+	(*v1.DrainTarget)(nil),        // 114: tarn.v1.DrainTarget
+	(*v1.UserMessage)(nil),        // 115: tarn.v1.UserMessage
+	(*v1.ExportLocation)(nil),     // 116: tarn.v1.ExportLocation
+	(*v1.RuleError)(nil),          // 117: tarn.v1.RuleError
+	(*v1.ReplicaError)(nil),       // 118: tarn.v1.ReplicaError
+	(*v1.DivergentCopy)(nil),      // 119: tarn.v1.DivergentCopy
+	(v1.HostState)(0),             // 120: tarn.v1.HostState
+	(*v1.UnknownReplica)(nil),     // 121: tarn.v1.UnknownReplica
+	(v1.FencingProof)(0),          // 122: tarn.v1.FencingProof
+	(*v1.LossReport)(nil),         // 123: tarn.v1.LossReport
+	(*v1.SnapshotInstance)(nil),   // 124: tarn.v1.SnapshotInstance
+	(*v1.AuditRecord)(nil),        // 125: tarn.v1.AuditRecord
+	(*v1.AuditLink)(nil),          // 126: tarn.v1.AuditLink
+	(v1.OnIsolation)(0),           // 127: tarn.v1.OnIsolation
+	(*v1.TreeDataset)(nil),        // 128: tarn.v1.TreeDataset
 }
 var file_tarn_raft_v1_command_proto_depIdxs = []int32{
-	83,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
+	87,  // 0: tarn.raft.v1.Command.proposed_at:type_name -> google.protobuf.Timestamp
 	5,   // 1: tarn.raft.v1.Command.audit:type_name -> tarn.raft.v1.AuditNote
 	2,   // 2: tarn.raft.v1.Command.key:type_name -> tarn.raft.v1.RequestKey
 	6,   // 3: tarn.raft.v1.Command.put_share_type:type_name -> tarn.raft.v1.PutShareType
@@ -7581,131 +7781,137 @@ var file_tarn_raft_v1_command_proto_depIdxs = []int32{
 	37,  // 57: tarn.raft.v1.Command.create_lock:type_name -> tarn.raft.v1.CreateLock
 	38,  // 58: tarn.raft.v1.Command.update_lock:type_name -> tarn.raft.v1.UpdateLock
 	39,  // 59: tarn.raft.v1.Command.delete_lock:type_name -> tarn.raft.v1.DeleteLock
-	84,  // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
-	85,  // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
+	88,  // 60: tarn.raft.v1.Command.put_address_pool:type_name -> tarn.v1.AddressPool
+	89,  // 61: tarn.raft.v1.Command.put_share_network:type_name -> tarn.v1.ShareNetwork
 	78,  // 62: tarn.raft.v1.Command.delete_address_pool:type_name -> tarn.raft.v1.DeleteNetwork
 	78,  // 63: tarn.raft.v1.Command.delete_share_network:type_name -> tarn.raft.v1.DeleteNetwork
-	86,  // 64: tarn.raft.v1.Command.add_receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	87,  // 65: tarn.raft.v1.Command.delete_receiver:type_name -> tarn.raft.v1.DeleteReceiver
-	88,  // 66: tarn.raft.v1.Command.put_outbox:type_name -> tarn.raft.v1.Outbox
+	90,  // 64: tarn.raft.v1.Command.add_receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	91,  // 65: tarn.raft.v1.Command.delete_receiver:type_name -> tarn.raft.v1.DeleteReceiver
+	92,  // 66: tarn.raft.v1.Command.put_outbox:type_name -> tarn.raft.v1.Outbox
 	20,  // 67: tarn.raft.v1.Command.set_replica_keep:type_name -> tarn.raft.v1.SetReplicaKeep
-	83,  // 68: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
-	4,   // 69: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
-	89,  // 70: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
-	90,  // 71: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
-	91,  // 72: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
-	92,  // 73: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
-	93,  // 74: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
-	94,  // 75: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
-	95,  // 76: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
-	96,  // 77: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
-	97,  // 78: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
-	98,  // 79: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
-	99,  // 80: tarn.raft.v1.KeptOutcome.receiver:type_name -> tarn.v1.Receiver
-	84,  // 81: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
-	85,  // 82: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
-	100, // 83: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
-	89,  // 84: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
-	90,  // 85: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
-	91,  // 86: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
-	79,  // 87: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
-	90,  // 88: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
-	101, // 89: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
-	83,  // 90: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
-	102, // 91: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
-	91,  // 92: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
-	80,  // 93: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
-	91,  // 94: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
-	81,  // 95: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
-	103, // 96: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
-	104, // 97: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
-	101, // 98: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
-	101, // 99: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
-	102, // 100: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
-	105, // 101: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
-	101, // 102: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
-	92,  // 103: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
-	82,  // 104: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
-	106, // 105: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
-	102, // 106: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
-	93,  // 107: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
-	98,  // 108: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
-	107, // 109: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
-	106, // 110: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
-	98,  // 111: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
-	108, // 112: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
-	94,  // 113: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
-	95,  // 114: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
-	109, // 115: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
-	110, // 116: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
-	96,  // 117: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
-	83,  // 118: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
-	83,  // 119: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
-	97,  // 120: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
-	97,  // 121: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
-	47,  // 122: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
-	55,  // 123: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
-	56,  // 124: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
-	57,  // 125: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
-	60,  // 126: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
-	111, // 127: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
-	58,  // 128: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
-	59,  // 129: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
-	102, // 130: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
-	105, // 131: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
-	112, // 132: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
-	113, // 133: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
-	83,  // 134: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
-	114, // 135: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
-	115, // 136: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
-	83,  // 137: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
-	102, // 138: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
-	83,  // 139: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
-	116, // 140: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
-	116, // 141: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
-	102, // 142: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
-	62,  // 143: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
-	77,  // 144: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
-	61,  // 145: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
-	0,   // 146: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
-	117, // 147: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
-	83,  // 148: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
-	83,  // 149: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
-	118, // 150: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
-	119, // 151: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
-	111, // 152: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
-	101, // 153: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
-	83,  // 154: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
-	101, // 155: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
-	89,  // 156: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
-	90,  // 157: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
-	91,  // 158: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
-	92,  // 159: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
-	120, // 160: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
-	93,  // 161: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
-	94,  // 162: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
-	111, // 163: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
-	95,  // 164: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
-	47,  // 165: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
-	121, // 166: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
-	49,  // 167: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
-	3,   // 168: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
-	75,  // 169: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
-	96,  // 170: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
-	98,  // 171: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
-	86,  // 172: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
-	88,  // 173: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
-	84,  // 174: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
-	85,  // 175: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
-	121, // 176: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
-	122, // 177: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
-	96,  // 178: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
-	123, // 179: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
-	180, // [180:180] is the sub-list for method output_type
-	180, // [180:180] is the sub-list for method input_type
-	180, // [180:180] is the sub-list for extension type_name
-	180, // [180:180] is the sub-list for extension extendee
-	0,   // [0:180] is the sub-list for field type_name
+	79,  // 68: tarn.raft.v1.Command.change_group:type_name -> tarn.raft.v1.ChangeGroup
+	87,  // 69: tarn.raft.v1.KeptOutcome.at:type_name -> google.protobuf.Timestamp
+	4,   // 70: tarn.raft.v1.KeptOutcome.refusal:type_name -> tarn.raft.v1.Refusal
+	93,  // 71: tarn.raft.v1.KeptOutcome.share_type:type_name -> tarn.v1.ShareType
+	94,  // 72: tarn.raft.v1.KeptOutcome.share:type_name -> tarn.v1.Share
+	95,  // 73: tarn.raft.v1.KeptOutcome.replica:type_name -> tarn.v1.Replica
+	96,  // 74: tarn.raft.v1.KeptOutcome.snapshot:type_name -> tarn.v1.Snapshot
+	97,  // 75: tarn.raft.v1.KeptOutcome.access_rule:type_name -> tarn.v1.AccessRule
+	98,  // 76: tarn.raft.v1.KeptOutcome.quota_limits:type_name -> tarn.v1.QuotaLimits
+	99,  // 77: tarn.raft.v1.KeptOutcome.host:type_name -> tarn.v1.Host
+	100, // 78: tarn.raft.v1.KeptOutcome.purge_order:type_name -> tarn.v1.PurgeOrder
+	101, // 79: tarn.raft.v1.KeptOutcome.user:type_name -> tarn.v1.User
+	102, // 80: tarn.raft.v1.KeptOutcome.lock:type_name -> tarn.v1.Lock
+	103, // 81: tarn.raft.v1.KeptOutcome.receiver:type_name -> tarn.v1.Receiver
+	88,  // 82: tarn.raft.v1.KeptOutcome.address_pool:type_name -> tarn.v1.AddressPool
+	89,  // 83: tarn.raft.v1.KeptOutcome.share_network:type_name -> tarn.v1.ShareNetwork
+	104, // 84: tarn.raft.v1.Refusal.quota:type_name -> tarn.v1.QuotaExceeded
+	93,  // 85: tarn.raft.v1.PutShareType.share_type:type_name -> tarn.v1.ShareType
+	94,  // 86: tarn.raft.v1.CreateShare.share:type_name -> tarn.v1.Share
+	95,  // 87: tarn.raft.v1.CreateShare.replica:type_name -> tarn.v1.Replica
+	81,  // 88: tarn.raft.v1.UpdateShare.set_metadata:type_name -> tarn.raft.v1.UpdateShare.SetMetadataEntry
+	94,  // 89: tarn.raft.v1.SetShareSpecs.promise:type_name -> tarn.v1.Share
+	105, // 90: tarn.raft.v1.SoftDeleteShare.keep:type_name -> google.protobuf.Duration
+	87,  // 91: tarn.raft.v1.RevertShare.taken_at:type_name -> google.protobuf.Timestamp
+	106, // 92: tarn.raft.v1.ResetShareStatus.status:type_name -> tarn.v1.Status
+	95,  // 93: tarn.raft.v1.CreateReplica.replica:type_name -> tarn.v1.Replica
+	82,  // 94: tarn.raft.v1.CreateReplica.snapshot_instance_ids:type_name -> tarn.raft.v1.CreateReplica.SnapshotInstanceIdsEntry
+	95,  // 95: tarn.raft.v1.CreateReplica.companion:type_name -> tarn.v1.Replica
+	83,  // 96: tarn.raft.v1.UpdateReplicaMetadata.set_metadata:type_name -> tarn.raft.v1.UpdateReplicaMetadata.SetMetadataEntry
+	107, // 97: tarn.raft.v1.PromoteReplica.mode:type_name -> tarn.v1.PromotionMode
+	108, // 98: tarn.raft.v1.PromoteReplica.consent:type_name -> tarn.v1.Consent
+	105, // 99: tarn.raft.v1.PromoteReplica.wait:type_name -> google.protobuf.Duration
+	105, // 100: tarn.raft.v1.BeginPromotion.wait:type_name -> google.protobuf.Duration
+	106, // 101: tarn.raft.v1.ResetReplicaStatus.status:type_name -> tarn.v1.Status
+	109, // 102: tarn.raft.v1.ResetReplicaState.replica_state:type_name -> tarn.v1.ReplicaState
+	105, // 103: tarn.raft.v1.ResetReplicaState.hold:type_name -> google.protobuf.Duration
+	96,  // 104: tarn.raft.v1.CreateSnapshot.snapshot:type_name -> tarn.v1.Snapshot
+	84,  // 105: tarn.raft.v1.CreateSnapshot.instance_ids:type_name -> tarn.raft.v1.CreateSnapshot.InstanceIdsEntry
+	110, // 106: tarn.raft.v1.UpdateSnapshot.metadata:type_name -> tarn.v1.MetadataChange
+	106, // 107: tarn.raft.v1.ResetSnapshotStatus.status:type_name -> tarn.v1.Status
+	97,  // 108: tarn.raft.v1.AllowAccess.access_rule:type_name -> tarn.v1.AccessRule
+	102, // 109: tarn.raft.v1.AllowAccess.locks:type_name -> tarn.v1.Lock
+	111, // 110: tarn.raft.v1.UpdateAccess.access_level:type_name -> tarn.v1.AccessLevel
+	110, // 111: tarn.raft.v1.UpdateAccess.metadata:type_name -> tarn.v1.MetadataChange
+	102, // 112: tarn.raft.v1.CreateLock.lock:type_name -> tarn.v1.Lock
+	112, // 113: tarn.raft.v1.UpdateLock.action:type_name -> tarn.v1.LockAction
+	98,  // 114: tarn.raft.v1.PutQuota.limits:type_name -> tarn.v1.QuotaLimits
+	99,  // 115: tarn.raft.v1.RegisterHost.host:type_name -> tarn.v1.Host
+	113, // 116: tarn.raft.v1.SetHostAdminState.admin_state:type_name -> tarn.v1.HostAdminState
+	114, // 117: tarn.raft.v1.SetHostAdminState.target:type_name -> tarn.v1.DrainTarget
+	100, // 118: tarn.raft.v1.PurgeDivergentCopy.order:type_name -> tarn.v1.PurgeOrder
+	87,  // 119: tarn.raft.v1.JoinToken.expires_at:type_name -> google.protobuf.Timestamp
+	87,  // 120: tarn.raft.v1.JoinToken.created_at:type_name -> google.protobuf.Timestamp
+	101, // 121: tarn.raft.v1.UserRecord.user:type_name -> tarn.v1.User
+	101, // 122: tarn.raft.v1.PutUser.user:type_name -> tarn.v1.User
+	47,  // 123: tarn.raft.v1.PutJoinToken.token:type_name -> tarn.raft.v1.JoinToken
+	55,  // 124: tarn.raft.v1.Transitions.replicas:type_name -> tarn.raft.v1.ReplicaTransition
+	56,  // 125: tarn.raft.v1.Transitions.snapshots:type_name -> tarn.raft.v1.SnapshotTransition
+	57,  // 126: tarn.raft.v1.Transitions.hosts:type_name -> tarn.raft.v1.HostTransition
+	60,  // 127: tarn.raft.v1.Transitions.shares:type_name -> tarn.raft.v1.ShareTransition
+	115, // 128: tarn.raft.v1.Transitions.messages:type_name -> tarn.v1.UserMessage
+	58,  // 129: tarn.raft.v1.Transitions.purges:type_name -> tarn.raft.v1.PurgeTransition
+	59,  // 130: tarn.raft.v1.Transitions.removals:type_name -> tarn.raft.v1.RemovalTransition
+	106, // 131: tarn.raft.v1.ReplicaTransition.status:type_name -> tarn.v1.Status
+	109, // 132: tarn.raft.v1.ReplicaTransition.replica_state:type_name -> tarn.v1.ReplicaState
+	116, // 133: tarn.raft.v1.ReplicaTransition.export_locations:type_name -> tarn.v1.ExportLocation
+	117, // 134: tarn.raft.v1.ReplicaTransition.rule_errors:type_name -> tarn.v1.RuleError
+	87,  // 135: tarn.raft.v1.ReplicaTransition.head_created_at:type_name -> google.protobuf.Timestamp
+	118, // 136: tarn.raft.v1.ReplicaTransition.error:type_name -> tarn.v1.ReplicaError
+	119, // 137: tarn.raft.v1.ReplicaTransition.divergent_copies:type_name -> tarn.v1.DivergentCopy
+	87,  // 138: tarn.raft.v1.ReplicaTransition.behind_since:type_name -> google.protobuf.Timestamp
+	106, // 139: tarn.raft.v1.SnapshotTransition.status:type_name -> tarn.v1.Status
+	87,  // 140: tarn.raft.v1.SnapshotTransition.taken_at:type_name -> google.protobuf.Timestamp
+	120, // 141: tarn.raft.v1.HostTransition.state:type_name -> tarn.v1.HostState
+	120, // 142: tarn.raft.v1.HostTransition.expected_state:type_name -> tarn.v1.HostState
+	106, // 143: tarn.raft.v1.ShareTransition.resize_status:type_name -> tarn.v1.Status
+	62,  // 144: tarn.raft.v1.ShareTransition.found:type_name -> tarn.raft.v1.FoundEpochs
+	77,  // 145: tarn.raft.v1.ShareTransition.isolation:type_name -> tarn.raft.v1.IsolationChange
+	61,  // 146: tarn.raft.v1.ShareTransition.mirror:type_name -> tarn.raft.v1.MirrorChange
+	0,   // 147: tarn.raft.v1.MirrorChange.step:type_name -> tarn.raft.v1.MirrorStep
+	121, // 148: tarn.raft.v1.FoundEpochs.unknown:type_name -> tarn.v1.UnknownReplica
+	87,  // 149: tarn.raft.v1.CommitDemotion.final_created_at:type_name -> google.protobuf.Timestamp
+	87,  // 150: tarn.raft.v1.CommitSeal.head_created_at:type_name -> google.protobuf.Timestamp
+	122, // 151: tarn.raft.v1.CommitProof.proof:type_name -> tarn.v1.FencingProof
+	123, // 152: tarn.raft.v1.CommitProof.loss:type_name -> tarn.v1.LossReport
+	115, // 153: tarn.raft.v1.Activate.notice:type_name -> tarn.v1.UserMessage
+	67,  // 154: tarn.raft.v1.Activate.members:type_name -> tarn.raft.v1.Activate
+	105, // 155: tarn.raft.v1.SetLeaseWait.wait:type_name -> google.protobuf.Duration
+	87,  // 156: tarn.raft.v1.SnapshotHeader.last_time:type_name -> google.protobuf.Timestamp
+	105, // 157: tarn.raft.v1.SnapshotHeader.lease_wait:type_name -> google.protobuf.Duration
+	93,  // 158: tarn.raft.v1.SnapshotRecord.share_type:type_name -> tarn.v1.ShareType
+	94,  // 159: tarn.raft.v1.SnapshotRecord.share:type_name -> tarn.v1.Share
+	95,  // 160: tarn.raft.v1.SnapshotRecord.replica:type_name -> tarn.v1.Replica
+	96,  // 161: tarn.raft.v1.SnapshotRecord.snapshot:type_name -> tarn.v1.Snapshot
+	124, // 162: tarn.raft.v1.SnapshotRecord.snapshot_instance:type_name -> tarn.v1.SnapshotInstance
+	97,  // 163: tarn.raft.v1.SnapshotRecord.access_rule:type_name -> tarn.v1.AccessRule
+	98,  // 164: tarn.raft.v1.SnapshotRecord.quota_limits:type_name -> tarn.v1.QuotaLimits
+	115, // 165: tarn.raft.v1.SnapshotRecord.user_message:type_name -> tarn.v1.UserMessage
+	99,  // 166: tarn.raft.v1.SnapshotRecord.host:type_name -> tarn.v1.Host
+	47,  // 167: tarn.raft.v1.SnapshotRecord.join_token:type_name -> tarn.raft.v1.JoinToken
+	125, // 168: tarn.raft.v1.SnapshotRecord.audit_record:type_name -> tarn.v1.AuditRecord
+	49,  // 169: tarn.raft.v1.SnapshotRecord.user:type_name -> tarn.raft.v1.UserRecord
+	3,   // 170: tarn.raft.v1.SnapshotRecord.kept_outcome:type_name -> tarn.raft.v1.KeptOutcome
+	75,  // 171: tarn.raft.v1.SnapshotRecord.kept_audit:type_name -> tarn.raft.v1.KeptAudit
+	100, // 172: tarn.raft.v1.SnapshotRecord.removal:type_name -> tarn.v1.PurgeOrder
+	102, // 173: tarn.raft.v1.SnapshotRecord.lock:type_name -> tarn.v1.Lock
+	90,  // 174: tarn.raft.v1.SnapshotRecord.receiver:type_name -> tarn.raft.v1.ReceiverRecord
+	92,  // 175: tarn.raft.v1.SnapshotRecord.outbox:type_name -> tarn.raft.v1.Outbox
+	88,  // 176: tarn.raft.v1.SnapshotRecord.address_pool:type_name -> tarn.v1.AddressPool
+	89,  // 177: tarn.raft.v1.SnapshotRecord.share_network:type_name -> tarn.v1.ShareNetwork
+	125, // 178: tarn.raft.v1.KeptAudit.record:type_name -> tarn.v1.AuditRecord
+	126, // 179: tarn.raft.v1.KeptAudit.link:type_name -> tarn.v1.AuditLink
+	100, // 180: tarn.raft.v1.PurgeUnknownReplica.order:type_name -> tarn.v1.PurgeOrder
+	127, // 181: tarn.raft.v1.IsolationChange.to:type_name -> tarn.v1.OnIsolation
+	128, // 182: tarn.raft.v1.ChangeGroup.found:type_name -> tarn.v1.TreeDataset
+	85,  // 183: tarn.raft.v1.ChangeGroup.renamed:type_name -> tarn.raft.v1.ChangeGroup.RenamedEntry
+	80,  // 184: tarn.raft.v1.ChangeGroup.copies:type_name -> tarn.raft.v1.MemberCopy
+	86,  // 185: tarn.raft.v1.ChangeGroup.wanted_datasets:type_name -> tarn.raft.v1.ChangeGroup.WantedDatasetsEntry
+	186, // [186:186] is the sub-list for method output_type
+	186, // [186:186] is the sub-list for method input_type
+	186, // [186:186] is the sub-list for extension type_name
+	186, // [186:186] is the sub-list for extension extendee
+	0,   // [0:186] is the sub-list for field type_name
 }
 
 func init() { file_tarn_raft_v1_command_proto_init() }
@@ -7780,6 +7986,7 @@ func file_tarn_raft_v1_command_proto_init() {
 		(*Command_DeleteReceiver)(nil),
 		(*Command_PutOutbox)(nil),
 		(*Command_SetReplicaKeep)(nil),
+		(*Command_ChangeGroup)(nil),
 	}
 	file_tarn_raft_v1_command_proto_msgTypes[2].OneofWrappers = []any{
 		(*KeptOutcome_ShareType)(nil),
@@ -7828,7 +8035,7 @@ func file_tarn_raft_v1_command_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tarn_raft_v1_command_proto_rawDesc), len(file_tarn_raft_v1_command_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   82,
+			NumMessages:   86,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,244 @@
+package place
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"tarn/zfs"
+)
+
+// The datasets of a tree are mounted from the outside in, and unmounted from the inside out.
+
+const (
+	// waitTime is how long a task waits for other members, and waitPause the pause between two looks.
+	waitTime  = 3 * time.Second
+	waitPause = 100 * time.Millisecond
+)
+
+// await waits until blocker returns no dataset. state is the one that the dataset has yet to reach.
+func (s *Store) await(ctx context.Context, state string, blocker func([]zfs.Mounted) string) error {
+	for end := time.Now().Add(waitTime); !s.cfg.NoPaths; {
+		name := blocker(zfs.Mounts())
+		if name == "" {
+			break
+		}
+		if time.Now().After(end) {
+			return refusef("it waits until %s is %s", name, state)
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(waitPause):
+		}
+	}
+	return nil
+}
+
+// firstUnmounted returns the dataset of a record at whose mountpoint nothing is mounted, or "".
+func firstUnmounted(records []Record, mounts []zfs.Mounted) string {
+	dirs := map[string]bool{"": true}
+	for _, m := range mounts {
+		dirs[m.Dir], dirs[m.Dataset] = true, true
+	}
+	for _, r := range records {
+		if !dirs[r.mountpoint()] && !dirs[r.Dataset] {
+			return r.Dataset
+		}
+	}
+	return ""
+}
+
+// awaitMounts implements AwaitMounts. The record of an orphan may have outlived its dataset.
+func (s *Store) awaitMounts(ctx context.Context, p Place) error {
+	fellows := s.fellows(p)
+	for {
+		var last string
+		err := s.await(ctx, "mounted", func(mounts []zfs.Mounted) string {
+			last = firstUnmounted(fellows, mounts)
+			return last
+		})
+		if err == nil {
+			return nil
+		}
+		if _, missing := s.cfg.Engine.Datasets(ctx, last); !errors.Is(missing, zfs.ErrNotExist) {
+			return err
+		}
+		fellows = slices.DeleteFunc(fellows, func(r Record) bool { return r.Dataset == last })
+	}
+}
+
+// linkFreeMounter is an Engine whose datasets can have mountpoints inside each other.
+type linkFreeMounter interface {
+	MountWithoutLinks(ctx context.Context, name string) error
+}
+
+func (s *Store) mountDataset(ctx context.Context, name string, nested bool) error {
+	if engine, ok := s.cfg.Engine.(linkFreeMounter); ok && nested {
+		return engine.MountWithoutLinks(ctx, name)
+	}
+	return s.cfg.Engine.Mount(ctx, name)
+}
+
+// claimed returns a member's dataset and the file systems below it. It fails unless that is the one that was
+// claimed, with a mountpoint that was granted.
+func (s *Store) claimed(ctx context.Context, r Record) ([]zfs.Dataset, error) {
+	list, err := s.cfg.Engine.Datasets(ctx, r.Dataset)
+	if err == nil && (len(list) == 0 || list[0].GUID != r.GUID || !s.cfg.NoPaths && list[0].Mountpoint != r.Path && list[0].Mountpoint != r.Found) {
+		err = fmt.Errorf("%s has changed since it was claimed: %w", r.Dataset, zfs.ErrNotExist)
+	}
+	return list, err
+}
+
+func (s *Store) mount(ctx context.Context, r Record) error {
+	above := s.enclosing(r.Place, r.mountpoint())
+	if err := s.await(ctx, "mounted", func(mounts []zfs.Mounted) string { return firstUnmounted(above, mounts) }); err != nil {
+		return err
+	}
+	list, err := s.claimed(ctx, r)
+	if err == nil && !s.cfg.NoPaths && list[0].Mountpoint != r.mountpoint() {
+		err = fmt.Errorf("%s has inherited another mountpoint: %w", r.Dataset, zfs.ErrNotExist)
+	}
+	if err != nil {
+		return err
+	}
+	// At boot ZFS mounts the datasets below it that are no members. The member would hide them.
+	members := s.byDataset()
+	for i := len(list) - 1; i > 0 && !list[0].Mounted; i-- {
+		if d := &list[i]; d.Mounted && !members[d.Name] && strings.HasPrefix(d.Mountpoint, r.mountpoint()+"/") {
+			if err := s.cfg.Engine.Unmount(ctx, d.Name, false); err != nil {
+				return err
+			}
+			d.Mounted = false
+		}
+	}
+	nested := r.Nested || len(above) > 0
+	if !nested && !list[0].Mounted && !s.cfg.NoPaths {
+		s.sweepBelow(r)
+	}
+	if err := s.mountDataset(ctx, r.Dataset, nested); err != nil {
+		return err
+	}
+	// ZFS would have mounted these at boot, if the member had been mounted then.
+	for _, d := range list[1:] {
+		if !d.Mounted && d.CanMount == "on" && d.Mountpoint != "" && (!d.Encrypted || d.KeyLoaded) && nearest(members, d.Name) == r.Dataset {
+			err = errors.Join(err, s.mountDataset(ctx, d.Name, true))
+		}
+	}
+	return err
+}
+
+// sweepBelow removes the empty directories inside the mountpoint of a record. ZFS leaves them when it
+// mounts a child by itself, and zfs-fuse then refuses to mount the parent.
+func (s *Store) sweepBelow(r Record) {
+	var outside, inside syscall.Stat_t
+	var dirs []string
+	top := r.mountpoint()
+	if syscall.Stat(path.Dir(top), &outside) != nil {
+		return
+	}
+	_ = filepath.WalkDir(top, func(dir string, e fs.DirEntry, err error) error { // the mount reports the remains
+		if err != nil || !e.IsDir() || syscall.Lstat(dir, &inside) != nil || inside.Dev != outside.Dev {
+			dirs = nil
+			return filepath.SkipAll
+		}
+		dirs = append(dirs, dir)
+		return nil
+	})
+	if len(dirs) > 1 {
+		s.reseal(r, Record{})
+		defer s.reseal(Record{}, r)
+		for _, dir := range slices.Backward(dirs[1:]) {
+			_ = syscall.Rmdir(dir)
+		}
+	}
+}
+
+func (s *Store) byDataset() map[string]bool {
+	names := map[string]bool{}
+	for _, r := range s.records() {
+		names[r.Dataset] = true
+	}
+	return names
+}
+
+// nearest returns the dataset itself or its nearest parent that is among the names, or ".".
+func nearest(names map[string]bool, dataset string) string {
+	for dataset != "." && !names[dataset] {
+		dataset = path.Dir(dataset)
+	}
+	return dataset
+}
+
+// mountOnce implements Replay. The directories that the mount needs inside a member that is not mounted
+// exist only for that moment.
+func (s *Store) mountOnce(ctx context.Context, r Record) error {
+	s.replay.Lock()
+	defer s.replay.Unlock()
+	list, err := s.claimed(ctx, r)
+	if err != nil {
+		return err
+	}
+	dir, mounts := list[0].Mountpoint, zfs.Mounts()
+	above := s.enclosing(r.Place, dir)
+	for _, outer := range above {
+		if firstUnmounted([]Record{outer}, mounts) != "" {
+			s.reseal(outer, Record{})
+			defer s.reseal(Record{}, outer)
+			defer removeEmpty(dir, outer.mountpoint())
+		}
+	}
+	if err := s.mountDataset(ctx, r.Dataset, r.Nested || len(above) > 0); err != nil {
+		return err
+	}
+	return s.cfg.Engine.Unmount(ctx, r.Dataset, false)
+}
+
+// removeEmpty removes dir and its parents below top, as far as they are empty directories.
+func removeEmpty(dir, top string) {
+	for ; strings.HasPrefix(dir, top+"/"); dir = path.Dir(dir) {
+		_ = syscall.Rmdir(dir) // zfs unmount may have removed it
+	}
+}
+
+func (s *Store) clear(ctx context.Context, r Record) (err error) {
+	members := s.byDataset()
+	inside := func(mounts []zfs.Mounted) []zfs.Mounted {
+		at := ""
+		for _, m := range mounts {
+			if m.Dataset == r.Dataset {
+				at = m.Dir
+			}
+		}
+		return slices.DeleteFunc(mounts, func(m zfs.Mounted) bool {
+			return !strings.HasPrefix(m.Dataset, r.Dataset+"/") && (at == "" || !members[m.Dataset] || !strings.HasPrefix(m.Dir, at+"/"))
+		})
+	}
+	var rest []zfs.Mounted
+	err = s.await(ctx, "unmounted", func(mounts []zfs.Mounted) string {
+		rest = inside(mounts)
+		if i := slices.IndexFunc(rest, func(m zfs.Mounted) bool { return members[m.Dataset] }); i >= 0 {
+			return rest[i].Dataset
+		}
+		return ""
+	})
+	for _, m := range rest {
+		if err != nil || strings.Contains(m.Dataset, "@") { // a snapshot goes with its dataset
+			continue
+		}
+		// ZFS cannot unmount a legacy mount, which is in the way only inside the member.
+		if err = s.cfg.Engine.Unmount(ctx, m.Dataset, false); err != nil && !within(m.Dir, r.mountpoint()) {
+			if f, _ := s.find(ctx, m.Dataset); f.exists && f.mountpoint == "" {
+				err = nil
+			}
+		}
+	}
+	return err
+}

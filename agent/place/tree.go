@@ -1,0 +1,182 @@
+package place
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"tarn/internal/display"
+	"tarn/zfs"
+)
+
+// Op is a task on a tree that needs root's rights for more than one claimed dataset.
+type Op string
+
+// The tasks of Store.Do. Those that depend on other members of the tree wait for a moment, and then return
+// a Refusal.
+const (
+	// CheckTree returns a Refusal unless root has handed the tree at Place.Dataset over.
+	CheckTree Op = "check"
+	// Mount mounts a member once those above it are mounted, and then the datasets below it that are no members.
+	Mount Op = "mount"
+	// Replay mounts and unmounts a member, also while those above it are not mounted.
+	Replay Op = "replay"
+	// Clear waits until no member is mounted below a member, and unmounts the other datasets there.
+	Clear Op = "clear"
+	// AwaitMounts waits until all members of Place.Tree are mounted.
+	AwaitMounts Op = "await"
+	// Move renames a member that is not mounted to Place.Dataset.
+	Move Op = "move"
+	// Reunite moves the children of a member's divergent copy, Place.Dataset, back below the member.
+	Reunite Op = "reunite"
+)
+
+// Do performs a task for the claimed replica of p.
+func (s *Store) Do(ctx context.Context, op Op, p Place) error {
+	r := s.records()[p.Replica]
+	switch {
+	case op == CheckTree:
+		return s.checkTree(p)
+	case op == AwaitMounts:
+		return s.awaitMounts(ctx, p)
+	case r.Tree == "" || r.Dataset == "":
+		return refusef("replica %s has not claimed a dataset of a tree", p.Replica)
+	}
+	switch op {
+	case Mount:
+		return s.mount(ctx, r)
+	case Replay:
+		return s.mountOnce(ctx, r)
+	case Clear:
+		return s.clear(ctx, r)
+	case Move:
+		return s.move(ctx, r, p.Dataset)
+	case Reunite:
+		return s.reunite(ctx, r, p.Dataset)
+	}
+	return fmt.Errorf("task %.40q: %w", op, zfs.ErrUnsupported)
+}
+
+func (p Place) isFellow(other Record) bool {
+	return p.Tree != "" && other.Tree == p.Tree && other.Replica != p.Replica
+}
+
+// fellows returns the records of the other members of a tree.
+func (s *Store) fellows(p Place) (all []Record) {
+	for _, other := range s.records() {
+		if p.isFellow(other) {
+			all = append(all, other)
+		}
+	}
+	return all
+}
+
+// enclosing returns the other members of a tree whose mountpoints contain dir.
+func (s *Store) enclosing(p Place, dir string) []Record {
+	return slices.DeleteFunc(s.fellows(p), func(r Record) bool { return r.mountpoint() == "" || !strings.HasPrefix(dir, r.mountpoint()+"/") })
+}
+
+// treeConsent returns the directory below which root allows the mounts of p's tree, unless root has allowed
+// one for the dataset itself. It refuses a tree that an agent without root was not given.
+func (s *Store) treeConsent(p Place, allowed map[string]string, dir, own string) (string, error) {
+	for name := p.Dataset; name != "."; name = path.Dir(name) {
+		if below, ok := allowed[name+"/"]; ok {
+			return cmp.Or(own, below), nil
+		}
+	}
+	// The root of a tree that was handed over may have been renamed since.
+	if !s.cfg.Unprivileged || s.records()[p.Replica].Tree == p.Tree || slices.ContainsFunc(s.fellows(p), func(r Record) bool { return within(p.Dataset, r.Dataset) }) {
+		return own, nil
+	}
+	return "", refusef("root has not handed the tree %s to tarn: if that is right, run on this host as root: tarn allow-dataset -r %s %s",
+		p.Dataset, display.ShellWord(p.Dataset), display.ShellWord(cmp.Or(dir, "/"+p.Dataset)))
+}
+
+func (s *Store) checkTree(p Place) error {
+	allowed, err := load[string](filepath.Join(s.cfg.Dir, allowedFile))
+	if err == nil {
+		_, err = s.treeConsent(p, allowed, p.Path, "")
+	}
+	return err
+}
+
+// markContainer is the user property of a parent that createParents has made.
+const markContainer = "tarn:container"
+
+// createParents creates datasets that are never mounted, the outermost first.
+func (s *Store) createParents(ctx context.Context, missing []string) error {
+	for _, parent := range missing {
+		if _, claimed := s.Of(parent); claimed {
+			return refusef("it waits for the copy %s above it", parent)
+		}
+		if err := s.cfg.Engine.Create(ctx, parent, map[string]string{zfs.PropCanMount: "off", markContainer: "on"}, false); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// dropParents destroys the parents that were created for a former place of a member, if they are empty now.
+func (s *Store) dropParents(ctx context.Context, former Record) {
+	for parent := path.Dir(former.Dataset); former.Tree != "" && strings.Contains(parent, "/"); parent = path.Dir(parent) {
+		props, _ := s.cfg.Engine.Get(ctx, parent, markContainer, zfs.PropCanMount) // one that cannot be read stays
+		needed := slices.ContainsFunc(s.fellows(former.Place), func(r Record) bool { return within(r.Dataset, parent) })
+		if needed || props[markContainer].Source != zfs.SourceLocal || props[zfs.PropCanMount].Value != "off" || s.cfg.Engine.Destroy(ctx, parent) != nil {
+			return
+		}
+	}
+}
+
+func (s *Store) move(ctx context.Context, r Record, to string) error {
+	s.change.Lock()
+	defer s.change.Unlock()
+	next := Place{Dataset: to, Tree: r.Tree}
+	if err := cmp.Or(s.checkName(next), s.checkTree(next)); err != nil {
+		return err
+	}
+	own, err := s.find(ctx, r.Dataset)
+	there, unread := s.find(ctx, to)
+	switch err = cmp.Or(err, unread); {
+	case err != nil:
+		return err
+	case !own.exists || own.guid != r.GUID:
+		return fmt.Errorf("%s has moved with its parent: %w", r.Dataset, zfs.ErrNotExist)
+	case there.exists:
+		return refusef("the copy cannot be renamed to %s, which exists: rename that dataset", to)
+	}
+	if err := s.createParents(ctx, there.missing); err != nil {
+		return err
+	}
+	defer s.dropParents(ctx, r)
+	return s.cfg.Engine.Rename(ctx, r.Dataset, to)
+}
+
+// volumeLister is an Engine that has volumes.
+type volumeLister interface {
+	Volumes(ctx context.Context, root string) ([]string, error)
+}
+
+func (s *Store) reunite(ctx context.Context, r Record, aside string) error {
+	if _, inBase := s.cfg.Bases[path.Dir(path.Dir(aside))]; !inBase || !strings.HasPrefix(path.Base(aside), r.Replica+"-") {
+		return refusef("%s is no divergent copy of replica %s", aside, r.Replica)
+	}
+	list, err := s.cfg.Engine.Datasets(ctx, aside)
+	var names []string
+	if lister, ok := s.cfg.Engine.(volumeLister); ok && err == nil {
+		names, err = lister.Volumes(ctx, aside)
+	}
+	for _, d := range list {
+		names = append(names, d.Name)
+	}
+	for _, name := range names {
+		if path.Dir(name) == aside {
+			err = errors.Join(err, s.cfg.Engine.Rename(ctx, name, path.Join(r.Dataset, path.Base(name))))
+		}
+	}
+	return err
+}

@@ -1,0 +1,237 @@
+// Package tree compares the datasets below the root of a share group with the group's members.
+package tree
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"unicode"
+
+	"tarn/agent/place"
+	"tarn/agent/replicate"
+	"tarn/internal/display"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
+)
+
+const (
+	maxMembers = 10_000
+	// maxFound and maxObstacles limit the lists of one survey.
+	maxFound     = 200
+	maxObstacles = 50
+	// longestObstacle is the control plane's limit.
+	longestObstacle = 2000
+	// longestName leaves room for the names of tarn's snapshots and bookmarks, within the 255 bytes of ZFS.
+	longestName = 185
+	// containerBytes is more than an empty file system references on any layout of disks.
+	containerBytes = 1 << 20
+)
+
+// Member is a replica of a group's member on this host.
+type Member struct {
+	Assignment *tarnv1.Assignment
+	// Lost means that its dataset has been missing for long enough to count as destroyed.
+	Lost bool
+}
+
+// Input is the state of one tree on its owner's host.
+type Input struct {
+	// Root is the dataset at the top of the tree, and Base that of the agent.
+	Root, Base string
+	Tree       *tarnv1.Tree
+	// Datasets are sorted by name, and include the root. They may be those of the whole pool.
+	Datasets []zfs.Dataset
+	Volumes  []Volume
+	// Shared has the datasets that ZFS exports by itself, and would go on exporting.
+	Shared map[string][]string
+	// Members are by replica.
+	Members map[string]Member
+	// Assigned reports whether a replica of any share is assigned to this host.
+	Assigned func(replicaID string) bool
+	// Predates reports whether a dataset was here before the group moved here. It may be nil.
+	Predates func(zfs.Dataset) bool
+}
+
+// Volume is a block device below the root, with its value of tarn:exclude.
+type Volume struct{ Name, Exclude string }
+
+// IsContainer reports whether a dataset only holds others: a pool's root, or one that cannot be mounted and
+// has next to no data.
+func IsContainer(d zfs.Dataset) bool {
+	return !strings.Contains(d.Name, "/") || !d.Mounted && (d.CanMount == "off" || d.Mountpoint == "") && d.Referenced < containerBytes
+}
+
+type surveyor struct {
+	Input
+	out *tarnv1.TreeSurvey
+	// byName has the members that have yet to adopt their datasets, or to leave them.
+	byName map[string]*tarnv1.Assignment
+	seen   map[string]bool // replicas
+	// blocked has the datasets with an obstacle, and those below them.
+	blocked  map[string]bool
+	excluded map[string]bool
+	rootPath string
+}
+
+// Survey compares a tree with its members. unseen are the replicas whose datasets it has not found.
+func Survey(in Input) (survey *tarnv1.TreeSurvey, unseen []string) {
+	s := surveyor{Input: in, out: &tarnv1.TreeSurvey{}, byName: map[string]*tarnv1.Assignment{}, seen: map[string]bool{}, blocked: map[string]bool{}, excluded: map[string]bool{}}
+	for _, m := range in.Members {
+		if !m.Assignment.GetEstablished() || leaves(m.Assignment) {
+			s.byName[m.Assignment.GetDataset()] = m.Assignment
+		}
+	}
+	for _, d := range in.Datasets {
+		s.visit(d)
+	}
+	for _, v := range in.Volumes {
+		if !s.excludes(v.Name, v.Exclude) && !s.blocked[path.Dir(v.Name)] {
+			s.block(v.Name, "is a volume, which tarn does not copy", "")
+		}
+	}
+	for id, m := range in.Members {
+		if !s.seen[id] && !leaves(m.Assignment) {
+			unseen = append(unseen, id)
+		}
+	}
+	slices.Sort(unseen)
+	for _, id := range unseen {
+		if m := in.Members[id]; m.Lost {
+			s.out.Departed = append(s.out.Departed, m.Assignment.GetShareId())
+		} else {
+			s.say(fmt.Sprintf("dataset %s is missing: unless it returns within a minute, its copies are put aside", m.Assignment.GetDataset()))
+		}
+	}
+	return s.out, unseen
+}
+
+func leaves(a *tarnv1.Assignment) bool {
+	return a.GetRole() == tarnv1.Role_ROLE_RELEASING || a.GetRole() == tarnv1.Role_ROLE_DELETING
+}
+
+func (s *surveyor) visit(d zfs.Dataset) {
+	name, inside := strings.CutPrefix(d.Name, s.Root+"/")
+	member, waiting := s.Members[replicate.PlacedBy(d, s.Base)].Assignment, s.byName[d.Name]
+	if member == nil && !leaves(waiting) {
+		member = waiting
+	}
+	switch {
+	case d.Name == s.Root && !s.Tree.GetContainer():
+		s.rootPath = d.Mountpoint
+	case member != nil && !leaves(member):
+		s.visitMember(d, member, name, inside)
+	case !inside || d.Name == s.Base || strings.HasPrefix(d.Name, s.Base+"/"):
+	case s.excludes(d.Name, d.User[replicate.Exclude].Value):
+		s.excluded[d.Name] = !IsContainer(d) || s.excluded[path.Dir(d.Name)]
+	case s.blocked[path.Dir(d.Name)]:
+		s.blocked[d.Name] = true
+	case waiting != nil:
+		s.block(d.Name, "has the name of a former member, whose copies are not put aside yet", "wait for their hosts")
+	case IsContainer(d) && replicate.PlacedBy(d, s.Base) == "":
+		s.out.ContainerCount++
+	default:
+		s.visitNew(d, name)
+	}
+}
+
+func (s *surveyor) visitMember(d zfs.Dataset, a *tarnv1.Assignment, name string, inside bool) {
+	s.seen[a.GetReplicaId()] = true
+	switch {
+	case replicate.Excluded(d):
+		s.out.Departed = append(s.out.Departed, a.GetShareId())
+	case !inside:
+		s.block(d.Name, "was moved out of the tree "+s.Root+", and is still copied as its member "+a.GetMemberName(), "move it back")
+	case name != a.GetMemberName():
+		if s.out.Renamed == nil {
+			s.out.Renamed = map[string]string{}
+		}
+		s.out.Renamed[a.GetShareId()] = name
+	}
+}
+
+func (s *surveyor) visitNew(d zfs.Dataset, name string) {
+	if why, remedy := s.obstacle(d); why != "" {
+		s.block(d.Name, why, remedy)
+		return
+	}
+	if s.out.FoundCount++; len(s.out.GetFound()) < maxFound {
+		s.out.Found = append(s.out.Found, &tarnv1.TreeDataset{Name: name, Path: d.Mountpoint, Encrypted: d.Encrypted})
+	}
+	if d.Origin != "" {
+		s.out.CloneCount, s.out.CloneBytes = s.out.GetCloneCount()+1, s.out.GetCloneBytes()+d.Referenced
+	}
+}
+
+// obstacle returns why a dataset cannot become a member, and the remedy; "" if it can.
+func (s *surveyor) obstacle(d zfs.Dataset) (why, remedy string) {
+	word, id := display.ShellWord(d.Name), replicate.PlacedBy(d, s.Base)
+	// A member that a forced promotion left behind is neither mounted nor writable.
+	returns := id != "" && !s.Assigned(id) && replicate.WasOwner(d)
+	switch {
+	case id != "" && !returns:
+		return "belongs to the replica " + id + " of another share", "unmanage that share"
+	case s.excluded[path.Dir(d.Name)]:
+		return "lies below a dataset that is excluded", "move it"
+	case id == "" && s.Predates != nil && !isOff(d.User[replicate.Exclude].Value) && s.Predates(d):
+		return "was on this host before the group moved here", "if it belongs to the group, `zfs set " + replicate.Exclude + "=off " + word + "`"
+	case d.Encrypted && d.EncryptionRoot != d.Name:
+		return "inherits the key of " + d.EncryptionRoot + ", and a failback could leave it unmountable",
+			"give it a key of its own: `zfs change-key -o keyformat=raw -o keylocation=file:///KEYFILE " + word + "`"
+	case d.Mounted && d.Mountpoint == "":
+		return "has mountpoint=legacy", "`zfs set mountpoint=PATH " + word + "`"
+	case !d.Mounted && !returns:
+		return "is not mounted", "`zfs mount " + word + "`"
+	case d.ReadOnly && !returns:
+		return "is read-only, and tarn would make it writable", "`zfs set readonly=off " + word + "`"
+	case len(s.Shared[d.Name]) > 0:
+		return "is exported by ZFS, which tarn would switch off", "`zfs set " + s.Shared[d.Name][0] + "=off " + word + "`, and let its clients in with `tarn access allow`"
+	case len(d.Name) > longestName:
+		return fmt.Sprintf("has a name of more than %d bytes, which leaves no room for those of snapshots", longestName), "rename it"
+	case len(d.Mountpoint) > 1024 || d.Mountpoint != path.Clean(d.Mountpoint) || strings.ContainsFunc(d.Mountpoint, unicode.IsControl):
+		return "has a mountpoint that is very long, has a control character, or is not written in its shortest form", "`zfs set mountpoint=PATH " + word + "`"
+	case s.isSystem(d):
+		return "is mounted at " + d.Mountpoint + ", a path of the operating system", "if it has a program's data below /var or /opt, `zfs set " + replicate.Exclude + "=off " + word + "`"
+	case len(s.Members)+int(s.out.GetFoundCount()) >= maxMembers:
+		return fmt.Sprintf("would be one more than the %d members that a group can have", maxMembers), "replicate parts of the tree as groups of their own"
+	}
+	return "", ""
+}
+
+// isSystem reports whether a dataset is at a path of the operating system without having been asked for.
+func (s *surveyor) isSystem(d zfs.Dataset) bool {
+	asked := isOff(d.User[replicate.Exclude].Value) || s.rootPath != "" && strings.HasPrefix(d.Mountpoint, s.rootPath+"/")
+	return place.IsSystemPath(d.Mountpoint) && !(asked && place.Allowable(d.Mountpoint))
+}
+
+func isOff(value string) bool {
+	return slices.Contains([]string{"off", "false", "no", "0"}, strings.ToLower(value))
+}
+
+// excludes reports whether a dataset is excluded by its property or, without that, by a pattern. It counts it.
+func (s *surveyor) excludes(dataset, property string) bool {
+	excluded := replicate.IsOn(property)
+	for name := strings.TrimPrefix(dataset, s.Root+"/"); name != "." && !excluded && !isOff(property); name = path.Dir(name) {
+		excluded = slices.ContainsFunc(s.Tree.GetExclude(), func(pattern string) bool {
+			matches, _ := path.Match(pattern, name) // the control plane has checked the pattern
+			return matches
+		})
+	}
+	if excluded {
+		s.out.ExcludedCount++
+	}
+	return excluded
+}
+
+func (s *surveyor) block(dataset, why, remedy string) {
+	if s.blocked[dataset] = true; remedy != "" {
+		remedy += ", or "
+	}
+	s.say(fmt.Sprintf("dataset %s %s: %sleave it out with `zfs set %s=on %s`", dataset, why, remedy, replicate.Exclude, display.ShellWord(dataset)))
+}
+
+func (s *surveyor) say(obstacle string) {
+	if len(s.out.GetObstacles()) < maxObstacles {
+		s.out.Obstacles = append(s.out.Obstacles, strings.ToValidUTF8(obstacle[:min(len(obstacle), longestObstacle)], ""))
+	}
+}

@@ -1,0 +1,241 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"tarn/agent/place"
+	"tarn/agent/replicate"
+	"tarn/agent/tree"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/zfs"
+)
+
+const (
+	// surveyEvery is the pause between two surveys of an unchanged group. It grows to surveyLatest, so that
+	// slow listings take at most 1/surveyShare of the time.
+	surveyEvery  = 10 * time.Second
+	surveyLatest = 40 * time.Second
+	surveyShare  = 10
+	// lostAfter is how long the dataset of a member has to be missing to count as destroyed.
+	lostAfter = 15 * time.Second
+)
+
+// trees surveys the trees of the share groups that this host owns.
+type trees struct {
+	cfg     Config
+	storage Storage
+	workers *workers
+	// The maps belong to run.
+	created map[zfs.GUID]int64    // seconds since 1970
+	last    map[string]lastSurvey // by the replica of the group's share
+	missing map[string]time.Time  // since when, by the replica of the member
+}
+
+// lastSurvey says when a tree is to be surveyed again: at due, or as soon as its state differs.
+type lastSurvey struct {
+	state string
+	due   time.Time
+}
+
+// run surveys until ctx ends.
+func (t *trees) run(ctx context.Context) error {
+	t.last, t.missing, t.created = map[string]lastSurvey{}, map[string]time.Time{}, map[zfs.GUID]int64{}
+	for ticker := time.Tick(surveyEvery / 2); ; {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-ticker:
+		case <-t.workers.regrouped:
+		}
+		begun, all := time.Now(), t.workers.assignments()
+		maps.DeleteFunc(t.last, func(id string, _ lastSurvey) bool { return t.workers.assignment(id) == nil })
+		maps.DeleteFunc(t.missing, func(id string, _ time.Time) bool { return t.workers.assignment(id) == nil })
+		for _, as := range all {
+			if as.GetTree() == nil {
+				continue
+			}
+			if err := t.visit(ctx, as, all); err != nil && ctx.Err() == nil {
+				t.cfg.Logger.Warn("the datasets of a group could not be listed", "share", as.GetShareName(), "err", err)
+			}
+		}
+		_ = wait(ctx, max(coalesce, time.Since(begun)))
+	}
+}
+
+// visit surveys the tree of a group if that is due, and the group is served here or has just stopped.
+func (t *trees) visit(ctx context.Context, group *tarnv1.Assignment, all []*tarnv1.Assignment) error {
+	id := group.GetReplicaId()
+	worker, report := t.workers.worker(id), t.workers.report(id)
+	if worker == nil || !report.GetWritable() && report.GetDemoteAck() == nil {
+		return nil
+	}
+	in := t.input(cmp.Or(group.GetContainer(), group.GetDataset()), group.GetTree())
+	state := []string{fmt.Sprintf("%p %d %s", worker, report.GetObservedEpoch(), report.GetDemoteAck().GetOpId())}
+	for _, as := range all {
+		if as.GetGroupId() == group.GetGroupId() && as.GetMemberName() != "" && as.GetPool() == group.GetPool() {
+			in.Members[as.GetReplicaId()] = tree.Member{Assignment: as, Lost: t.isLost(as.GetReplicaId())}
+			state = append(state, fmt.Sprint(as.GetReplicaId(), as.GetMemberName(), as.GetDataset(), as.GetRole() == tarnv1.Role_ROLE_RELEASING))
+		}
+	}
+	slices.Sort(state)
+	begun, now := time.Now(), strings.Join(state, " ")
+	if last := t.last[id]; last.state == now && begun.Before(last.due) {
+		return nil
+	}
+	in.Predates = t.predates(ctx, group)
+	survey, unseen, err := t.survey(ctx, in)
+	if errors.Is(err, zfs.ErrNotExist) && group.GetContainer() != "" {
+		worker.SeeTree(&tarnv1.TreeSurvey{Obstacles: []string{"the root of the tree, " + in.Root + ", is missing, so changes below it are not followed: rename it back"}}, report.GetObservedEpoch())
+	}
+	t.last[id] = lastSurvey{now, begun.Add(min(max(surveyEvery, surveyShare*time.Since(begun)), surveyLatest))}
+	if err != nil {
+		return err
+	}
+	t.follow(in, survey, unseen)
+	survey.OpId = report.GetDemoteAck().GetOpId()
+	worker.SeeTree(survey, report.GetObservedEpoch())
+	return nil
+}
+
+// predates returns tree.Input.Predates for a group, or nil if that has always been on this host.
+func (t *trees) predates(ctx context.Context, group *tarnv1.Assignment) func(zfs.Dataset) bool {
+	var arrival *tarnv1.LineageEntry
+	for _, entry := range slices.Backward(group.GetLineage()) {
+		if entry.GetOwnerReplicaId() != group.GetReplicaId() {
+			break
+		}
+		arrival = entry
+	}
+	if arrival.GetEpoch() <= 1 {
+		return nil
+	}
+	return func(d zfs.Dataset) bool {
+		if t.created[d.GUID] == 0 {
+			got, _ := t.storage.Get(ctx, d.Name, "creation") // a dataset without a time counts as old
+			t.created[d.GUID], _ = strconv.ParseInt(got["creation"].Value, 10, 64)
+		}
+		return t.created[d.GUID] < arrival.GetAt().GetSeconds()
+	}
+}
+
+// isLost reports whether both the surveys and its worker have missed the dataset of a member for long enough.
+func (t *trees) isLost(replicaID string) bool {
+	since, missing := t.missing[replicaID]
+	code := t.workers.report(replicaID).GetError().GetCode()
+	return missing && time.Since(since) >= lostAfter && slices.Contains([]tarnv1.ReplicaErrorCode{
+		tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_DATASET_MISSING, tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_NOT_MANAGEABLE,
+		tarnv1.ReplicaErrorCode_REPLICA_ERROR_CODE_PERMISSION_DENIED, // another dataset has its name
+	}, code)
+}
+
+// follow records which members are missing, and makes the workers of those and of renamed ones look again.
+func (t *trees) follow(in tree.Input, survey *tarnv1.TreeSurvey, unseen []string) {
+	for id, m := range in.Members {
+		_, missing := slices.BinarySearch(unseen, id)
+		if !missing {
+			delete(t.missing, id)
+		} else if t.missing[id].IsZero() {
+			t.missing[id] = time.Now()
+		}
+		name := cmp.Or(survey.GetRenamed()[m.Assignment.GetShareId()], m.Assignment.GetMemberName())
+		if worker := t.workers.worker(id); worker != nil && (missing || m.Assignment.GetDataset() != in.Root+"/"+name) {
+			worker.Look()
+		}
+	}
+}
+
+func (t *trees) input(root string, settings *tarnv1.Tree) tree.Input {
+	pool, _, _ := strings.Cut(root, "/")
+	return tree.Input{
+		Root: root, Base: t.cfg.root(pool), Tree: settings, Members: map[string]tree.Member{},
+		Assigned: func(id string) bool { return t.workers.assignment(id) != nil },
+	}
+}
+
+// survey lists a tree. It lists the whole pool only if a member is missing, and the exports of ZFS only if
+// a dataset is new.
+func (t *trees) survey(ctx context.Context, in tree.Input) (survey *tarnv1.TreeSurvey, unseen []string, err error) {
+	if in.Volumes, err = t.volumes(ctx, in); err != nil {
+		return nil, nil, err
+	}
+	pool, _, _ := strings.Cut(in.Root, "/")
+	for _, top := range slices.Compact([]string{in.Root, pool}) {
+		if in.Datasets, err = t.storage.Datasets(ctx, top); err != nil {
+			return nil, nil, err
+		}
+		if !slices.ContainsFunc(in.Datasets, func(d zfs.Dataset) bool { return d.Name == in.Root }) {
+			return nil, nil, fmt.Errorf("%s: %w", in.Root, zfs.ErrNotExist)
+		}
+		if survey, unseen = tree.Survey(in); len(unseen) == 0 {
+			break
+		}
+	}
+	if len(survey.GetFound()) > 0 {
+		in.Shared, err = t.shared(ctx, in, survey.GetFound())
+		survey, unseen = tree.Survey(in)
+	}
+	return survey, unseen, err
+}
+
+// shared returns the datasets of a tree that ZFS exports by itself, with those of found that inherit the
+// export from a container. The export of a root that is a member ends with its adoption.
+func (t *trees) shared(ctx context.Context, in tree.Input, found []*tarnv1.TreeDataset) (map[string][]string, error) {
+	shared, err := t.storage.Shared(ctx, in.Root)
+	if !in.Tree.GetContainer() {
+		delete(shared, in.Root)
+	}
+	for i := 0; i < len(found) && len(shared) > 0 && err == nil; i++ {
+		name := in.Root + "/" + found[i].GetName()
+		for above := path.Dir(name); above != "." && shared[name] == nil && err == nil; above = path.Dir(above) {
+			if shared[above] != nil {
+				var own map[string][]string
+				own, err = t.storage.Shared(ctx, name)
+				maps.Copy(shared, own)
+			}
+		}
+	}
+	return shared, err
+}
+
+func (t *trees) volumes(ctx context.Context, in tree.Input) (all []tree.Volume, err error) {
+	host, ok := t.storage.(*zfs.Host)
+	if !ok {
+		return nil, nil
+	}
+	names, err := host.Volumes(ctx, in.Root)
+	for _, name := range slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, in.Base+"/") }) {
+		props, failed := host.Get(ctx, name, replicate.Exclude)
+		all, err = append(all, tree.Volume{Name: name, Exclude: props[replicate.Exclude].Value}), errors.Join(err, unlessMissing(failed))
+	}
+	return all, err
+}
+
+// foreseeTree previews the adoption of a tree, or of the root of its copy.
+func (e *examiner) foreseeTree(ctx context.Context, q *tarnv1.ManageQuestion) (*tarnv1.ManageFinding, error) {
+	root, err := e.storage.Dataset(ctx, q.GetDataset())
+	container := q.GetTree().GetContainer() || !q.GetSecondary() && err == nil && tree.IsContainer(root)
+	found := &tarnv1.ManageFinding{Dataset: q.GetDataset(), InPlace: true, Container: true, UsedBytes: root.Used, SizeGib: root.Used>>30 + 1, Path: cmp.Or(q.GetPath(), root.Mountpoint)}
+	if !container {
+		found, err = e.foreseeDataset(ctx, q)
+	} else if err = e.places.Do(ctx, place.CheckTree, place.Place{Dataset: q.GetDataset(), Path: found.GetPath(), Tree: "preview"}); err != nil {
+		if why, refused := errors.AsType[place.Refusal](err); refused {
+			found.Obstacle, err = why.Error(), nil
+		}
+	}
+	if err != nil || q.GetSecondary() {
+		return found, err
+	}
+	if found.Tree = new(tarnv1.TreeSurvey); found.GetObstacle() == "" {
+		found.Tree, _, err = e.trees.survey(ctx, e.trees.input(root.Name, &tarnv1.Tree{Exclude: q.GetTree().GetExclude(), Container: container}))
+	}
+	return found, err
+}

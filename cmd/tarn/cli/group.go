@@ -1,0 +1,180 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"tarn/cmd/tarn/command"
+	"tarn/controlplane/client"
+	"tarn/internal/display"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// groupCmd has the commands that are about a group's members. All others take the group as a share.
+type groupCmd struct {
+	Show     groupShow      `cmd:"" help:"List the members of a group, with their copies, problems and losses."`
+	Promote  groupPromote   `cmd:"" help:"Move all members to another host, in one commit."`
+	Snapshot snapshotCreate `cmd:"" help:"Snapshot all members at one instant."`
+}
+
+// group returns the share of the group that ref names.
+func (a *app) group(ctx context.Context, ref string) (*tarnv1.Share, error) {
+	s, err := a.share(ctx, ref)
+	switch {
+	case err != nil || s.GetTree() != nil:
+		return s, err
+	case s.GetGroupId() != "":
+		return nil, usage("%s is a member of a group", ref).next("name the group, %s", s.GetGroupId())
+	}
+	return nil, usage("share %s is no group", ref).next("`tarn replicate -r` makes one; `tarn share` and `tarn replica` take single shares")
+}
+
+// members returns the share of a group and its members, by name.
+func (a *app) members(ctx context.Context, group *tarnv1.Share) (all []*tarnv1.Share, err error) {
+	for req := (&tarnv1.ListSharesRequest{GroupId: group.GetId()}); ; {
+		page, err := a.api.Shares.ListShares(ctx, req)
+		all = append(all, page.GetShares()...)
+		if req.PageToken = page.GetNextPageToken(); req.PageToken == "" {
+			slices.SortFunc(all, func(a, b *tarnv1.Share) int { return strings.Compare(a.GetMemberName(), b.GetMemberName()) })
+			return all, err
+		}
+	}
+}
+
+type groupShow struct {
+	Group string `arg:"" help:"Name or id of the group."`
+}
+
+func (c *groupShow) Run(ctx context.Context, a *app, _ *client.Client) error {
+	group, err := a.group(ctx, c.Group)
+	if err != nil {
+		return err
+	}
+	return a.printGroup(ctx, group)
+}
+
+// printGroup prints a row for each member, and then the errors of their replicas and their losses.
+func (a *app) printGroup(ctx context.Context, group *tarnv1.Share) error {
+	members, err := a.members(ctx, group)
+	if err != nil {
+		return err
+	}
+	if a.Quiet || a.Output != "table" {
+		return shareView.printList(a, a.stdout, members)
+	}
+	var problems []string
+	table := tabwriter.NewWriter(a.stdout, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(table, "MEMBER\tSTATUS\tSERVED\tACTIVE ON\tCOPIES")
+	for _, m := range members {
+		answer, err := a.api.Replicas.ListReplicas(ctx, &tarnv1.ListReplicasRequest{ShareId: m.GetId()})
+		if err != nil {
+			return err
+		}
+		var copies []string
+		for _, r := range answer.GetReplicas() {
+			if why := display.ReplicaError(r); why != "" {
+				problems = append(problems, fmt.Sprintf("%s on %s: %s", m.GetName(), placeOf(r.GetHost(), r.GetAvailabilityZone()), why))
+			}
+			if !isActive(r) {
+				copies = append(copies, copyText(r))
+			}
+		}
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n", command.Printable(m.GetName()), enumText(m.GetStatus()), display.ServedWord(m.GetServing()),
+			placeOf(m.GetHost(), m.GetAvailabilityZone()), cmp.Or(strings.Join(copies, ", "), "none"))
+	}
+	err = table.Flush()
+	for _, problem := range problems {
+		fmt.Fprintln(a.stdout, "problem:", command.Printable(problem))
+	}
+	printMemberLosses(a.stdout, members)
+	return err
+}
+
+// placeOf returns the host of host@backend#pool, or the zone for a caller who sees no hosts.
+func placeOf(fullName, zone string) string {
+	host, _, _ := strings.Cut(fullName, "@")
+	return cmp.Or(host, zone)
+}
+
+func copyText(r *tarnv1.Replica) string {
+	text := placeOf(r.GetHost(), r.GetAvailabilityZone()) + " " + enumText(r.GetReplicaState())
+	if lag := r.GetObserved().GetLag(); lag != nil {
+		text += " (" + command.ShortDuration(lag.AsDuration()) + ")"
+	}
+	return text
+}
+
+// printMemberLosses prints each member's loss in the last promotion, unless that was acknowledged, and how
+// far apart the states are from which the members went on.
+func printMemberLosses(w io.Writer, members []*tarnv1.Share) {
+	var ages []time.Duration
+	for _, m := range members {
+		losses := m.GetLosses()
+		if len(losses) == 0 || m.GetTree().GetContainer() {
+			continue
+		}
+		if last := losses[len(losses)-1].GetReport(); last.GetEpochTo() == m.GetFencing().GetEpoch() {
+			ages = append(ages, last.GetKeptAge().AsDuration())
+			fmt.Fprintf(w, "lost: %s goes on from its snapshot of %s, and lacks up to %s of writes\n",
+				command.Printable(m.GetName()), stampText(last.GetKeptCreatedAt()), command.ShortDuration(last.GetKeptAge().AsDuration()))
+		}
+	}
+	if len(ages) > 1 {
+		fmt.Fprintf(w, "the states of these members are about %s apart\n", command.ShortDuration(slices.Max(ages)-slices.Min(ages)))
+	}
+}
+
+type groupPromote struct {
+	promoteFlags
+	Group string `arg:"" help:"Name or id of the group."`
+	To    string `required:"" help:"Host or zone of the copy that takes over." placeholder:"HOST"`
+}
+
+func (c *groupPromote) Run(ctx context.Context, a *app, _ *client.Client) error {
+	group, err := a.group(ctx, c.Group)
+	if err != nil {
+		return err
+	}
+	if _, err := c.promote(ctx, a, group.GetId()+"/"+c.To); err != nil {
+		return err
+	}
+	if c.Wait {
+		if err := a.awaitMembers(ctx, c.waitFlags, group.GetId()); err != nil {
+			return err
+		}
+	}
+	return a.printGroup(ctx, group)
+}
+
+// awaitMembers waits until all members of a group are served.
+func (a *app) awaitMembers(ctx context.Context, flags waitFlags, id string) error {
+	a.SetPending("the members are mounted all the same", "`tarn group show "+id+"` lists them")
+	return a.await(ctx, flags, "members", func(ctx context.Context) (progress, error) {
+		s, err := a.api.Shares.GetShare(ctx, &tarnv1.GetRequest{Id: id})
+		served := s.GetServing().GetState() == tarnv1.ServingState_SERVING_STATE_SERVED
+		return progress{done: served, text: "served: " + display.Served(s), fraction: -1}, err
+	})
+}
+
+// printTreePlan prints the part of the plan of replicate -r that concerns the datasets below the root.
+func printTreePlan(w io.Writer, tree *tarnv1.TreeSurvey) {
+	fmt.Fprintf(w, "  its group gets %s; datasets that are created below it later join, too\n", command.Plural(int(tree.GetFoundCount()), "member"))
+	if n := int(tree.GetExcludedCount()); n > 0 {
+		fmt.Fprintf(w, "  excluded: %s\n", command.Plural(n, "dataset"))
+	}
+	if n := int(tree.GetContainerCount()); n > 0 {
+		fmt.Fprintf(w, "  not copied, since they cannot be mounted and hold next to nothing: %s\n", command.Plural(n, "container"))
+	}
+	if n := int(tree.GetCloneCount()); n > 0 {
+		fmt.Fprintf(w, "  sent whole: %s, which need %s on the copy\n", command.Plural(n, "clone"), bytesText(tree.GetCloneBytes()))
+	}
+	for _, obstacle := range tree.GetObstacles() {
+		fmt.Fprintf(w, "  a problem until it is excluded or corrected: %s\n", command.Printable(obstacle))
+	}
+}

@@ -1,0 +1,104 @@
+package api
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"tarn/controlplane/gate"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// A share group is shown as its share, with the state of its worst member.
+
+// addWorstMember gives out, a copy of a group's share, the state and the lag of the worst copy beside it.
+func (c *core) addWorstMember(v *raftfsm.View, group *tarnv1.Share, r, out *tarnv1.Replica, now time.Time) {
+	state, worst := v.WorstCopy(group, r)
+	owner, _ := v.Replica(group.GetFencing().GetOwnerReplicaId())
+	if seen := c.Soft.Contact(owner).Replica; seen != nil {
+		if survey := seen.Report.GetTree(); seen.Report.GetWritable() && survey == nil || len(survey.GetFound()) > 0 {
+			state = max(state, tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC)
+		}
+	}
+	if out.ReplicaState = max(out.GetReplicaState(), state); out.GetObserved() == nil {
+		return
+	}
+	var slowest *tarnv1.Share
+	for _, m := range v.MembersOf(group) {
+		beside := v.Beside(m, r)
+		if beside == nil {
+			continue
+		}
+		own := c.Soft.Of(m, beside, now)
+		if out.Observed.Transfer == nil {
+			out.Observed.Transfer = own.GetTransfer()
+		}
+		if own.GetLag().AsDuration() > out.GetObserved().GetLag().AsDuration() {
+			out.Observed.Lag, slowest = own.GetLag(), m
+		}
+	}
+	out.Observed.WorstMember = cmp.Or(worst, slowest).GetName()
+}
+
+// servingAll extends served to groups: one that is served counts as not served if a member is not.
+func servingAll(v *raftfsm.View, served func(*tarnv1.Share) *tarnv1.Serving) func(*tarnv1.Share) *tarnv1.Serving {
+	return func(share *tarnv1.Share) *tarnv1.Serving {
+		whole := served(share)
+		if whole.GetState() != tarnv1.ServingState_SERVING_STATE_SERVED {
+			return whole
+		}
+		for _, m := range v.MembersOf(share) {
+			owner, _ := v.Replica(m.GetFencing().GetOwnerReplicaId())
+			if own := served(m); own.GetState() != whole.GetState() && raftfsm.HasData(owner) {
+				own.Reason = fmt.Sprintf("member %s: %s", quotedName(m), own.GetReason())
+				return own
+			}
+		}
+		return whole
+	}
+}
+
+// snapshotOfAll returns the status of a group's snapshot: that of the first member's that is not available.
+func snapshotOfAll(v *raftfsm.View, whole *tarnv1.Snapshot, own tarnv1.Status) tarnv1.Status {
+	for _, snap := range v.MemberSnapshots(whole) {
+		if own == tarnv1.Status_STATUS_AVAILABLE && !snap.GetDeleting() {
+			own = v.SnapshotStatus(snap)
+		}
+	}
+	return own
+}
+
+// checkMembers applies to each member of a group the checks of a promotion that need its host's report.
+func (s *replicas) checkMembers(v *raftfsm.View, who gate.Caller, group *tarnv1.Share, target *tarnv1.Replica, force bool) error {
+	for _, m := range v.MembersOf(group) {
+		if beside := v.Beside(m, target); raftfsm.HasData(beside) {
+			if err := cmp.Or(s.checkKey(who, m, beside), s.checkTarget(beside, force)); err != nil {
+				return gate.Refused("id", "member %s: %s", quotedName(m), violationsOf(err)[0].GetRule())
+			}
+		}
+	}
+	return nil
+}
+
+// checkMember finds the problems of a group's member. The counts have the group as one share.
+func (t *tally) checkMember(s *tarnv1.Share) {
+	whole := t.out
+	t.out = &tarnv1.ClusterStatus{WorstLag: whole.GetWorstLag(), WorstLagReplicaId: whole.GetWorstLagReplicaId()}
+	replicas := t.view.ReplicasOfShare(s.GetId())
+	t.checkShareStatus(s)
+	t.checkLosses(s)
+	t.checkCopies(s, replicas)
+	for _, r := range replicas {
+		t.checkReplica(s, r, nil)
+	}
+	whole.WorstLag, whole.WorstLagReplicaId = t.out.GetWorstLag(), t.out.GetWorstLagReplicaId()
+	whole.DivergentCopies += t.out.GetDivergentCopies()
+	t.out = whole
+}
+
+// groupProblem identifies the problems that are listed once for all members of a group.
+type groupProblem struct {
+	groupID string
+	kind    tarnv1.ProblemKind
+}

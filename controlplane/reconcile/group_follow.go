@@ -1,0 +1,180 @@
+package reconcile
+
+import (
+	"path"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+	"tarn/raftfsm"
+)
+
+// copiesAtOnce limits the new copies in one command.
+const copiesAtOnce = 200
+
+// survey returns the owner's current survey of a group's tree, or nil.
+func (s *shareFacts) survey() *tarnv1.TreeSurvey {
+	if report := s.report(s.owner()); report.GetObservedEpoch() == s.fencing.GetEpoch() {
+		return report.GetTree()
+	}
+	return nil
+}
+
+// followTree proposes the changes that make a group follow its tree. The members come first, because the
+// names of their copies depend on each other.
+func (r *round) followTree(group *shareFacts) {
+	survey := group.survey()
+	if survey == nil || !MayBeWritten(group.Share) || r.view.Leaves(group.Share) {
+		return
+	}
+	members := r.view.MembersOf(group.Share)
+	c := &raftv1.ChangeGroup{}
+	if r.changeMembers(group, members, survey, c); proto.Size(c) == 0 && len(survey.GetFound())+len(survey.GetRenamed()) == 0 {
+		for _, rep := range group.replicas {
+			if rep.GetId() != group.owner() && raftfsm.HasData(rep) {
+				r.copyTreeOf(group, members, rep).follow(c)
+			}
+		}
+	}
+	if proto.Size(c) > 0 {
+		c.GroupId, c.Epoch = group.GetId(), group.fencing.GetEpoch()
+		r.propose(&raftv1.Command{Verb: &raftv1.Command_ChangeGroup{ChangeGroup: c}})
+	}
+}
+
+// changeMembers adds to c those findings of a survey that the state does not have yet.
+func (r *round) changeMembers(group *shareFacts, members []*tarnv1.Share, survey *tarnv1.TreeSurvey, c *raftv1.ChangeGroup) {
+	if p := group.fencing.GetPreparing(); p != nil && !p.GetCancelled() || proto.Size(survey) == 0 {
+		return
+	}
+	staying, names := map[string]bool{}, map[string]bool{}
+	c.Renamed = map[string]string{}
+	for _, m := range members {
+		name, renamed := survey.GetRenamed()[m.GetId()]
+		if renamed && name != m.GetMemberName() {
+			c.Renamed[m.GetId()] = name
+		}
+		staying[m.GetId()], names[m.GetMemberName()] = true, true
+	}
+	for _, id := range survey.GetDeparted() {
+		if staying[id] {
+			c.Departed = append(c.Departed, id)
+		}
+	}
+	for _, d := range survey.GetFound() {
+		if !names[d.GetName()] && len(members) < raftfsm.MaxMembers {
+			c.Found = append(c.Found, d)
+		}
+	}
+}
+
+// membersRemain reports whether members still have replicas beside a replica of their group's share. That
+// one goes last, so that a client who waits for it has waited for all.
+func (r *round) membersRemain(group *shareFacts, rep *tarnv1.Replica) bool {
+	if group.GetTree() == nil {
+		return false
+	}
+	for m := range r.view.AllMembers(group.GetId()) {
+		if raftfsm.IsMember(m) && r.view.Beside(m, rep) != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// copyTree is the copy of a group on one pool.
+type copyTree struct {
+	*round
+	root    *tarnv1.Replica
+	members []*tarnv1.Share
+	// byMember has each member's copy by the member's name, or nil. byDataset has the copies by their
+	// present names, with those of members that are leaving.
+	byMember, byDataset map[string]*tarnv1.Replica
+}
+
+func (r *round) copyTreeOf(group *shareFacts, members []*tarnv1.Share, root *tarnv1.Replica) *copyTree {
+	t := &copyTree{round: r, root: root, members: members, byMember: map[string]*tarnv1.Replica{}, byDataset: map[string]*tarnv1.Replica{}}
+	for m := range r.view.AllMembers(group.GetId()) {
+		rep := r.view.Beside(m, root)
+		if t.byDataset[rep.GetDataset()] = rep; !r.view.Leaves(m) {
+			t.byMember[m.GetMemberName()] = rep
+		}
+	}
+	return t
+}
+
+func (t *copyTree) name(member string) string { return raftfsm.TreeRoot(t.root) + "/" + member }
+
+// follow adds to c the copies that are missing, and the new names of copies.
+func (t *copyTree) follow(c *raftv1.ChangeGroup) {
+	for _, m := range t.members {
+		rep, name := t.byMember[m.GetMemberName()], m.GetMemberName()
+		switch {
+		case rep == nil:
+			if t.hasRoomFor(name) && t.settledAbove(name) && t.view.ShareStatus(m) == tarnv1.Status_STATUS_AVAILABLE && len(c.GetCopies()) < copiesAtOnce {
+				c.Copies = append(c.Copies, &raftv1.MemberCopy{ShareId: m.GetId(), BesideReplicaId: t.root.GetId()})
+			}
+		case !raftfsm.IsGoing(rep) && t.wanted(rep, name) != rep.GetWantedDataset():
+			if c.WantedDatasets == nil {
+				c.WantedDatasets = map[string]string{}
+			}
+			c.WantedDatasets[rep.GetId()] = t.wanted(rep, name)
+		}
+	}
+}
+
+// hasRoomFor reports whether the name of a member's copy is free, and the copies of the members above it are
+// complete and in their places. Otherwise a container would take the name of one of those.
+func (t *copyTree) hasRoomFor(member string) bool {
+	for above := path.Dir(member); above != "."; above = path.Dir(above) {
+		rep, isMember := t.byMember[above]
+		if isMember && !raftfsm.HasData(rep) || t.byDataset[t.name(above)] != rep {
+			return false
+		}
+	}
+	return t.byDataset[t.name(member)] == nil
+}
+
+// settledAbove reports whether the copies above a member's have received from their sources. Until then an
+// adopted one may still be put aside, and would hide a dataset that the member's copy can adopt.
+func (t *copyTree) settledAbove(member string) bool {
+	for above := path.Dir(member); above != "."; above = path.Dir(above) {
+		if rep := t.byMember[above]; rep != nil && !t.hasReceived(rep) {
+			return false
+		}
+	}
+	return t.hasReceived(t.root)
+}
+
+func (t *copyTree) hasReceived(rep *tarnv1.Replica) bool {
+	share, _ := t.view.Share(rep.GetShareId())
+	report := t.facts(share).report(rep.GetId())
+	return rep.GetReplicaState() == tarnv1.ReplicaState_REPLICA_STATE_IN_SYNC || report.GetLag() != nil && report.GetError() == nil
+}
+
+// wanted returns the name to which the copy of a member is to be renamed now, or "". Copies that wait for
+// each other's names first get temporary ones.
+func (t *copyTree) wanted(rep *tarnv1.Replica, member string) string {
+	name, aside := t.name(member), t.name("tarn-moving-"+rep.GetId())
+	switch {
+	case rep.GetDataset() == name || !strings.HasPrefix(rep.GetDataset(), t.name("")):
+		return ""
+	case t.hasRoomFor(member):
+		return name
+	case rep.GetDataset() != aside && (strings.HasPrefix(name, rep.GetDataset()+"/") || t.isInTheWay(rep)):
+		return aside
+	}
+	return ""
+}
+
+// isInTheWay reports whether a copy has the name of another member's, or keeps the copy of a former member
+// above it from being put aside.
+func (t *copyTree) isInTheWay(rep *tarnv1.Replica) bool {
+	_, needed := t.byMember[strings.TrimPrefix(rep.GetDataset(), t.name(""))]
+	for above := path.Dir(rep.GetDataset()); above != "." && !needed; above = path.Dir(above) {
+		needed = raftfsm.IsGoing(t.byDataset[above])
+	}
+	return needed
+}

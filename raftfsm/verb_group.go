@@ -1,0 +1,141 @@
+package raftfsm
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"tarn/internal/extraspec"
+	raftv1 "tarn/proto/tarn/raft/v1"
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+// changeGroup makes a group follow its tree. No member comes or goes during a promotion.
+func (tx *txn) changeGroup(c *raftv1.ChangeGroup) *Error {
+	group, ok := tx.s.Share(c.GetGroupId())
+	switch {
+	case !ok || group.GetTree() == nil:
+		return missing("group_id", "group", c.GetGroupId())
+	case group.GetFencing().GetEpoch() != c.GetEpoch() || isFencing(group) || Unsettled(group) || tx.s.Leaves(group):
+		return refuse(Aborted, "epoch", "the group has changed since its tree was surveyed")
+	case promoting(group) && len(c.GetFound())+len(c.GetDeparted()) > 0:
+		return refuse(Aborted, "epoch", "a promotion of the group is running")
+	}
+	members := map[string]*tarnv1.Share{}
+	for _, m := range tx.s.MembersOf(group) {
+		members[m.GetId()] = m
+	}
+	for _, id := range c.GetDeparted() {
+		tx.dismissMember(members[id])
+		delete(members, id)
+	}
+	for _, id := range slices.Sorted(maps.Keys(c.GetRenamed())) {
+		if m, name := members[id], c.GetRenamed()[id]; m != nil && name != "" {
+			next := changeShare(m)
+			next.MemberName, next.Name = name, memberShareName(group, name)
+			members[id] = tx.saveShare(m, next)
+		}
+	}
+	for _, d := range c.GetFound()[:min(len(c.GetFound()), max(0, MaxMembers-len(members)))] {
+		tx.count(tx.addMember(group, d))
+	}
+	for _, wanted := range c.GetCopies() {
+		beside, _ := tx.s.Replica(wanted.GetBesideReplicaId())
+		tx.count(members[wanted.GetShareId()] != nil && beside.GetShareId() == group.GetId() && tx.addMemberCopy(members[wanted.GetShareId()], beside))
+	}
+	for _, id := range slices.Sorted(maps.Keys(c.GetWantedDatasets())) {
+		if r, _ := tx.s.Replica(id); members[r.GetShareId()] != nil {
+			next := proto.CloneOf(r)
+			next.WantedDataset = c.GetWantedDatasets()[id]
+			tx.saveReplica(r, next)
+		}
+	}
+	return nil
+}
+
+// memberShareName returns GROUP/NAME, cut to the longest name of a share.
+func memberShareName(group *tarnv1.Share, member string) string {
+	name := group.GetName() + "/" + member
+	return strings.ToValidUTF8(name[max(0, len(name)-maxName):], "")
+}
+
+// addMember adopts a dataset of the owner's tree in place. It reports whether that was possible.
+func (tx *txn) addMember(group *tarnv1.Share, d *tarnv1.TreeDataset) bool {
+	owner, _ := tx.owner(group)
+	host, _ := tx.s.Host(owner.GetHostId())
+	s := &tarnv1.Share{
+		Id: derivedID(tx.s.index, group.GetId(), d.GetName()), ProjectId: group.GetProjectId(), UserId: group.GetUserId(), Name: memberShareName(group, d.GetName()),
+		ShareProto: group.GetShareProto(), ShareTypeId: group.GetShareTypeId(), ShareTypeName: group.GetShareTypeName(),
+		InPlace: true, GroupId: group.GetId(), MemberName: d.GetName(),
+	}
+	if !group.GetTree().GetOwnPaths() {
+		s.Path = d.GetPath()
+	}
+	followSpecs(s, group, d.GetEncrypted())
+	r := &tarnv1.Replica{Id: derivedID(s.GetId(), owner.GetId()), Pool: owner.GetPool(), ManagedFrom: TreeRoot(owner) + "/" + d.GetName(), Keep: owner.GetKeep()}
+	if d.GetName() == "" || tx.checkPlace(r, s, host) != nil {
+		return false
+	}
+	tx.storeNewShare(s, r, host)
+	tx.raiseAccess(s)
+	return true
+}
+
+func isEncrypted(s *tarnv1.Share) bool { return extraspec.Encrypted(s.GetExtraSpecs()) }
+
+// followSpecs gives a member the extra specs of its group, except for those that tarn must not apply to
+// its dataset or that depend on it.
+func followSpecs(m, group *tarnv1.Share, encrypted bool) {
+	m.ExtraSpecs, m.ReplicationType, m.Rpo = maps.Clone(group.GetExtraSpecs()), group.GetReplicationType(), group.GetRpo()
+	m.SnapshotSupport, m.RevertToSnapshotSupport = group.GetSnapshotSupport(), group.GetRevertToSnapshotSupport()
+	m.CreateShareFromSnapshotSupport = group.GetCreateShareFromSnapshotSupport() && !encrypted
+	m.AccessRevision = max(m.GetAccessRevision(), group.GetAccessRevision())
+	for _, key := range []string{extraspec.EncryptionKey, extraspec.ReplicasKey, extraspec.OwnerKey, extraspec.GroupKey, extraspec.ModeKey} {
+		delete(m.ExtraSpecs, key)
+	}
+	if encrypted {
+		m.ExtraSpecs[extraspec.EncryptionKey], m.ExtraSpecs[extraspec.FromSnapshotKey] = "true", "false"
+	}
+}
+
+// addMemberCopy gives a member a copy beside a copy of its group's share. It reports whether that was possible.
+func (tx *txn) addMemberCopy(m *tarnv1.Share, beside *tarnv1.Replica) bool {
+	host, _ := tx.s.Host(beside.GetHostId())
+	asked := &tarnv1.Replica{
+		Id: derivedID(m.GetId(), tx.s.index, beside.GetId()), Pool: beside.GetPool(), Dataset: TreeRoot(beside) + "/" + m.GetMemberName(),
+		Keep: beside.GetKeep(), NoHistory: beside.GetNoHistory(),
+	}
+	if !HasData(beside) || tx.s.Beside(m, beside) != nil || tx.checkReplicable(m) != nil || tx.checkPlace(asked, m, host) != nil {
+		return false
+	}
+	instances := map[string]string{}
+	for snap := range tx.s.SnapshotsOfShare(m.GetId()) {
+		instances[snap.GetId()] = derivedID(snap.GetId(), asked.GetId())
+	}
+	if tx.addInstances(m, asked.GetId(), instances) != nil {
+		return false
+	}
+	r := tx.newReplica(asked, m, host)
+	r.ReplicaState = tarnv1.ReplicaState_REPLICA_STATE_OUT_OF_SYNC
+	tx.putReplica(r)
+	return true
+}
+
+// dismissMember takes a share out of its group. Its dataset is given back if it still exists, and its
+// copies are kept as divergent copies. m may be nil.
+func (tx *txn) dismissMember(m *tarnv1.Share) {
+	if m == nil {
+		return
+	}
+	for _, r := range tx.s.ReplicasOfShare(m.GetId()) {
+		if r.GetId() == m.GetFencing().GetOwnerReplicaId() {
+			tx.markUnmanaging(r)
+		} else if !IsGoing(r) {
+			next := tx.changeReplica(r)
+			next.Status, next.ManualReset, next.Replaced, next.WantedDataset = tarnv1.Status_STATUS_DELETING, nil, true, ""
+			tx.putReplica(next)
+		}
+	}
+}

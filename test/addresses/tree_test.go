@@ -1,0 +1,53 @@
+package addresses
+
+import (
+	"strings"
+
+	tarnv1 "tarn/proto/tarn/v1"
+)
+
+func (s *site) poolOf(host string) string {
+	all, err := s.api.Hosts.ListHosts(s.t.Context(), &tarnv1.ListHostsRequest{})
+	s.must(err)
+	for _, h := range all.GetHosts() {
+		if h.GetName() == host {
+			return h.GetPools()[0].GetName()
+		}
+	}
+	s.t.Fatalf("no host %s", host)
+	return ""
+}
+
+// A tree with an encrypted member is replicated, changed and moved. Both hosts have one kernel, so each has
+// its own paths.
+func tree(s *site) {
+	names := strings.NewReplacer("$A", s.poolOf("agent1")+"/users", "$B", s.poolOf("agent2")+"/copies")
+	sh := func(script string) { s.t.Helper(); s.sh("", names.Replace(script)) }
+	until := func(script string) {
+		s.t.Helper()
+		s.eventually(func() error { return s.try("", names.Replace(script)) })
+	}
+	sh(`zfs create -o mountpoint=/srv/b $B; zfs create -o mountpoint=/srv/a $A; head -c 32 /dev/urandom >/tmp/key
+		for d in ann ann/mail bob old; do zfs create $A/$d; echo $d >/srv/a/$d/file; done; zfs create -s -V 8M $A/disk
+		zfs create -o encryption=on -o keyformat=raw -o keylocation=file:///tmp/key $A/safe; echo safe >/srv/a/safe/file; zfs create $A/safe/heir`)
+	replicate := names.Replace("replicate -r $A --from agent1 --to agent2 --into $B/users --own-paths")
+	s.says(replicate+" --dry-run", "(?s)gets 5 members.*zfs change-key.*disk is a volume")
+	sh("zfs set tarn:exclude=on $A/disk $A/safe/heir")
+	s.tarn(replicate + " --yes")
+	sh("umask 77; cat /tmp/key >" + s.replica("users/safe", "agent2").GetObserved().GetKeyFile())
+	s.tarn("group snapshot users --name one --wait")
+	sh("test $(zfs list -rHp -t snapshot -o name,createtxg $A | grep @tarn-user | cut -f2 | uniq | wc -l) = 1")
+	s.tarn("snapshot delete one --wait")
+
+	until("zfs rename $A/bob $A/ann/rob")
+	until("zfs destroy -r $A/old")
+	until("zfs list $B/users/ann/rob")
+	until("! zfs list $B/users/old")
+	s.says("group show users", "(?s)^[^:]*$") // no problem
+	sh("echo last >>/srv/a/ann/mail/file")
+	s.tarn("group promote users --to agent2 --wait")
+	sh("cd /srv/b/users; grep last ann/mail/file; grep bob ann/rob/file; grep safe safe/file; touch ann/mail/new; test -z \"$(grep ' /srv/a' /proc/mounts)\"")
+	sh("zfs get -H -o value mounted $B/users/ann/mail | grep yes; grep ' /srv/b/users/ann/mail zfs rw,nosuid,nodev' /proc/mounts")
+	s.tarn("group promote users --to agent1 --wait")
+	sh("test -e /srv/a/ann/mail/new; grep safe /srv/a/safe/file; mountpoint /srv/a/safe/heir")
+}

@@ -1,0 +1,108 @@
+package deploy
+
+import "strings"
+
+// copyWithScript sends the newest snapshot of each dataset to the same name on another server.
+func (s *site) copyWithScript(from, to *server, snapshot string, datasets ...string) {
+	for _, dataset := range datasets {
+		receive := to.command(s.t.Context(), "zfs", "receive", "-u", dataset)
+		receive.Stdin = strings.NewReader(from.sh("zfs send " + dataset + "@" + snapshot))
+		if out, err := receive.CombinedOutput(); err != nil {
+			s.t.Fatalf("%v: %s", err, out)
+		}
+	}
+}
+
+// trees takes over a tree that a script has copied, changes its datasets, and moves it by plan and by force.
+func trees(s *site, s1, s2 *server) {
+	s1.sh(`for d in "" /ann /ann/cache /ann/mail /bob /old; do zfs create tank/users$d; echo "$d" >/tank/users$d/file; done; zfs snapshot -r tank/users@cron`)
+	s.copyWithScript(s1, s2, "cron", "tank/users", "tank/users/ann", "tank/users/ann/mail")
+	copied := s2.sh("zfs get -Hp -o value createtxg tank/users/ann/mail")
+	s1.sh("systemd-run --unit writer sh -c 'exec 3>>/tank/users/ann/mail/log; while echo line >&3; do sleep 0.2; done'")
+
+	s1.refuses("tarn replicate tank/users --to s2", "tarn replicate -r")
+	s1.refuses("tarn replicate -r tank/users --to s2", "tarn allow-dataset -r tank/users /tank/users")
+	s1.types("tarn allow-dataset -r tank/users /tank/users")
+	s2.types("tarn allow-dataset -r tank/users /tank/users")
+	s.says(s1.types("tarn replicate -r tank/users --to s2 --exclude 'tank/users/*/cache'"), "its group gets 4 members", "excluded: 1 dataset")
+	s1.sh("systemctl is-active writer; systemctl stop writer; test $(tarn share list | grep -c users) = 1")
+	s.says(s2.sh("zfs get -Hp -o value createtxg tank/users/ann/mail"), copied)
+	s1.refuses("tarn replicate -r tank/users/ann --to s2", "users")
+
+	s.followsChanges(s1, s2)
+	s.movesTogether(s1, s2)
+	s.wholePool(s1, s2)
+}
+
+func (s *site) followsChanges(s1, s2 *server) {
+	received := s2.sh("zfs get -Hp -o value createtxg tank/users/bob")
+	s1.sh("zfs create 'tank/users/eve lyn'; echo eve >'/tank/users/eve lyn/file'")
+	s1.until("zfs unmount tank/users/bob; zfs rename tank/users/bob tank/users/ann/rob") // zfs-fuse is busy for a moment after an unmount
+	s1.sh("zfs create tank/users/bob; echo second >/tank/users/bob/file")
+	// Without bookmarks the active dataset has holds.
+	s1.sh("zfs set tarn:exclude=on tank/users/old")
+	s1.until("zfs destroy -r tank/users/old")
+	s2.until("zfs list 'tank/users/eve lyn' tank/users/ann/rob tank/users/bob && ! zfs list tank/users/old")
+	s.says(s2.sh("zfs get -Hp -o value createtxg tank/users/ann/rob"), received)
+	s1.until("tarn replica divergent list --all | grep 'its replica is gone'")
+
+	s1.sh("zfs create -o canmount=noauto tank/users/frozen")
+	s1.until("tarn status | grep 'tank/users/frozen is not mounted'")
+	s1.refuses("tarn group promote users --to s2 --wait", "tank/users/frozen")
+	s1.sh("zfs set tarn:exclude=on tank/users/frozen")
+	s1.until("tarn group show users >/tmp/group && test $(grep -c ' yes .*s2 in_sync' /tmp/group) = 6 && ! grep problem /tmp/group")
+	s1.types("tarn group snapshot users --name before --wait")
+	s2.until("test $(zfs list -H -t snapshot | grep -c @tarn-user) = 6")
+}
+
+func (s *site) movesTogether(s1, s2 *server) {
+	const files = "cd /tank/users; cat file ann/file ann/mail/file ann/rob/file bob/file 'eve lyn/file'"
+	s1.sh("cd /tank/users; echo last >>file; echo last >>ann/mail/file; systemd-run --unit reader --working-directory /tank/users/bob sleep infinity")
+	want := s1.sh(files)
+	s1.refuses("tarn group promote users --to s2 --wait --quiesce-wait-time 25s", "bob")
+	s1.until("touch /tank/users/ann/mail/still /tank/users/ann/cache/still && mountpoint /tank/users/ann/mail && mountpoint /tank/users/ann/cache")
+	s1.sh("systemctl stop reader; tarn access allow users 192.0.2.0/24 --wait")
+	s1.types("tarn group promote users --to s2 --wait")
+	s.says(s2.sh(files), want)
+	s1.sh("! grep tank/users /proc/mounts")
+	s.client.eventually("a client sees the children", "sh", "-c", `nfs-ls -R "nfs://192.0.2.2/tank/users?version=4" | grep ann/mail/file`)
+	s2.sh("systemctl stop tarn-agent; ! grep tank/users /proc/mounts")
+	s2.sh("systemctl start tarn-agent")
+	s2.until("tarn share list | grep 'users .* yes' && mountpoint /tank/users/ann/mail")
+
+	s2.sh("zfs create tank/users/late; echo late >/tank/users/late/file")
+	s2.until("tarn group show users | grep 'users/late .*s1 in_sync'")
+	s2.sh("tarn replica resync users/s1 --wait")
+	s2.cable("down")
+	s2.sh("echo alone >/tank/users/ann/alone; zfs create tank/users/unseen; echo unseen >/tank/users/unseen/file")
+	s1.sh("tarn takeover --s2-is-off")
+	s1.until("grep late /tank/users/late/file && echo forced >/tank/users/ann/mail/forced && mountpoint /tank/users/ann/mail")
+	s.says(s1.types("tarn group show users"), "lost: users/ann goes on from", "the states of these members are about")
+	s2.cable("up")
+	s2.isBack()
+	s2.until("! grep tank/users /proc/mounts")
+	s1.until("tarn group show users >/tmp/group && test $(grep -c ' yes .*s2 in_sync' /tmp/group) = 7")
+	s1.sh("tarn group promote users --to s2 --wait")
+	s2.sh("grep forced /tank/users/ann/mail/forced; grep unseen /tank/users/unseen/file; test ! -e /tank/users/ann/alone")
+	s2.until("tarn group show users | grep 'tank/users/unseen was on this host before'")
+	s2.sh("zfs set tarn:exclude=off tank/users/unseen")
+	s2.until("tarn group show users | grep 'users/unseen .*s1 in_sync'")
+
+	s2.sh("zfs set quota=1G tank/users/bob; tarn snapshot delete before --wait")
+	s2.types("tarn replica unmanage users/s1 --wait")
+	s2.types("tarn share unmanage users --wait")
+	s.says(s2.sh("zfs get -H -o value quota tank/users/bob"), "1G")
+	s2.until("! zfs get -rH -s local all tank/users | grep tarn:role && touch /tank/users/ann/mail/mine && mountpoint /tank/users/ann/mail")
+}
+
+// wholePool replicates the root of a pool, which is a container.
+func (s *site) wholePool(s1, s2 *server) {
+	s1.sh("tarn replica delete home/s2 --wait; tarn share unmanage home --wait; zfs create -o canmount=off tank/vms; zfs create tank/vms/a; echo a >/tank/vms/a/disk")
+	s1.sh("zfs set tarn:exclude=on tank/users; tarn allow-dataset -r tank /tank")
+	s2.sh("tarn allow-dataset -r tank /tank")
+	s.says(s1.sh("tarn replicate -r tank --to s2 --into tank/s1 --name all"), "it is a container", "its group gets 2 members", "1 container")
+	s1.sh("tarn group promote all --to s2 --wait")
+	s2.sh("grep a /tank/vms/a/disk; grep old /tank/home/old; zfs list tank/s1/vms/a")
+	s2.sh("zfs create tank/s1/new")
+	s2.until("tarn group show all | grep 'all/new .*s1 in_sync'")
+}

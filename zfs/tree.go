@@ -1,0 +1,116 @@
+package zfs
+
+import (
+	"context"
+	"errors"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"tarn/internal/mounts"
+)
+
+// Mounted is one mount of a ZFS filesystem.
+type Mounted struct{ Dataset, Dir string }
+
+// Mounts returns the ZFS mounts of this process's namespace, inner ones before those that contain them.
+func Mounts() (all []Mounted) {
+	table, _ := mounts.Read() // an unreadable table has no mounts
+	for _, m := range zfsMounts(table, func(*mounts.Mount) bool { return true }) {
+		all = append(all, Mounted{m.dataset, m.dir})
+	}
+	slices.SortStableFunc(all, func(a, b Mounted) int { return strings.Compare(b.Dir, a.Dir) })
+	return all
+}
+
+// Volumes returns the names of the volumes below root.
+func (h *Host) Volumes(ctx context.Context, root string) ([]string, error) {
+	if err := h.allow(ctx, "list", root); err != nil || h.isFuse() {
+		return nil, err
+	}
+	out, err := h.run(ctx, "list", root, "list", "-H", "-r", "-t", "volume", "-o", "name", root)
+	return datasetNames(string(out)), err
+}
+
+// MountWithoutLinks is Mount for a mountpoint inside a directory that others can write: it follows no
+// symbolic link on the way there. It requires root.
+//
+// zfs-fuse mounts by name only. There a link that appears between the check and the mount is noticed
+// afterwards, and the mount is undone.
+func (h *Host) MountWithoutLinks(ctx context.Context, name string) error {
+	d, err := h.Dataset(ctx, name)
+	if err != nil || d.Mounted {
+		return err
+	}
+	dir, err := openWithoutLinks(d.Mountpoint)
+	if err != nil {
+		return &Error{Op: "mount", Object: name, Class: ErrInvalid, Text: err.Error(), Next: "make its mountpoint a directory, with no symbolic link on the way"}
+	}
+	if !h.isFuse() {
+		defer unix.Close(dir)
+		return h.mountAt(ctx, d, dir)
+	}
+	_ = unix.Close(dir) // it would keep the parent busy
+	if err := h.Mount(ctx, name); err != nil || slices.Contains(MountedAt(name), d.Mountpoint) {
+		return err
+	}
+	_, err = detach(name)
+	return errors.Join(&Error{Op: "mount", Object: name, Class: ErrInvalid, Text: d.Mountpoint + " was replaced during the mount"}, err)
+}
+
+// mountAt mounts a filesystem of the kernel's ZFS on an open directory, with the flags that zfs mount
+// derives from its properties.
+func (h *Host) mountAt(ctx context.Context, d Dataset, dir int) error {
+	got, err := h.Get(ctx, d.Name, PropSetuid, PropDevices, "exec", PropATime, "relatime")
+	if err != nil {
+		return err
+	}
+	var flags uintptr
+	for prop, flag := range map[string]uintptr{PropSetuid: unix.MS_NOSUID, PropDevices: unix.MS_NODEV, "exec": unix.MS_NOEXEC, PropATime: unix.MS_NOATIME} {
+		if got[prop].Value == "off" {
+			flags |= flag
+		}
+	}
+	if flags&unix.MS_NOATIME == 0 && got["relatime"].Value == "off" {
+		flags |= unix.MS_STRICTATIME
+	}
+	if d.ReadOnly {
+		flags |= unix.MS_RDONLY
+	}
+	if err := unix.Mount(d.Name, "/proc/self/fd/"+strconv.Itoa(dir), "zfs", flags, ""); err != nil {
+		class := ErrUnclassified
+		if err == unix.EBUSY {
+			class = ErrBusy
+		}
+		return &Error{Op: "mount", Object: d.Name, Class: class, Text: d.Mountpoint + ": " + err.Error()}
+	}
+	return nil
+}
+
+// openWithoutLinks opens a directory by its absolute path, and creates the missing ones on the way.
+func openWithoutLinks(dir string) (int, error) {
+	const flags = unix.O_RDONLY | unix.O_DIRECTORY | unix.O_NOFOLLOW | unix.O_CLOEXEC
+	at, err := unix.Open("/", flags, 0)
+	for name := range strings.SplitSeq(strings.TrimPrefix(dir, "/"), "/") {
+		if err != nil {
+			break
+		}
+		parent := at
+		if at, err = unix.Openat(parent, name, flags, 0); err == unix.ENOENT {
+			if err = unix.Mkdirat(parent, name, 0o755); err == nil || err == unix.EEXIST {
+				at, err = unix.Openat(parent, name, flags, 0)
+			}
+			if err == nil {
+				_ = unix.Fchmod(at, 0o755) // the umask may have taken bits away
+			}
+		}
+		_ = unix.Close(parent)
+	}
+	if err != nil {
+		return -1, &os.PathError{Op: "open", Path: dir, Err: err}
+	}
+	return at, nil
+}
