@@ -45,6 +45,9 @@ func (d *Departure) OpenBy(ctx context.Context) (all []string, err error) {
 			continue
 		}
 		by, failed := find.local(ctx, l.Dataset.Mountpoint)
+		if replicate.TreeOf(l.Dataset) != "" {
+			by = zfs.WithoutDatasets(by)
+		}
 		for _, process := range by {
 			all = append(all, process+" in "+l.Dataset.Mountpoint)
 		}

@@ -116,6 +116,9 @@ func (e *examiner) foreseeDataset(ctx context.Context, q *tarnv1.ManageQuestion)
 	if at := cmp.Or(found.GetMountpoint(), found.GetPath()); found.GetMounted() && at != "" && !stays {
 		found.OpenBy, _ = users{e.cfg, zfs.NewUsers()}.local(ctx, at) // best effort: the adoption itself checks again
 	}
+	if q.GetTree() != nil {
+		found.OpenBy = zfs.WithoutDatasets(found.GetOpenBy())
+	}
 	found.Dataset = q.GetDataset()
 	return found, nil
 }

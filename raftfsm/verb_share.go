@@ -14,6 +14,7 @@ func (tx *txn) createShare(c *raftv1.CreateShare) (*tarnv1.Share, *Error) {
 	if err := tx.checkNewShare(share, replica); err != nil {
 		return nil, err
 	}
+	share.GroupId, share.MemberName, share.Members = "", "", 0 // members come from changeGroup
 	old, exists := tx.s.Share(share.GetId())
 	if exists && !tx.isForeign(old.GetProjectId(), share.GetProjectId()) {
 		if !sameByVersion(tx.s, sameShare, sameShare6)(old, share) || !tx.s.sameManaged(share.GetId(), replica.GetManagedFrom()) {

@@ -33,7 +33,9 @@ func (tx *txn) createSnapshot(c *raftv1.CreateSnapshot) (*tarnv1.Snapshot, *Erro
 		Id: asked.GetId(), ShareId: s.GetId(), ProjectId: s.GetProjectId(), UserId: asked.GetUserId(),
 		Name: asked.GetName(), Description: asked.GetDescription(), SizeGib: s.GetSizeGib(),
 		ShareProto: s.GetShareProto(), Metadata: asked.GetMetadata(), CreatedAt: tx.now, ManagedFrom: asked.GetManagedFrom(),
-		GroupSnapshotId: asked.GetGroupSnapshotId(), GroupSize: asked.GetGroupSize(),
+	}
+	if IsMember(s) {
+		snap.GroupSnapshotId, snap.GroupSize = asked.GetGroupSnapshotId(), asked.GetGroupSize()
 	}
 	if asked.GetFromHistory() {
 		snap.FromHistory, snap.Guid, snap.TakenAt = true, asked.GetGuid(), asked.GetTakenAt()

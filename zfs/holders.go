@@ -80,11 +80,22 @@ func (u *Users) scan(_ context.Context, mountpoints []string) ([][]string, []err
 		at := other.Dir
 		for i, m := range mountpoints {
 			if within, below := strings.CutPrefix(at, m+"/"); below && !strings.HasPrefix(within, ".zfs/") {
-				found[i] = append(found[i], "the mount at "+at)
+				found[i] = append(found[i], mountLabel(at))
 			}
 		}
 	}
 	return found, make([]error, len(mountpoints))
+}
+
+func mountLabel(dir string) string { return "the mount at " + dir }
+
+// WithoutDatasets removes the mounts of ZFS from an answer of Users.Of. In a tree those are unmounted first.
+func WithoutDatasets(users []string) []string {
+	labels := map[string]bool{}
+	for _, m := range Mounts() {
+		labels[mountLabel(m.Dir)] = true
+	}
+	return slices.DeleteFunc(users, func(user string) bool { return labels[user] })
 }
 
 // DeviceOf returns the device number, such as "0:42", of the filesystem that contains path.

@@ -41,6 +41,9 @@ func (w *Worker) lookForUsers(ctx context.Context) {
 		if use.By, err = w.cfg.Users(ctx, w.s.f.ds.Mountpoint, stopping); err != nil {
 			w.log.Warn("who has the share open is not known", "err", err)
 		}
+		if w.s.inTree() {
+			use.By = zfs.WithoutDatasets(use.By)
+		}
 	}
 	if w.s.targetMayRun() {
 		use.By = append(use.By, "the units that are bound to the share's systemd target")
