@@ -263,10 +263,12 @@ func (h *Host) Set(ctx context.Context, name string, props map[string]string) (e
 		return h.ignoreRemountError(ctx, name, props, err)
 	}
 	for _, o := range options {
+		if ctx.Err() == nil {
+			ctx = context.WithoutCancel(ctx) // a cancelled command may have set its property, and the rest would be skipped
+		}
 		if _, err := h.run(ctx, "set", name, "set", o, name); err != nil {
 			return err
 		}
-		ctx = context.WithoutCancel(ctx) // once one property is set, cancellation must not skip the rest
 	}
 	if value, ok := props[PropReadOnly]; ok && h.isFuse() {
 		return h.applyReadOnly(ctx, name, value == "on")
