@@ -28,7 +28,7 @@ func TestKernel(t *testing.T) {
 	for _, part := range []struct {
 		name string
 		run  func(*site)
-	}{{"bridge", bridgeFiltersVLANs}, {"tenants", tenants}, {"locks", locks}, {"history", history}, {"tree", tree}, {"clients", clientsStayMounted}} {
+	}{{"bridge", bridgeFiltersVLANs}, {"tenants", tenants}, {"locks", locks}, {"history", history}, {"clients", clientsStayMounted}} {
 		t.Run(part.name, func(t *testing.T) {
 			s := *whole
 			s.t = t

@@ -2,6 +2,7 @@ package addresses
 
 import (
 	"strings"
+	"testing"
 
 	tarnv1 "tarn/proto/tarn/v1"
 )
@@ -20,7 +21,8 @@ func (s *site) poolOf(host string) string {
 
 // A tree with an encrypted member is replicated, changed and moved. Both hosts have one kernel, so each has
 // its own paths.
-func tree(s *site) {
+func TestKernelTree(t *testing.T) {
+	s := newSite(t, "kernel")
 	names := strings.NewReplacer("$A", s.poolOf("agent1")+"/users", "$B", s.poolOf("agent2")+"/copies")
 	sh := func(script string) { s.t.Helper(); s.sh("", names.Replace(script)) }
 	until := func(script string) {
@@ -49,5 +51,5 @@ func tree(s *site) {
 	sh("cd /srv/b/users; grep last ann/mail/file; grep bob ann/rob/file; grep safe safe/file; touch ann/mail/new; test -z \"$(grep ' /srv/a' /proc/mounts)\"")
 	sh("zfs get -H -o value mounted $B/users/ann/mail | grep yes; grep ' /srv/b/users/ann/mail zfs rw,nosuid,nodev' /proc/mounts")
 	s.tarn("group promote users --to agent1 --wait")
-	sh("test -e /srv/a/ann/mail/new; grep safe /srv/a/safe/file; mountpoint /srv/a/safe/heir")
+	sh("test -e /srv/a/ann/mail/new; grep safe /srv/a/safe/file; grep ' /srv/a/safe/heir ' /proc/mounts")
 }
