@@ -113,6 +113,7 @@ func TestPeopleLogIn(t *testing.T) {
 	if _, err := h.operator().Operator.RevokeUser(t.Context(), &tarnv1.RevokeUserRequest{User: "olga", Reason: "left"}); err != nil {
 		t.Fatal(err)
 	}
+	olga.web.CloseIdleConnections() // the node cuts those of a revoked user at any moment
 	if _, err := olga.cloud(gophercloud.AuthOptions{Username: "olga", Password: olga.token, DomainName: "Default"}); !gophercloud.ResponseCodeIs(err, http.StatusUnauthorized) {
 		t.Errorf("a revoked user: %v", err)
 	}

@@ -20,9 +20,12 @@ func TestMarksAreAllListed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	found := 1 // properties.Mark
-	if !slices.Contains(Marks(), properties.Mark) {
-		t.Errorf("%s is not among Marks", properties.Mark)
+	others := []string{properties.Mark, Exclude}
+	found := len(others)
+	for _, name := range others {
+		if !slices.Contains(Marks(), name) {
+			t.Errorf("%s is not among Marks", name)
+		}
 	}
 	for _, f := range files {
 		if !strings.HasSuffix(f.Name(), ".go") || strings.HasSuffix(f.Name(), "_test.go") {
